@@ -332,7 +332,7 @@ fn who_takes_signed_bundles_only_asks_no_registry() {
     let Some(registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
     let asked = registry.requests("GET");
-    let mut world = World::configured(&insecure(&[&registry.host], "\"requireSignedBundles\": true"));
+    let mut world = World::configured("husk: {requireSignedBundles: true}");
     world.create("app", &pod_of(&registry.name("app:1"), ""));
     let message = waits(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("this node takes images of signed bundles only"), "{message}");
