@@ -1,5 +1,6 @@
 //! The configuration file of the agent: KubeletConfiguration with its own names where it has them, what is Husk's under `husk`.
 
+mod bounds;
 mod check;
 mod devices;
 mod eviction;
@@ -122,6 +123,8 @@ pub struct AgentConfiguration {
     pub serialize_image_pulls: Option<bool>,
     /// How many are pulled at once, if they are not pulled one after the other (as many as there are).
     pub max_parallel_image_pulls: Option<i32>,
+    /// Bytes of a container's log that are kept, in memory; the oldest lines go first (256Ki).
+    pub container_log_max_size: Option<String>,
     /// Users that are pods' own.
     pub user_namespaces: UserNamespaces,
     /// How much of what lies between its request and its limit a container may use before it is slowed down, more than 0 and up to 1.
@@ -206,6 +209,14 @@ pub struct HuskConfiguration {
     pub metering: Option<Metering>,
     /// Files, folders, sockets and streams that one instance of a container may hold open at once (4096).
     pub guest_open_files: Option<NonZeroU32>,
+    /// Processes that clients may run in one container at once (64).
+    pub guest_execs: Option<NonZeroU32>,
+    /// Bytes of arguments and environment of a container, together (2Mi).
+    pub guest_arguments_size: Option<String>,
+    /// Bytes that the kernel keeps for a socket of a guest, in each direction (32Ki).
+    pub guest_socket_buffer: Option<String>,
+    /// Bytes that a container may write to its log in a second; it waits with what is more (8Mi).
+    pub container_log_rate: Option<String>,
     /// Bytes of compiled code that are kept, as in `256Mi` (256Mi).
     pub compiled_code_limit: Option<String>,
     /// Time of a processor that one module may take to compile, as in `5m` (5m).
@@ -316,7 +327,8 @@ impl AgentConfiguration {
             // It was looked at when it was read.
             evictions: self.evictions().unwrap_or_default(),
             guest_threads: self.husk.guest_threads,
-            guest_open_files: self.husk.guest_open_files,
+            bounds: self.bounds().unwrap_or_default(),
+            log: self.log().unwrap_or_default(),
             metering: match self.husk.metering {
                 None | Some(Metering::Fuel) => husk_engine::Metering::Fuel,
                 Some(Metering::Epochs) => husk_engine::Metering::Epochs,

@@ -15,7 +15,7 @@ use husk_core::record::{Interruption, PodRecord};
 use husk_core::spec::ResourceList;
 use husk_core::status::PodStatus;
 use husk_core::{Input, Instant, NodeConfig};
-use husk_engine::{Engine, EngineConfig, EngineError, Log, Metering};
+use husk_engine::{Bounds, LogConfig, Engine, EngineConfig, EngineError, Log, Metering};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -85,8 +85,10 @@ pub struct NodeLimits {
     pub evictions: EvictionConfig,
     /// Threads that guests compute on; as many as there are processors if none (`husk.guestThreads`).
     pub guest_threads: Option<NonZeroU32>,
-    /// Files, folders, sockets and streams that one instance of a container may hold open (`husk.guestOpenFiles`).
-    pub guest_open_files: Option<NonZeroU32>,
+    /// What each container may have of what no manifest has a limit for.
+    pub bounds: Bounds,
+    /// Size and rate of each container's log.
+    pub log: LogConfig,
     /// How guests that compute are stopped (`husk.metering`).
     pub metering: Metering,
 }
@@ -103,7 +105,8 @@ impl Default for NodeLimits {
             memory_qos: MemoryQos::default(),
             evictions: EvictionConfig::default(),
             guest_threads: None,
-            guest_open_files: None,
+            bounds: Bounds::default(),
+            log: LogConfig::default(),
             metering: Metering::Fuel,
         }
     }
@@ -225,7 +228,7 @@ impl LocalNode {
         let engine = Engine::new(EngineConfig {
             workers: number(config.limits.guest_threads).unwrap_or(own.workers),
             metering: config.limits.metering,
-            handles: number(config.limits.guest_open_files).unwrap_or(own.handles),
+            bounds: config.limits.bounds,
             cache_dir: config.cache_dir.clone(),
             cache_bytes: config.images_config.compiled_code_limit,
             compiler: config.images_config.compiler.clone(),
@@ -246,7 +249,7 @@ impl LocalNode {
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(continuation.as_ref().map_or(Instant::ZERO, |before| before.now));
         let began = SystemTime::now() - clock.now().since_epoch();
-        let (logs, watched) = (Logs::default(), notices.downgrade());
+        let (logs, watched) = (Logs::new(config.limits.log), notices.downgrade());
         let (measures, histories) = (Measures::new(clock.now()), Histories::new(clock));
         let metrics = Metrics::new(&node_name, began, measures.clone());
         let short_of = watch::Sender::new(BTreeSet::new());

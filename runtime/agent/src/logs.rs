@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::{InstanceRef, PodUid};
-use husk_engine::{Container, Log};
+use husk_engine::{Container, Log, LogConfig};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::watch;
 
@@ -12,7 +12,10 @@ use crate::pod::container_names;
 
 /// By pod, then by container. Clones are the same.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Logs(Arc<Mutex<HashMap<PodUid, BTreeMap<String, Output>>>>);
+pub(crate) struct Logs {
+    config: LogConfig,
+    outputs: Arc<Mutex<HashMap<PodUid, BTreeMap<String, Output>>>>,
+}
 
 /// The output of a container. Clones are the same.
 #[derive(Clone, Debug, Default)]
@@ -75,13 +78,18 @@ impl Instances {
 }
 
 impl Logs {
+    /// None yet; each will have these bounds.
+    pub(crate) fn new(config: LogConfig) -> Self {
+        Self { config, outputs: Arc::default() }
+    }
+
     /// The logs of a pod; those it had before stay.
     pub(crate) fn of(&self, uid: &PodUid, pod: &Pod) -> BTreeMap<String, Log> {
         let mut all = self.lock();
         let outputs = all.entry(uid.clone()).or_default();
         for name in container_names(pod.spec.as_ref()) {
             if !outputs.contains_key(name) {
-                outputs.insert(name.to_owned(), Output::default());
+                outputs.insert(name.to_owned(), Output { log: Log::new(self.config), instances: watch::Sender::default() });
             }
         }
         outputs.iter().map(|(name, output)| (name.clone(), output.log.clone())).collect()
@@ -119,6 +127,6 @@ impl Logs {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, BTreeMap<String, Output>>> {
         // A map is whole between any two changes.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -72,6 +72,8 @@ pub(crate) struct ContainerUse {
     /// Since it was started.
     pub(crate) cpu: Usage,
     pub(crate) memory: MemoryUse,
+    /// Burnt since it was started.
+    pub(crate) fuel: u64,
     /// Processors that it used between the last two looks.
     pub(crate) cores: f64,
 }
@@ -144,7 +146,7 @@ mod tests {
 
     fn pod(cpu: u64) -> HashMap<PodUid, PodUse> {
         let usage = Usage { cpu: Duration::from_millis(cpu), ..Usage::default() };
-        let container = ContainerUse { name: "app".into(), cpu: usage, memory: MemoryUse::default(), cores: 0.0 };
+        let container = ContainerUse { name: "app".into(), cpu: usage, memory: MemoryUse::default(), fuel: 0, cores: 0.0 };
         let pod = PodUse { pod: Arc::default(), cpu: usage, containers: vec![container] };
         [(PodUid::from("uid"), pod)].into()
     }

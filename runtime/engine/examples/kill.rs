@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, Log};
 
 /// What a guest does once it has said that it is up.
-const GUESTS: [(&str, &str); 12] = [
+const GUESTS: [(&str, &str); 13] = [
     ("endless loop", "(loop $l (br $l))"),
     ("sleep of a year", "(call $sleep)"),
     ("read of an open stdin", "(drop (call $fd_read (i32.const 0) (i32.const 528) (i32.const 1) (i32.const 520)))"),
@@ -44,6 +44,10 @@ const GUESTS: [(&str, &str); 12] = [
         "(drop (table.grow $a (ref.null func) (i32.const 999999))) (drop (table.grow $b (ref.null func) (i32.const 999999)))
          (drop (table.grow $c (ref.null func) (i32.const 999999))) (drop (table.grow $d (ref.null func) (i32.const 999999)))
          (call $sleep)",
+    ),
+    (
+        "random numbers, 64 MB at once",
+        "(drop (memory.grow (i32.const 1000))) (loop $l (drop (call $random (i32.const 4096) (i32.const 65000000))) (br $l))",
     ),
     ("endless random numbers", "(loop $l (drop (call $random (i32.const 4096) (i32.const 60000))) (br $l))"),
 ];

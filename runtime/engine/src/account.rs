@@ -95,6 +95,53 @@ pub struct InUse {
     pub used: u64,
 }
 
+/// Which limits can refuse what is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Claim {
+    /// All of them.
+    Ordinary,
+    /// The container's and the pod's. The node counts it, and grants it however full it is.
+    Assured,
+}
+
+/// Bytes that are counted on an account until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    account: Arc<Account>,
+    claim: Claim,
+    bytes: u64,
+}
+
+impl Charge {
+    /// Of nothing yet.
+    pub(crate) fn new(account: Arc<Account>) -> Self {
+        Self { account, claim: Claim::Ordinary, bytes: 0 }
+    }
+
+    /// One that the node never refuses.
+    pub(crate) fn assured(account: Arc<Account>) -> Self {
+        Self { account, claim: Claim::Assured, bytes: 0 }
+    }
+
+    /// So many from now on; as many as before if that is refused.
+    pub(crate) fn set(&mut self, bytes: u64) -> Result<(), OutOfMemory> {
+        let none = Reservation::default();
+        match bytes.checked_sub(self.bytes) {
+            Some(0) => {}
+            Some(more) => self.account.take_for(more, self.claim, none, none)?,
+            None => self.account.give_back(self.bytes - bytes),
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.account.give_back(self.bytes);
+    }
+}
+
 impl Drop for Account {
     fn drop(&mut self) {
         self.keep(Reservation::default());
@@ -166,11 +213,11 @@ impl Account {
 
     /// Counts what a container asks for, for all above it as well. Upwards only, so that nobody waits for one who waits for him.
     pub(crate) fn take(&self, asked: u64) -> Result<(), OutOfMemory> {
-        self.take_for(asked, Reservation::default(), Reservation::default())
+        self.take_for(asked, Claim::Ordinary, Reservation::default(), Reservation::default())
     }
 
     /// The same for one below, for whom so much was kept before and so much is still to be kept then.
-    fn take_for(&self, asked: u64, before: Reservation, after: Reservation) -> Result<(), OutOfMemory> {
+    fn take_for(&self, asked: u64, claim: Claim, before: Reservation, after: Reservation) -> Result<(), OutOfMemory> {
         let mut held = self.held();
         let Held { limit, used, .. } = *held;
         let total = used.saturating_add(asked);
@@ -181,13 +228,13 @@ impl Account {
         // What is kept softly is for whoever has a claim on what he asks for.
         let has_claim = before.hard + before.soft >= asked;
         let kept = others.hard + if has_claim { 0 } else { others.soft };
-        if total.saturating_add(kept) > limit {
+        if total.saturating_add(kept) > limit && (claim, self.level) != (Claim::Assured, Level::Node) {
             held.refused += 1;
             return Err(OutOfMemory { whose: self.level, limit, used, kept, asked });
         }
         match &self.above {
             Some(above) => {
-                above.take_for(asked, held.left_of_kept(), Held { used: total, ..*held }.left_of_kept())?;
+                above.take_for(asked, claim, held.left_of_kept(), Held { used: total, ..*held }.left_of_kept())?;
             }
             None => held.kept = others.and(after),
         }

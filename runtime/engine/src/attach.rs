@@ -1,5 +1,6 @@
 //! A container's own output: it goes to its log, and to those who are attached.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -107,6 +108,10 @@ async fn pass_on(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
 pub(crate) struct OwnOutput {
     log: Log,
     stream: Stream,
+    /// Bytes that were written to it.
+    written: AtomicU64,
+    /// How often the guest had to wait for the rate of its log.
+    pub(crate) pauses: AtomicU64,
     /// None when the container has ended.
     readers: Mutex<Option<Vec<Reader>>>,
 }
@@ -121,7 +126,7 @@ struct Reader {
 
 impl OwnOutput {
     pub(crate) fn new(log: Log, stream: Stream) -> Self {
-        Self { log, stream, readers: Mutex::new(Some(Vec::new())) }
+        Self { log, stream, written: AtomicU64::new(0), pauses: AtomicU64::new(0), readers: Mutex::new(Some(Vec::new())) }
     }
 
     /// Gives what is written from now on to a reader as well.
@@ -157,10 +162,20 @@ impl Sink for OwnOutput {
         for reader in self.readers().iter().flatten() {
             reader.channel.write(bytes.clone());
         }
+        self.written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.log.write(self.stream, &bytes);
     }
 
+    fn held(&self) -> usize {
+        let for_readers: usize = self.readers().iter().flatten().map(|reader| reader.channel.held()).sum();
+        // What those before it have left in the log is not its own.
+        self.log.bytes(self.stream).min(self.written.load(Ordering::Relaxed).try_into().unwrap_or(usize::MAX)) + for_readers
+    }
+
     fn room(&self) -> Room {
+        if self.log.pause_until().is_some() {
+            return Room::Full;
+        }
         let mut readers = self.readers();
         let Some(readers) = &mut *readers else { return Room::Free };
         // Who has detached doesn't count any more.
@@ -172,6 +187,10 @@ impl Sink for OwnOutput {
     }
 
     async fn ready(&self) {
+        if let Some(until) = self.log.pause_until() {
+            self.pauses.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep_until(until).await;
+        }
         let readers = self.readers().clone();
         for reader in readers.into_iter().flatten() {
             if tokio::time::timeout(PATIENCE, reader.channel.ready()).await.is_err() {
@@ -184,6 +203,22 @@ impl Sink for OwnOutput {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    // spec: RES-06
+    #[tokio::test(start_paused = true)]
+    async fn who_writes_faster_than_the_log_takes_it_waits_and_loses_nothing() {
+        let log = Log::new(crate::LogConfig { rate: 1000, ..Default::default() });
+        let output = OwnOutput::new(log.clone(), Stream::Stdout);
+        let begun = tokio::time::Instant::now();
+        for _ in 0..50 {
+            assert_eq!(output.room(), Room::Free);
+            output.write(format!("{}\n", "x".repeat(99)).into());
+            output.ready().await;
+        }
+        // In virtual time; the bytes of the first second came at once.
+        assert_eq!(tokio::time::Instant::now(), begun + Duration::from_secs(4));
+        assert_eq!((log.lines().len(), output.pauses.load(Ordering::Relaxed)), (50, 40));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_container_does_not_wait_for_ever_for_who_reads_nothing() {

@@ -9,32 +9,27 @@ use bytes::Bytes;
 use husk_core::cpu::{CpuShare, Usage};
 use husk_core::io::Outcome;
 use husk_core::memory::Throttle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
-use crate::account::{Account, InUse, MemoryUse};
-use crate::asked::Asked;
+use crate::account::{InUse, MemoryUse};
 use crate::attach::{Attached, OwnOutput};
 use crate::devices::{ClaimError, Claims, Device};
 use crate::engine::{Engine, Metering};
 use crate::exec::{Exec, Process, Streams};
-use crate::guest::Guest;
-use crate::handles::Lease;
-use crate::image::{DEFAULT_PATH, Image, ImageError, ModuleFile};
+use crate::context::{ExecContext, GuestParts};
+use crate::image::{DEFAULT_PATH, Image, ImageError};
 use crate::last_words::LastWords;
-use crate::limits::Meter;
 use crate::log::{Line, Log, Stream};
 use crate::mount::Mount;
-use crate::net::{Egress, PodAddress, PodNet, Protocol};
+use crate::net::{Egress, PodAddress, Protocol};
 use crate::outcome::Ended;
-use crate::owner::{ActsAs, Owner, OwnerError};
+use crate::owner::{Owner, OwnerError};
 use crate::pod::Pod;
-use crate::program::Program;
 use crate::remove::Scratch;
 use crate::root;
-use crate::signal::{self, Control, Delivery, Pending, UnknownSignal};
+use crate::signal::{self, Control, Delivery, UnknownSignal};
 use crate::stdio::Stdio;
-use crate::turns::Seat;
-use crate::wasi::{self, Setting};
+use crate::wasi;
 
 /// Pieces of standard input that wait until the guest reads them.
 const STDIN_PIECES: usize = 4;
@@ -192,20 +187,6 @@ impl Drop for Inner {
     }
 }
 
-/// What all instances of a container have in common.
-#[derive(Debug)]
-pub(crate) struct ExecContext {
-    pub(crate) engine: Engine,
-    pub(crate) config: ContainerConfig,
-    address: Arc<PodAddress>,
-    memory: Arc<Account>,
-    seat: Seat,
-    devices: Arc<Claims>,
-    acts_as: Option<ActsAs>,
-    pub(crate) ended: watch::Sender<Option<Ended>>,
-    last_words: OnceLock<Vec<u8>>,
-}
-
 impl Container {
     pub(crate) async fn create(engine: Engine, mut config: ContainerConfig, log: Log) -> Result<Self, StartError> {
         complete(&mut config);
@@ -236,6 +217,8 @@ impl Container {
         let devices = std::mem::take(&mut config.devices);
         let devices = Arc::new(Claims::take(devices, engine.threads().clone()).await?);
         let context = Arc::new(ExecContext {
+            fuel: Arc::default(),
+            execs: Arc::new(Semaphore::new(engine.0.bounds.execs.min(Semaphore::MAX_PERMITS))),
             engine,
             config,
             address,
@@ -365,7 +348,7 @@ impl Container {
         &self.0.folders
     }
 
-    /// What its instances hold in linear memories and tables.
+    /// What its instances hold in linear memories and tables, and the host for them.
     pub fn memory(&self) -> MemoryUse {
         self.0.context.memory.usage()
     }
@@ -373,6 +356,16 @@ impl Container {
     /// What its instances have used of the processors.
     pub fn cpu(&self) -> Usage {
         self.0.context.seat.usage()
+    }
+
+    /// Fuel that its instances have burnt; 0 on a node that counts none.
+    pub fn fuel(&self) -> u64 {
+        self.0.context.fuel.load(Ordering::Relaxed)
+    }
+
+    /// Whether it had to wait for the rate of its log since this was asked last.
+    pub fn take_log_throttled(&self) -> bool {
+        [&self.0.stdout, &self.0.stderr].map(|output| output.pauses.swap(0, Ordering::Relaxed)) != [0, 0]
     }
 
     /// Changes what they may use, from now on (RES-11).
@@ -416,7 +409,7 @@ impl Container {
         Exec::start(self.0.context.clone(), command).await
     }
 
-    /// The same with streams, for people.
+    /// The same with streams, for people: [so many](crate::Bounds::execs) at once.
     pub async fn spawn(&self, command: &[String], streams: Streams) -> Result<Process, StartError> {
         Process::start(self.0.context.clone(), command, streams).await
     }
@@ -449,96 +442,6 @@ impl Drop for End {
         let own = std::mem::take(&mut self.own);
         if !own.is_empty() {
             self.context.engine.threads().spawn_blocking(move || drop(own));
-        }
-    }
-}
-
-/// What differs from instance to instance.
-pub(crate) struct GuestParts<'a> {
-    pub(crate) argv: &'a [String],
-    pub(crate) stdio: Stdio,
-    pub(crate) signals: Arc<Pending>,
-    pub(crate) ready: watch::Sender<Option<bool>>,
-}
-
-impl ExecContext {
-    /// The module and `argv` for a command.
-    pub(crate) fn module(&self, command: &[String], args: &[String]) -> (&ModuleFile, Vec<String>) {
-        let path = self.config.env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, path)| path);
-        self.config.image.resolve(command, args, path)
-    }
-
-    /// The data of an instance.
-    pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
-        let wasi = wasi::context(Setting {
-            argv: parts.argv,
-            env: &self.config.env,
-            working_dir: self.config.working_dir.as_deref(),
-            mounts: &self.config.mounts,
-            address: self.config.network.then_some(&self.address),
-            stdio: parts.stdio,
-        })?;
-        Ok(Guest {
-            wasi,
-            meter: Meter::new(self.memory.clone()),
-            handles: Lease::new(self.engine.0.handles.clone()),
-            devices: self.devices.clone(),
-            signals: parts.signals,
-            ready: parts.ready,
-            net: PodNet::new(self.address.clone()),
-        })
-    }
-
-    /// Runs an instance, once it is to begin, until it ends or is stopped. When this returns nothing is left of it.
-    pub(crate) async fn run(
-        &self,
-        program: Arc<Program>,
-        guest: Guest,
-        mut begin: watch::Receiver<bool>,
-        mut stop: watch::Receiver<Option<i32>>,
-    ) -> Ended {
-        let (stopped, ended) = (stop.clone(), self.ended.subscribe());
-        let running = async {
-            if begin.wait_for(|begun| *begun).await.is_err() {
-                // Nobody will start it any more: it was killed.
-                std::future::pending::<()>().await;
-            }
-            let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
-            store.limiter_async(|guest| &mut guest.meter);
-            store.call_hook_async(Asked { stop: stopped, ended });
-            match self.meter(&mut store) {
-                Ok(()) => program.run(&mut store).await,
-                Err(error) => Ended::from_error(&error),
-            }
-        };
-        tokio::select! {
-            // Looked at before each turn of the guest, and by himself when he calls the host.
-            biased;
-            signal = signal::said(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
-            ended = self.seat.run(self.acting(running)) => ended,
-        }
-    }
-
-    /// Sees to it that an instance can be stopped wherever it is.
-    fn meter(&self, store: &mut wasmtime::Store<Guest>) -> wasmtime::Result<()> {
-        match self.engine.0.metering {
-            Metering::Fuel => {
-                store.set_fuel(self.config.fuel_budget.unwrap_or(u64::MAX))?;
-                store.fuel_async_yield_interval(Some(self.engine.0.slice))
-            }
-            Metering::Epochs => {
-                store.set_epoch_deadline(1);
-                store.epoch_deadline_async_yield_and_update(1);
-                Ok(())
-            }
-        }
-    }
-
-    /// Polls an instance as the owner of its files.
-    async fn acting<T>(&self, running: impl Future<Output = T>) -> T {
-        match &self.acts_as {
-            Some(owner) => owner.run(running).await,
-            None => running.await,
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{OnceCell, Semaphore, watch};
 use wasmtime_wasi::{I32Exit, p1, p2};
 
 use crate::account::Account;
+use crate::bounds::Bounds;
 use crate::cache::Cache;
 use crate::compiler::{CodeConfig, Compiler};
 use crate::container::{Container, ContainerConfig, StartError};
@@ -28,7 +29,7 @@ use crate::remove::Scratch;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
 use crate::turns::Turns;
-use crate::{devices, lifecycle, root, sockets};
+use crate::{devices, lifecycle, listing, random, root, sockets};
 
 /// Compiled modules that are kept in memory though no container uses them.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -59,8 +60,8 @@ pub struct EngineConfig {
     pub metering: Metering,
     /// Fuel (about one unit per Wasm instruction) after which a guest is looked at.
     pub slice: u64,
-    /// Files, folders, sockets, streams and timers that an instance may hold open at once; to want more ends it.
-    pub handles: usize,
+    /// What each container may have of what no manifest has a limit for.
+    pub bounds: Bounds,
     /// Address space reserved per linear memory. None is wasmtime's own choice, 4 GiB on 64-bit systems, which saves the
     /// compiled code its bounds checks; give a few MiB where address space is short.
     pub memory_reservation: Option<u64>,
@@ -92,7 +93,7 @@ impl Default for EngineConfig {
             compilers: workers.div_ceil(2),
             metering: Metering::Fuel,
             slice: 200_000,
-            handles: 4096,
+            bounds: Bounds::default(),
             memory_reservation: None,
             stack: 512 * 1024,
         }
@@ -125,6 +126,7 @@ pub(crate) struct Inner {
     pub(crate) wasm: wasmtime::Engine,
     pub(crate) metering: Metering,
     pub(crate) slice: u64,
+    pub(crate) bounds: Bounds,
     ports: Ports,
     linkers: Linkers,
     cache: Option<Arc<Cache>>,
@@ -200,6 +202,7 @@ impl Engine {
             wasm,
             metering: config.metering,
             slice: config.slice.max(1),
+            bounds: config.bounds,
             ports: Ports::default(),
             linkers,
             cache,
@@ -211,7 +214,7 @@ impl Engine {
             programs: Mutex::default(),
             scratch,
             turns,
-            handles: Arc::new(Handles::new(config.handles, open_files)),
+            handles: Arc::new(Handles::new(config.bounds.handles, open_files)),
             memory: Arc::new(Account::of_node(None)),
             threads,
             owners: Owners::default(),
@@ -438,6 +441,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     p2::add_to_linker_async(&mut component)?;
     component.allow_shadowing(true);
     sockets::add_to_linker(&mut component)?;
+    listing::add_to_components(&mut component)?;
     lifecycle::add_to_components(&mut component)?;
     devices::add_to_components(&mut component)?;
 
@@ -448,6 +452,8 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     core.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
         Err(I32Exit(code).into())
     })?;
+    listing::add_to_modules(&mut core)?;
+    random::add_to_modules(&mut core)?;
     lifecycle::add_to_modules(&mut core)?;
     devices::add_to_modules(&mut core)?;
     Ok(Linkers { core, component })

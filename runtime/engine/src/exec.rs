@@ -4,9 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use husk_core::io::Outcome;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
-use crate::container::{ExecContext, GuestParts, StartError};
+use crate::container::StartError;
+use crate::context::{ExecContext, GuestParts};
 use crate::outcome::Ended;
 use crate::signal::{self, Control};
 use crate::stdio::{Channel, Nowhere, Sink, Stdio};
@@ -44,6 +45,13 @@ impl Process {
         command: &[String],
         streams: Streams,
     ) -> Result<Self, StartError> {
+        let place = context.execs.clone().try_acquire_owned().map_err(|_| StartError {
+            reason: "ExecError",
+            message: format!(
+                "exec: {} processes run in this container, which is all that this node allows (husk.guestExecs); end one of them",
+                context.engine.0.bounds.execs
+            ),
+        })?;
         let Streams { stdin, stdout, stderr, tty } = streams;
         let output = |sender: Option<mpsc::Sender<Bytes>>| sender.map(|sender| Arc::new(Channel::new(sender, tty)));
         let stdout = output(stdout);
@@ -63,7 +71,7 @@ impl Process {
         };
         let stdio = Stdio { stdin, stdout: sink(&stdout), stderr: sink(&stderr), is_terminal: tty };
         let threads = context.engine.threads().clone();
-        let process = Self::start_with(context, command, stdio, [stdout.clone(), stderr]).await?;
+        let process = Self::start_with(context, command, stdio, [stdout.clone(), stderr], Some(place)).await?;
         if let Some((keys, lines)) = keys.zip(lines) {
             threads.spawn(terminal::edit(keys, lines, stdout, process.control.clone()));
         }
@@ -76,6 +84,7 @@ impl Process {
         command: &[String],
         stdio: Stdio,
         channels: [Option<Arc<Channel>>; 2],
+        place: Option<OwnedSemaphorePermit>,
     ) -> Result<Self, StartError> {
         if command.is_empty() {
             return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
@@ -101,6 +110,7 @@ impl Process {
                 _ = signal::said(&mut container) => Ended::signal(signal::KILL),
                 outcome = context.run(program, guest, at_once, stopped) => outcome,
             };
+            drop(place);
             ended.send_replace(Some(outcome));
             tokio::select! {
                 // Nobody reads any more.
@@ -154,7 +164,7 @@ impl Exec {
     pub(crate) async fn start(context: Arc<ExecContext>, command: &[String]) -> Result<Self, StartError> {
         let output = Arc::new(Capture::default());
         let stdio = Stdio { stdin: None, stdout: output.clone(), stderr: output.clone(), is_terminal: false };
-        Ok(Self { process: Process::start_with(context, command, stdio, [None, None]).await?, output })
+        Ok(Self { process: Process::start_with(context, command, stdio, [None, None], None).await?, output })
     }
 
     /// Ends it now.
@@ -181,6 +191,10 @@ struct Kept {
 }
 
 impl Sink for Capture {
+    fn held(&self) -> usize {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).bytes.len()
+    }
+
     fn write(&self, bytes: Bytes) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let room = MAX_OUTPUT - kept.bytes.len();

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use wasmtime::{Caller, Extern, Memory};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::{WasiCtxView, WasiView};
 
+use crate::buffers::Buffers;
 use crate::devices::Claims;
 use crate::handles::Lease;
 use crate::limits::Meter;
@@ -18,6 +20,8 @@ pub(crate) struct Guest {
     pub(crate) wasi: WasiP1Ctx,
     /// Its share of the container's memory.
     pub(crate) meter: Meter,
+    /// What the host keeps for it, of the same memory.
+    pub(crate) buffers: Buffers,
     /// What it may hold open.
     pub(crate) handles: Lease,
     /// Signals sent to it.
@@ -34,4 +38,10 @@ impl WasiView for Guest {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         self.wasi.ctx()
     }
+}
+
+/// The memory that the addresses of a core module are in.
+pub(crate) fn memory_of(caller: &mut Caller<'_, Guest>) -> wasmtime::Result<Memory> {
+    let memory = caller.get_export("memory").and_then(Extern::into_memory);
+    memory.ok_or_else(|| wasmtime::Error::msg("the module exports no `memory`"))
 }

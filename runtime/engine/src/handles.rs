@@ -62,14 +62,14 @@ impl Lease {
         Self { of, shared: 0, uncounted: 0 }
     }
 
-    /// Before the guest calls the host, which may put something into its table.
+    /// Before the guest calls the host, which may put something into its table. True if that was counted.
     ///
     /// # Errors
     /// It holds more than it may.
-    pub(crate) fn look(&mut self, table: &mut ResourceTable) -> Result<(), ResourceTableError> {
+    pub(crate) fn look(&mut self, table: &mut ResourceTable) -> Result<bool, ResourceTableError> {
         if let Some(left) = self.uncounted.checked_sub(PER_CALL) {
             self.uncounted = left;
-            return Ok(());
+            return Ok(false);
         }
         table.set_max_capacity(self.of.most);
         let held = table.iter_mut().count();
@@ -80,7 +80,7 @@ impl Lease {
         }
         let allowed = self.of.most.min(ASSURED + self.shared);
         self.uncounted = allowed.checked_sub(held).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
-        Ok(())
+        Ok(true)
     }
 
     fn give_back(&mut self, handles: usize) {
@@ -113,7 +113,7 @@ mod tests {
         }
 
         fn opens(&mut self) -> bool {
-            let opened = self.lease.look(&mut self.table).and_then(|()| self.table.push(()));
+            let opened = self.lease.look(&mut self.table).and_then(|_| self.table.push(()));
             let is_open = opened.is_ok();
             self.held.extend(opened);
             is_open

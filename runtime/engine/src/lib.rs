@@ -24,9 +24,12 @@
 mod account;
 mod asked;
 mod attach;
+mod bounds;
+mod buffers;
 mod cache;
 mod compiler;
 mod container;
+mod context;
 mod devices;
 mod engine;
 mod exec;
@@ -37,6 +40,7 @@ mod image;
 mod last_words;
 mod lifecycle;
 mod limits;
+mod listing;
 mod log;
 mod mount;
 pub mod net;
@@ -46,6 +50,7 @@ mod pod;
 #[cfg(feature = "compile")]
 mod precompile;
 mod program;
+mod random;
 mod remove;
 mod root;
 mod signal;
@@ -62,6 +67,7 @@ mod wasi;
 
 pub use account::{InUse, MemoryUse};
 pub use attach::{Attached, Detached};
+pub use bounds::Bounds;
 pub use compiler::Compiler;
 pub use container::{Container, ContainerConfig, StartError};
 pub use devices::{

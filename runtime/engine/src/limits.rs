@@ -36,6 +36,11 @@ impl Meter {
         Self { account, held: 0 }
     }
 
+    /// Bytes of its memories and tables.
+    pub(crate) fn held(&self) -> u64 {
+        self.held
+    }
+
     /// Counts what is asked for. It stays counted if the growth fails after that: wasmtime reports failures that weren't asked
     /// here as well, so to give back on a report is to give back what the guest still has.
     async fn grow(&mut self, bytes: u64) -> wasmtime::Result<bool> {

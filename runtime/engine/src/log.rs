@@ -2,9 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// What the rate of a log allows in this time may come at once.
+const BURST: Duration = Duration::from_secs(1);
 
 /// Which of a guest's two outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -26,7 +30,7 @@ impl Stream {
 }
 
 /// Bounds of a log. The oldest lines go first.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogConfig {
     /// Bytes of text that are kept.
     pub max_bytes: usize,
@@ -34,11 +38,13 @@ pub struct LogConfig {
     pub max_lines: usize,
     /// Bytes of a line; what is longer is cut into several, all but the last marked `partial`.
     pub max_line: usize,
+    /// Bytes that a guest may write in a second; it waits with what is more.
+    pub rate: u64,
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        Self { max_bytes: 256 * 1024, max_lines: 4096, max_line: 16 * 1024 }
+        Self { max_bytes: 256 * 1024, max_lines: 4096, max_line: 16 * 1024, rate: 8 << 20 }
     }
 }
 
@@ -72,7 +78,10 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Ring {
     lines: VecDeque<Line>,
-    bytes: usize,
+    /// Of the lines of each stream.
+    bytes: [usize; 2],
+    /// When all that was written would have been, at the rate of the log.
+    caught_up: Option<Instant>,
     next: u64,
     open: [Open; 2],
     closed: bool,
@@ -102,6 +111,8 @@ impl Log {
     pub fn write(&self, stream: Stream, bytes: &[u8]) {
         let now = SystemTime::now();
         let mut ring = self.ring();
+        let takes = Duration::from_nanos((bytes.len() as u64).saturating_mul(1_000_000_000) / self.0.config.rate.max(1));
+        ring.caught_up = ring.caught_up.max(Some(Instant::now())).map(|from| from + takes);
         let before = ring.next;
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, ended) = piece.strip_suffix(b"\n").map_or((piece, false), |text| (text, true));
@@ -115,6 +126,16 @@ impl Log {
         if next != before {
             self.0.grown.send_replace(next);
         }
+    }
+
+    /// Until when a guest has to wait before it writes more, if it has to (RES-06).
+    pub(crate) fn pause_until(&self) -> Option<Instant> {
+        self.ring().caught_up?.checked_sub(BURST).filter(|until| *until > Instant::now())
+    }
+
+    /// Bytes of text that are kept of a stream.
+    pub(crate) fn bytes(&self, stream: Stream) -> usize {
+        self.ring().bytes[stream as usize]
     }
 
     /// Ends the lines that were begun: their writer is gone.
@@ -192,13 +213,13 @@ impl Ring {
     fn finish(&mut self, config: &LogConfig, stream: Stream, partial: bool) {
         let open = std::mem::take(&mut self.open[stream as usize]);
         let text: Arc<str> = String::from_utf8_lossy(&open.bytes).into();
-        self.bytes += text.len();
+        self.bytes[stream as usize] += text.len();
         let time = open.since.unwrap_or_else(SystemTime::now);
         self.lines.push_back(Line { seq: self.next, stream, time, text, partial });
         self.next += 1;
-        while self.lines.len() > config.max_lines || (self.bytes > config.max_bytes && self.lines.len() > 1) {
+        while self.lines.len() > config.max_lines || (self.bytes.iter().sum::<usize>() > config.max_bytes && self.lines.len() > 1) {
             if let Some(oldest) = self.lines.pop_front() {
-                self.bytes -= oldest.text.len();
+                self.bytes[oldest.stream as usize] -= oldest.text.len();
             }
         }
     }

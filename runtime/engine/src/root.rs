@@ -21,7 +21,7 @@ use crate::mount::Mount;
 use crate::owner::Owner;
 use crate::remove::{Scratch, remove_tree};
 
-/// Begins the name of an engine's directory; the process id follows.
+/// Begins the name of an engine's directory; the process id and the boot follow.
 const PREFIX: &str = "husk-";
 
 const FOLDER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
@@ -68,13 +68,20 @@ pub(crate) fn scratch(place: Option<&Path>, removed_after: Duration) -> io::Resu
             }
         })?;
     }
-    Scratch::new(&format!("{PREFIX}{}-", std::process::id()), place)
+    Scratch::new(&format!("{PREFIX}{}-{}-", std::process::id(), boot()), place)
 }
 
 /// Whether it is the directory of an engine in a process that doesn't run any more.
 fn is_abandoned(name: &str) -> bool {
-    let process = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse::<u32>().ok());
-    process.is_some_and(|process| !Path::new("/proc").join(process.to_string()).exists())
+    let parts: Vec<&str> = name.strip_prefix(PREFIX).unwrap_or_default().split('-').collect();
+    // A board gives out the same ids of processes each time it starts.
+    let is_of_another_boot = matches!(parts[..], [_, its, _] if its != boot());
+    parts[0].parse::<u32>().is_ok() && (is_of_another_boot || !Path::new("/proc").join(parts[0]).exists())
+}
+
+/// Tells this start of the machine from others.
+fn boot() -> String {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().chars().take(8).collect()
 }
 
 /// Adds the root directory to a container's mounts, unless one of them is the root, and makes the working directory. The answer
@@ -182,4 +189,17 @@ fn writable(config: &mut ContainerConfig, folder: &Path, guest: &str) -> io::Res
 /// A path below a root, whatever `..` is in it.
 pub(crate) fn inside(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_of_another_boot_is_abandoned_whoever_has_its_number_now() {
+        let name = |boot: &str| format!("{PREFIX}{}-{boot}-AbCdEf", std::process::id());
+        assert!(is_abandoned(&name("earlier")));
+        assert!(!is_abandoned(&name(&boot())));
+        assert!(!is_abandoned("husk-of-somebody-else") && !is_abandoned("other"));
+    }
 }

@@ -19,11 +19,15 @@ use crate::net::{Egress, PodNet, Protocol, Refused};
 
 /// Ports below are root's.
 const FIRST_UNPRIVILEGED: u16 = 1024;
+/// Calls that may wait for a listener, each with a buffer in the kernel.
+const BACKLOG: u64 = 128;
 
 /// wasmtime-wasi's sockets and what the pod makes of them.
 struct Sockets<'a> {
     inner: WasiSocketsCtxView<'a>,
     net: &'a mut PodNet,
+    /// The largest size of a buffer that the kernel is told: it keeps twice as much, and more without end where it is told none.
+    buffer: u64,
 }
 
 struct HasSockets;
@@ -43,7 +47,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 
 fn sockets(guest: &mut Guest) -> Sockets<'_> {
     let WasiCtxView { ctx, table } = guest.wasi.ctx();
-    Sockets { inner: WasiSocketsCtxView { ctx: ctx.sockets(), table }, net: &mut guest.net }
+    Sockets { inner: WasiSocketsCtxView { ctx: ctx.sockets(), table }, net: &mut guest.net, buffer: guest.buffers.socket / 2 }
 }
 
 impl From<Refused> for SocketError {
@@ -145,6 +149,9 @@ impl network::HostNetwork for Sockets<'_> {
 impl tcp_create_socket::Host for Sockets<'_> {
     fn create_tcp_socket(&mut self, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
         let socket = tcp_create_socket::Host::create_tcp_socket(&mut self.inner, IpAddressFamily::Ipv4)?;
+        // Connections that a listener accepts have its sizes.
+        tcp::HostTcpSocket::set_receive_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
+        tcp::HostTcpSocket::set_send_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         self.made(socket.rep(), family);
         Ok(socket)
     }
@@ -153,6 +160,8 @@ impl tcp_create_socket::Host for Sockets<'_> {
 impl udp_create_socket::Host for Sockets<'_> {
     async fn create_udp_socket(&mut self, family: IpAddressFamily) -> SocketResult<Resource<UdpSocket>> {
         let socket = udp_create_socket::Host::create_udp_socket(&mut self.inner, IpAddressFamily::Ipv4).await?;
+        udp::HostUdpSocket::set_receive_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
+        udp::HostUdpSocket::set_send_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         self.made(socket.rep(), family);
         Ok(socket)
     }
@@ -202,6 +211,15 @@ macro_rules! delegate {
     ($host:path, $socket:ty: $($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
         $(fn $name(&mut self, this: Resource<$socket>, $($argument: $type),*) -> $result {
             <WasiSocketsCtxView<'_> as $host>::$name(&mut self.inner, this, $($argument),*)
+        })*
+    };
+}
+
+/// Methods that set the size of a buffer, which WASI lets a host cut down in silence.
+macro_rules! bounded {
+    ($host:path, $socket:ty: $($name:ident),*) => {
+        $(fn $name(&mut self, this: Resource<$socket>, bytes: u64) -> SocketResult<()> {
+            <WasiSocketsCtxView<'_> as $host>::$name(&mut self.inner, this, bytes.min(self.buffer))
         })*
     };
 }
@@ -276,12 +294,17 @@ impl tcp::HostTcpSocket for Sockets<'_> {
         tcp::HostTcpSocket::drop(&mut self.inner, this)
     }
 
+    fn set_listen_backlog_size(&mut self, this: Resource<TcpSocket>, calls: u64) -> SocketResult<()> {
+        tcp::HostTcpSocket::set_listen_backlog_size(&mut self.inner, this, calls.min(BACKLOG))
+    }
+
+    bounded! { tcp::HostTcpSocket, TcpSocket: set_receive_buffer_size, set_send_buffer_size }
+
     delegate! { tcp::HostTcpSocket, TcpSocket:
         finish_bind() -> SocketResult<()>;
         finish_connect() -> SocketResult<(Resource<DynInputStream>, Resource<DynOutputStream>)>;
         finish_listen() -> SocketResult<()>;
         is_listening() -> wasmtime::Result<bool>;
-        set_listen_backlog_size(value: u64) -> SocketResult<()>;
         keep_alive_enabled() -> SocketResult<bool>;
         set_keep_alive_enabled(value: bool) -> SocketResult<()>;
         keep_alive_idle_time() -> SocketResult<u64>;
@@ -293,9 +316,7 @@ impl tcp::HostTcpSocket for Sockets<'_> {
         hop_limit() -> SocketResult<u8>;
         set_hop_limit(value: u8) -> SocketResult<()>;
         receive_buffer_size() -> SocketResult<u64>;
-        set_receive_buffer_size(value: u64) -> SocketResult<()>;
         send_buffer_size() -> SocketResult<u64>;
-        set_send_buffer_size(value: u64) -> SocketResult<()>;
         subscribe() -> wasmtime::Result<Resource<DynPollable>>;
         shutdown(how: ShutdownType) -> SocketResult<()>;
     }
@@ -361,13 +382,13 @@ impl udp::HostUdpSocket for Sockets<'_> {
         udp::HostUdpSocket::drop(&mut self.inner, this)
     }
 
+    bounded! { udp::HostUdpSocket, UdpSocket: set_receive_buffer_size, set_send_buffer_size }
+
     delegate! { udp::HostUdpSocket, UdpSocket:
         unicast_hop_limit() -> SocketResult<u8>;
         set_unicast_hop_limit(value: u8) -> SocketResult<()>;
         receive_buffer_size() -> SocketResult<u64>;
-        set_receive_buffer_size(value: u64) -> SocketResult<()>;
         send_buffer_size() -> SocketResult<u64>;
-        set_send_buffer_size(value: u64) -> SocketResult<()>;
         subscribe() -> wasmtime::Result<Resource<DynPollable>>;
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -34,6 +35,9 @@ pub(crate) trait Sink: Send + Sync + 'static {
     /// Takes output, whether there is room for it or not.
     fn write(&self, bytes: Bytes);
 
+    /// Bytes of the output that it keeps in memory.
+    fn held(&self) -> usize;
+
     /// Whether there is room.
     fn room(&self) -> Room {
         Room::Free
@@ -59,6 +63,10 @@ pub(crate) struct Nowhere;
 
 impl Sink for Nowhere {
     fn write(&self, _: Bytes) {}
+
+    fn held(&self) -> usize {
+        0
+    }
 }
 
 /// Output that somebody reads. Nothing of it is lost while they do, and only what was written before the guest could know that
@@ -68,11 +76,13 @@ pub(crate) struct Channel {
     sender: mpsc::Sender<Bytes>,
     is_terminal: bool,
     waiting: Mutex<VecDeque<Bytes>>,
+    /// Bytes of the largest piece: a channel says how many are in it, and no more.
+    largest: AtomicUsize,
 }
 
 impl Channel {
     pub(crate) fn new(sender: mpsc::Sender<Bytes>, is_terminal: bool) -> Self {
-        Self { sender, is_terminal, waiting: Mutex::default() }
+        Self { sender, is_terminal, waiting: Mutex::default(), largest: AtomicUsize::new(0) }
     }
 
     /// Waits until all is in the channel, or nobody reads any more.
@@ -87,6 +97,7 @@ impl Channel {
 
     /// Takes bytes as they are.
     pub(crate) fn write_raw(&self, bytes: Bytes) {
+        self.largest.fetch_max(bytes.len(), Ordering::Relaxed);
         let mut waiting = self.waiting();
         waiting.push_back(bytes);
         while let Some(bytes) = waiting.pop_front() {
@@ -107,6 +118,11 @@ impl Channel {
 impl Sink for Channel {
     fn write(&self, bytes: Bytes) {
         self.write_raw(if self.is_terminal { terminal::shown(&bytes) } else { bytes });
+    }
+
+    fn held(&self) -> usize {
+        let sent = self.sender.max_capacity() - self.sender.capacity();
+        sent * self.largest.load(Ordering::Relaxed) + self.waiting().iter().map(Bytes::len).sum::<usize>()
     }
 
     fn room(&self) -> Room {
@@ -159,6 +175,10 @@ impl Pollable for OutputWriter {
 
 impl OutputStream for OutputWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
+        // Nobody else holds a component to what `check_write` has said.
+        if bytes.len() > WRITE_PERMIT {
+            return Err(StreamError::trap("more was written than check-write permits"));
+        }
         if !bytes.is_empty() {
             self.0.write(bytes);
         }

@@ -34,7 +34,7 @@ pub(crate) struct MountError {
 /// The context of an instance, for modules and components alike.
 pub(crate) fn context(setting: Setting<'_>) -> Result<WasiP1Ctx, MountError> {
     let mut builder = WasiCtxBuilder::new();
-    builder.args(setting.argv).envs(setting.env);
+    builder.args(setting.argv).envs(setting.env).max_random_size(crate::random::MOST);
     if let Some(directory) = setting.working_dir {
         builder.initial_cwd(directory);
     }

@@ -9,6 +9,7 @@ mod servers;
 
 mod bad_pods;
 mod bad_requests;
+mod bounds;
 mod bundles;
 mod client;
 mod clocks;

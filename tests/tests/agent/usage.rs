@@ -60,6 +60,7 @@ fn top_shows_what_pods_and_the_node_use() {
         line.unwrap_or_else(|| panic!("no {name} in\n{text}")).parse().expect("a number")
     };
     assert!(figure("container_cpu_usage_seconds_total") > 0.5);
+    assert!(figure("husk_container_fuel_total") > 1e6);
     let (periods, throttled) =
         (figure("container_cpu_cfs_periods_total"), figure("container_cpu_cfs_throttled_periods_total"));
     assert!(throttled > 0.0 && throttled <= periods);

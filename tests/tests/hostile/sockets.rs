@@ -14,7 +14,7 @@ const REFUSED: i64 = 14;
 const ABORTED: i64 = 134;
 
 /// What the guest in Rust tries.
-fn intruder(name: &'static str, arguments: &str) -> Attack {
+pub(crate) fn intruder(name: &'static str, arguments: &str) -> Attack {
     Attack::new(name, Guest::Intruder(arguments.split(' ').map(str::to_owned).collect()))
 }
 

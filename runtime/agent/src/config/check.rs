@@ -43,6 +43,8 @@ impl AgentConfiguration {
             return Err(format!("userNamespaces.idsPerPod: must be a multiple of {IDS_PER_POD}"));
         }
         self.evictions()?;
+        self.bounds()?;
+        self.log()?;
         self.husk.devices.check()?;
         if self.max_pods == Some(0) {
             return Err("maxPods: must be at least 1".into());

@@ -164,3 +164,16 @@ fn mistakes_are_named() {
         assert!(error.contains(said), "{text}: {error}");
     }
 }
+
+#[test]
+fn a_bound_that_makes_no_sense_is_named() {
+    for (text, expected) in [
+        ("containerLogMaxSize: 10Gi", "containerLogMaxSize: 10Gi must be from 4Ki to 1Gi"),
+        ("husk: {containerLogRate: '0'}", "husk.containerLogRate: 0 must be"),
+        ("husk: {guestSocketBuffer: -64Ki}", "husk.guestSocketBuffer: -64Ki must be"),
+        ("husk: {guestArgumentsSize: much}", "husk.guestArgumentsSize: "),
+    ] {
+        let error = AgentConfiguration::parse(text).expect_err(text);
+        assert!(error.starts_with(expected), "{error}");
+    }
+}

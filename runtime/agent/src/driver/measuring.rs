@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 
+use husk_core::Input;
 use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::Container;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::{Driver, Slot};
+use super::{Answer, Driver, Slot};
 use crate::measures::{ContainerUse, PERIOD, PodUse};
 
 /// When to look.
@@ -39,8 +40,17 @@ impl Driver {
                 name: instance.container.to_string(),
                 cpu: container.cpu(),
                 memory: container.memory(),
+                fuel: container.fuel(),
                 cores: 0.0,
             });
+            if container.take_log_throttled() {
+                let message = format!(
+                    "Container writes more than {} bytes a second to its log, and is kept waiting (husk.containerLogRate)",
+                    self.config.limits.log.rate
+                );
+                let remark = Input::Remark { instance: instance.clone(), reason: "LogThrottled".into(), message };
+                let _ = self.answer.send(Answer::Fact(remark));
+            }
         }
         pods.values_mut().for_each(|pod| pod.containers.sort_unstable_by(|one, other| one.name.cmp(&other.name)));
         self.measures.take(self.now(), pods);

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use wasmtime::component::Resource;
-use wasmtime::{Caller, Extern, Memory};
+use wasmtime::{Caller, Memory};
 use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::p2::Pollable as _;
 
 use super::bindings::{claims, gpio, i2c, pwm, serial, spi};
 use super::gpio::{InPin, OutPin, Watch};
 use super::{adc, i2c as i2c_bus, pwm as pwm_channel, serial as serial_port, spi as spi_device};
-use crate::guest::Guest;
+use crate::guest::{Guest, memory_of};
 
 /// Module name of the imports.
 const MODULE: &str = "husk:devices";
@@ -165,8 +165,7 @@ const MOST_BYTES: u64 = 1 << 20;
 
 impl Call<'_> {
     fn memory(&mut self) -> Result<Memory, Wrong> {
-        let memory = self.0.get_export("memory").and_then(Extern::into_memory);
-        memory.ok_or_else(|| Wrong::Trap(wasmtime::Error::msg("it exports no memory that devices could be told in")))
+        memory_of(&mut self.0).map_err(Wrong::Trap)
     }
 
     fn bytes(&mut self, at: i32, length: u32) -> Result<&mut [u8], Wrong> {

@@ -18,6 +18,7 @@ use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
 
 use super::{ErrorCode, IpAddressFamily, Network, SocketResult, Sockets, TcpSocket, sockets, udp};
 use crate::account::Account;
+use crate::buffers::Buffers;
 use crate::devices::Claims;
 use crate::guest::Guest;
 use crate::handles::{Handles, Lease};
@@ -36,17 +37,20 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         egress: Egress::Deny,
         ports: ports.clone(),
     });
+    let stdio = Stdio { stdin: None, stdout: Arc::new(Nowhere), stderr: Arc::new(Nowhere), is_terminal: false };
+    let buffers = Buffers::new(Arc::new(Account::of_node(None)), crate::Bounds::default().socket_buffer, &stdio);
     let wasi = wasi::context(Setting {
         argv: &[],
         env: &[],
         working_dir: None,
         mounts: &[],
         address: Some(&address),
-        stdio: Stdio { stdin: None, stdout: Arc::new(Nowhere), stderr: Arc::new(Nowhere), is_terminal: false },
+        stdio,
     })
     .expect("context");
     Guest {
         wasi,
+        buffers,
         meter: Meter::new(Arc::new(Account::of_node(None))),
         handles: Lease::new(Arc::new(Handles::new(100, 0))),
         signals: Arc::new(Pending::default()),

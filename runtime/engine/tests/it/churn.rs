@@ -34,9 +34,9 @@ fn held() -> Held {
 
 // spec: RES-06
 #[test]
-fn a_thousand_instances_that_leak_all_they_have_leave_nothing() {
+fn ten_thousand_instances_that_leak_all_they_have_leave_nothing() {
     // A process of its own: what other tests hold is not counted.
-    let name = "churn::a_thousand_instances_that_leak_all_they_have_leave_nothing";
+    let name = "churn::ten_thousand_instances_that_leak_all_they_have_leave_nothing";
     if std::env::var_os(ALONE).is_none() {
         let mut command = Command::new(std::env::current_exe().expect("tests have a path"));
         let output = command.args([name, "--exact"]).env(ALONE, "yes").output().expect("it starts");
@@ -44,7 +44,7 @@ fn a_thousand_instances_that_leak_all_they_have_leave_nothing() {
         assert!(output.status.success() && said.contains("1 passed"), "{said}");
         return;
     }
-    let rounds = std::env::var(ROUNDS).ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(400);
+    let rounds = std::env::var(ROUNDS).ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(3334);
     tokio::runtime::Runtime::new().expect("a runtime").block_on(churn(rounds));
 }
 
@@ -65,7 +65,7 @@ async fn churn(rounds: u32) {
         }
     };
     // What stays for good after the first ones, as threads and arenas do, is no leak.
-    for _ in 0..rounds / 4 {
+    for _ in 0..rounds / 20 {
         round().await;
     }
     let before = held();
@@ -86,7 +86,7 @@ async fn churn(rounds: u32) {
     assert!(now.memory <= before.memory + GROWTH, "{before:?}, then {now:?}");
 }
 
-/// Opens the same file a hundred times, and ends.
+/// Opens the same file ten times, and ends.
 const LEAKS: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open"
         (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
@@ -97,4 +97,4 @@ const LEAKS: &str = r#"(module
             (if (call $open (i32.const 3) (i32.const 0) (i32.const 0) (i32.const 4) (i32.const 1)
                 (i64.const 66) (i64.const 0) (i32.const 0) (i32.const 64)) (then unreachable))
             (local.set $n (i32.add (local.get $n) (i32.const 1)))
-            (br_if $again (i32.lt_u (local.get $n) (i32.const 100))))))"#;
+            (br_if $again (i32.lt_u (local.get $n) (i32.const 10))))))"#;

@@ -34,7 +34,7 @@ async fn output_is_kept_with_stream_and_time() {
 
 #[tokio::test]
 async fn the_oldest_lines_go_first() {
-    let log = Log::new(LogConfig { max_bytes: 100, max_lines: 3, max_line: 40 });
+    let log = Log::new(LogConfig { max_bytes: 100, max_lines: 3, max_line: 40, ..LogConfig::default() });
     for line in 0..10 {
         log.write(Stream::Stdout, format!("line {line}\n").as_bytes());
     }

@@ -1,4 +1,4 @@
-//! Tries what a guest should not get by its sockets, for the tests of hostile guests. It exits with the error that it got.
+//! Tries what a guest should not get by its sockets and folders, for the tests of hostile guests. It exits with the error that it got.
 
 use std::io::{self, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
@@ -34,7 +34,10 @@ fn attempt(words: &[&str]) -> io::Result<()> {
             hoard.map(drop)
         }
         ["hoard-calls"] => hoard_calls(),
-        ["deaf"] => deaf(),
+        ["deaf"] => deaf(20),
+        ["hoard-buffers"] => deaf(500),
+        ["hoard-listings"] => listings(std::mem::forget),
+        ["list"] => listings(drop),
         ["flood"] => flood(),
         ["churn"] => churn(),
         ["names"] => {
@@ -56,20 +59,36 @@ fn hoard_calls() -> io::Result<()> {
 }
 
 /// Writes to somebody who never reads, until nothing more goes in.
-fn deaf() -> io::Result<()> {
+fn deaf(connections: usize) -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     let mut pairs = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..connections {
         let mut caller = TcpStream::connect(listener.local_addr()?)?;
         caller.set_nonblocking(true)?;
         let (callee, _) = listener.accept()?;
-        while caller.write(&[7; 65536]).is_ok() {}
+        let taken: usize = std::iter::from_fn(|| caller.write(&[7; 65536]).ok()).sum();
+        if taken > 256 << 10 {
+            return Err(io::Error::other(format!("one connection holds {taken} bytes")));
+        }
         pairs.push((caller, callee));
     }
     println!("full");
     loop {
         std::thread::sleep(Duration::from_secs(3600));
     }
+}
+
+/// Begins to list a big folder, again and again.
+fn listings(then: fn(std::fs::ReadDir)) -> io::Result<()> {
+    for number in 0..1000 {
+        std::fs::File::create(format!("/tmp/{number:0200}"))?;
+    }
+    (0..200).try_for_each(|_| {
+        let mut listing = std::fs::read_dir("/tmp")?;
+        listing.nth(3);
+        then(listing);
+        Ok(())
+    })
 }
 
 /// Sends datagrams to itself, which it never takes.

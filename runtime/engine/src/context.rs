@@ -1,0 +1,148 @@
+//! What the instances of a container share, and how one of them is made and run.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::{Semaphore, watch};
+
+use crate::account::Account;
+use crate::asked::Asked;
+use crate::buffers::Buffers;
+use crate::container::{ContainerConfig, StartError};
+use crate::devices::Claims;
+use crate::engine::{Engine, Metering};
+use crate::guest::Guest;
+use crate::handles::Lease;
+use crate::image::{DEFAULT_PATH, ModuleFile};
+use crate::limits::Meter;
+use crate::net::{PodAddress, PodNet};
+use crate::outcome::Ended;
+use crate::owner::ActsAs;
+use crate::program::Program;
+use crate::signal::{self, Pending};
+use crate::stdio::Stdio;
+use crate::turns::Seat;
+use crate::wasi::{self, Setting};
+
+/// What all instances of a container have in common.
+#[derive(Debug)]
+pub(crate) struct ExecContext {
+    pub(crate) engine: Engine,
+    pub(crate) config: ContainerConfig,
+    pub(crate) address: Arc<PodAddress>,
+    pub(crate) memory: Arc<Account>,
+    pub(crate) seat: Seat,
+    pub(crate) devices: Arc<Claims>,
+    pub(crate) acts_as: Option<ActsAs>,
+    pub(crate) ended: watch::Sender<Option<Ended>>,
+    pub(crate) last_words: OnceLock<Vec<u8>>,
+    /// Fuel that they have burnt.
+    pub(crate) fuel: Arc<AtomicU64>,
+    /// Places for processes of people.
+    pub(crate) execs: Arc<Semaphore>,
+}
+
+/// What differs from instance to instance.
+pub(crate) struct GuestParts<'a> {
+    pub(crate) argv: &'a [String],
+    pub(crate) stdio: Stdio,
+    pub(crate) signals: Arc<Pending>,
+    pub(crate) ready: watch::Sender<Option<bool>>,
+}
+
+impl ExecContext {
+    /// The module and `argv` for a command.
+    pub(crate) fn module(&self, command: &[String], args: &[String]) -> (&ModuleFile, Vec<String>) {
+        let path = self.config.env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, path)| path);
+        self.config.image.resolve(command, args, path)
+    }
+
+    /// The data of an instance.
+    pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
+        let bounds = &self.engine.0.bounds;
+        let words = parts.argv.iter().chain(self.config.env.iter().flat_map(|(name, value)| [name, value]));
+        let bytes: usize = words.map(|word| word.len() + 1).sum();
+        if bytes > bounds.arguments {
+            let message = format!(
+                "argument list too long: arguments and environment have {bytes} bytes, and this node allows {} \
+                 (husk.guestArgumentsSize); put what is big into a volume",
+                bounds.arguments
+            );
+            return Err(StartError { reason: "CreateContainerError", message });
+        }
+        let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio);
+        let wasi = wasi::context(Setting {
+            argv: parts.argv,
+            env: &self.config.env,
+            working_dir: self.config.working_dir.as_deref(),
+            mounts: &self.config.mounts,
+            address: self.config.network.then_some(&self.address),
+            stdio: parts.stdio,
+        })?;
+        Ok(Guest {
+            wasi,
+            buffers,
+            meter: Meter::new(self.memory.clone()),
+            handles: Lease::new(self.engine.0.handles.clone()),
+            devices: self.devices.clone(),
+            signals: parts.signals,
+            ready: parts.ready,
+            net: PodNet::new(self.address.clone()),
+        })
+    }
+
+    /// Runs an instance, once it is to begin, until it ends or is stopped. When this returns nothing is left of it.
+    pub(crate) async fn run(
+        &self,
+        program: Arc<Program>,
+        guest: Guest,
+        mut begin: watch::Receiver<bool>,
+        mut stop: watch::Receiver<Option<i32>>,
+    ) -> Ended {
+        let (stopped, ended) = (stop.clone(), self.ended.subscribe());
+        let running = async {
+            if begin.wait_for(|begun| *begun).await.is_err() {
+                // Nobody will start it any more: it was killed.
+                std::future::pending::<()>().await;
+            }
+            let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
+            store.limiter_async(|guest| &mut guest.meter);
+            let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
+            store.call_hook_async(Asked { stop: stopped, ended, fuel_left: fuel.into(), fuel_burnt: self.fuel.clone() });
+            match self.meter(&mut store, fuel) {
+                Ok(()) => program.run(&mut store).await,
+                Err(error) => Ended::from_error(&error),
+            }
+        };
+        tokio::select! {
+            // Looked at before each turn of the guest, and by himself when he calls the host.
+            biased;
+            signal = signal::said(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
+            ended = self.seat.run(self.acting(running)) => ended,
+        }
+    }
+
+    /// Sees to it that an instance can be stopped wherever it is.
+    fn meter(&self, store: &mut wasmtime::Store<Guest>, fuel: u64) -> wasmtime::Result<()> {
+        match self.engine.0.metering {
+            Metering::Fuel => {
+                store.set_fuel(fuel)?;
+                store.fuel_async_yield_interval(Some(self.engine.0.slice))
+            }
+            Metering::Epochs => {
+                store.set_epoch_deadline(1);
+                store.epoch_deadline_async_yield_and_update(1);
+                Ok(())
+            }
+        }
+    }
+
+    /// Polls an instance as the owner of its files.
+    async fn acting<T>(&self, running: impl Future<Output = T>) -> T {
+        match &self.acts_as {
+            Some(owner) => owner.run(running).await,
+            None => running.await,
+        }
+    }
+}
+

@@ -1,0 +1,60 @@
+//! Listings of folders. wasmtime-wasi reads all of a folder into memory at once, and a guest can make one as big as it likes: so that is
+//! counted before it is read (RES-04).
+
+use wasmtime::component::Resource;
+use wasmtime::{AsContextMut as _, Caller, StoreContextMut};
+use wasmtime_wasi::filesystem::WasiFilesystemView as _;
+use wasmtime_wasi::p1::wasi_snapshot_preview1::{self as p1, WasiSnapshotPreview1 as _};
+use wasmtime_wasi::p2::bindings::filesystem::types::{Descriptor, HostDescriptor as _};
+use wiggle::GuestMemory;
+
+use crate::guest::{Guest, memory_of};
+
+/// As wasmtime-wasi names it. With another version nothing would be replaced, which the tests of hostile guests see.
+const INTERFACE: &str = "wasi:filesystem/types@0.2.12";
+
+/// Bytes of a listing for each that a folder says it has: an entry has a name and a little more on the disk, a string and its
+/// allocation here.
+const PER_BYTE: u64 = 4;
+
+/// Takes the place of wasmtime-wasi's `read-directory`.
+pub(crate) fn add_to_components(linker: &mut wasmtime::component::Linker<Guest>) -> wasmtime::Result<()> {
+    linker.instance(INTERFACE)?.func_wrap_async(
+        "[method]descriptor.read-directory",
+        |mut store: StoreContextMut<'_, Guest>, (folder,): (Resource<Descriptor>,)| {
+            Box::new(async move {
+                let Guest { wasi, buffers, .. } = store.data_mut();
+                let size = wasi.filesystem().stat(Resource::new_borrow(folder.rep())).await.map_or(0, |stat| stat.size);
+                let charge = buffers.take(size.saturating_mul(PER_BYTE))?;
+                Ok((match wasi.filesystem().read_directory(folder).await {
+                    Ok(listing) => {
+                        buffers.keep(listing.rep(), charge);
+                        Ok(listing)
+                    }
+                    Err(error) => Err(error.downcast()?),
+                },))
+            })
+        },
+    )
+}
+
+/// Takes the place of wasmtime-wasi's `fd_readdir`, whose listing is gone when it returns.
+pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
+    linker.func_wrap_async(
+        "wasi_snapshot_preview1",
+        "fd_readdir",
+        |mut caller: Caller<'_, Guest>, (fd, buffer, length, cookie, used): (i32, i32, i32, i64, i32)| {
+            Box::new(async move {
+                let fuel = caller.as_context_mut().hostcall_fuel();
+                let (memory, Guest { wasi, buffers, .. }) = memory_of(&mut caller)?.data_and_store_mut(&mut caller);
+                let mut memory = GuestMemory::Unshared(memory);
+                wasi.set_hostcall_fuel(fuel);
+                let stat = wasi.fd_filestat_get(&mut memory, fd.into()).await.ok();
+                let folder = stat.filter(|stat| stat.filetype == wasmtime_wasi::p1::types::Filetype::Directory);
+                let _charge = buffers.take(folder.map_or(0, |stat| stat.size).saturating_mul(PER_BYTE))?;
+                p1::fd_readdir(wasi, &mut memory, fd, buffer, length, cookie, used).await
+            })
+        },
+    )?;
+    Ok(())
+}
