@@ -48,7 +48,38 @@ async fn main() -> Result<(), Error> {
         let sums: Vec<f64> = used.chunks(each).map(|of_one| of_one.iter().sum()).collect();
         println!("  {each} of each on {threads} threads: 1 : {:.3} : {:.3}", sums[1] / sums[0], sums[2] / sums[0]);
     }
+    println!(
+        "work of {} guests against that with the defaults, medians of 5 in turns (least to most)",
+        OTHERS * processors
+    );
+    let slice = EngineConfig::default().slice;
+    for (slice, workers) in [(slice / 10, processors), (slice * 10, processors), (slice, 1), (slice, processors * 2)] {
+        let mut ratios = Vec::new();
+        for _ in 0..5 {
+            let other = work(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * processors).await?;
+            ratios.push(other / work(EngineConfig::default(), OTHERS * processors).await?);
+        }
+        ratios.sort_by(f64::total_cmp);
+        println!(
+            "  slices of {slice:>7} on {workers} threads: {:.2} ({:.2} to {:.2})",
+            ratios[2], ratios[0], ratios[4]
+        );
+    }
     Ok(())
+}
+
+/// Fuel that so many guests burn in a second.
+async fn work(config: EngineConfig, guests: usize) -> Result<f64, Error> {
+    let (engine, file) = (Engine::new(config)?, tempfile::NamedTempFile::new()?);
+    fs::write(file.path(), LOOP)?;
+    let mut all = Vec::new();
+    for _ in 0..guests {
+        all.push(engine.start(ContainerConfig::new(Image::open(file.path())?), Log::default()).await?);
+    }
+    let burnt = || all.iter().map(Container::fuel).sum::<u64>();
+    let (before, begun) = (burnt(), Instant::now());
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    Ok((burnt() - before) as f64 / begun.elapsed().as_secs_f64())
 }
 
 fn bench(workers: usize) -> Result<Engine, Error> {

@@ -42,9 +42,9 @@ impl CallHookHandler<Guest> for Asked {
             let burnt = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);
             self.fuel_burnt.fetch_add(burnt, Ordering::Relaxed);
         }
-        let Guest { handles, wasi, buffers, meter, .. } = store.data_mut();
+        let Guest { handles, wasi, buffers, meter, net, .. } = store.data_mut();
         if handles.look(wasi.ctx().table)? {
-            buffers.count(wasi.ctx().table)?;
+            buffers.count(wasi.ctx().table, net)?;
         }
         let copied = (meter.held() + COPIED_BEYOND).min(MOST_COPIED);
         store.set_hostcall_fuel(copied as usize);

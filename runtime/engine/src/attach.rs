@@ -126,7 +126,13 @@ struct Reader {
 
 impl OwnOutput {
     pub(crate) fn new(log: Log, stream: Stream) -> Self {
-        Self { log, stream, written: AtomicU64::new(0), pauses: AtomicU64::new(0), readers: Mutex::new(Some(Vec::new())) }
+        Self {
+            log,
+            stream,
+            written: AtomicU64::new(0),
+            pauses: AtomicU64::new(0),
+            readers: Mutex::new(Some(Vec::new())),
+        }
     }
 
     /// Gives what is written from now on to a reader as well.
@@ -169,7 +175,8 @@ impl Sink for OwnOutput {
     fn held(&self) -> usize {
         let for_readers: usize = self.readers().iter().flatten().map(|reader| reader.channel.held()).sum();
         // What those before it have left in the log is not its own.
-        self.log.bytes(self.stream).min(self.written.load(Ordering::Relaxed).try_into().unwrap_or(usize::MAX)) + for_readers
+        self.log.bytes(self.stream).min(self.written.load(Ordering::Relaxed).try_into().unwrap_or(usize::MAX))
+            + for_readers
     }
 
     fn room(&self) -> Room {

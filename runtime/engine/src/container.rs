@@ -13,10 +13,10 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::account::{InUse, MemoryUse};
 use crate::attach::{Attached, OwnOutput};
+use crate::context::{ExecContext, GuestParts};
 use crate::devices::{ClaimError, Claims, Device};
 use crate::engine::{Engine, Metering};
 use crate::exec::{Exec, Process, Streams};
-use crate::context::{ExecContext, GuestParts};
 use crate::image::{DEFAULT_PATH, Image, ImageError};
 use crate::last_words::LastWords;
 use crate::log::{Line, Log, Stream};

@@ -108,7 +108,12 @@ impl ExecContext {
             let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
             store.limiter_async(|guest| &mut guest.meter);
             let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
-            store.call_hook_async(Asked { stop: stopped, ended, fuel_left: fuel.into(), fuel_burnt: self.fuel.clone() });
+            store.call_hook_async(Asked {
+                stop: stopped,
+                ended,
+                fuel_left: fuel.into(),
+                fuel_burnt: self.fuel.clone(),
+            });
             match self.meter(&mut store, fuel) {
                 Ok(()) => program.run(&mut store).await,
                 Err(error) => Ended::from_error(&error),
@@ -145,4 +150,3 @@ impl ExecContext {
         }
     }
 }
-

@@ -29,7 +29,7 @@ use crate::remove::Scratch;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
 use crate::turns::Turns;
-use crate::{devices, lifecycle, listing, random, root, sockets};
+use crate::{buffers, devices, lifecycle, listing, random, root, sockets};
 
 /// Compiled modules that are kept in memory though no container uses them.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -441,6 +441,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     p2::add_to_linker_async(&mut component)?;
     component.allow_shadowing(true);
     sockets::add_to_linker(&mut component)?;
+    buffers::add_to_components(&mut component)?;
     listing::add_to_components(&mut component)?;
     lifecycle::add_to_components(&mut component)?;
     devices::add_to_components(&mut component)?;

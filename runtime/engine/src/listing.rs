@@ -10,16 +10,13 @@ use wiggle::GuestMemory;
 
 use crate::guest::{Guest, memory_of};
 
-/// As wasmtime-wasi names it. With another version nothing would be replaced, which the tests of hostile guests see.
-const INTERFACE: &str = "wasi:filesystem/types@0.2.12";
-
 /// Bytes of a listing for each that a folder says it has: an entry has a name and a little more on the disk, a string and its
 /// allocation here.
 const PER_BYTE: u64 = 4;
 
 /// Takes the place of wasmtime-wasi's `read-directory`.
 pub(crate) fn add_to_components(linker: &mut wasmtime::component::Linker<Guest>) -> wasmtime::Result<()> {
-    linker.instance(INTERFACE)?.func_wrap_async(
+    linker.instance(&crate::wasi::interface("filesystem/types"))?.func_wrap_async(
         "[method]descriptor.read-directory",
         |mut store: StoreContextMut<'_, Guest>, (folder,): (Resource<Descriptor>,)| {
             Box::new(async move {

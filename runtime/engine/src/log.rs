@@ -111,7 +111,8 @@ impl Log {
     pub fn write(&self, stream: Stream, bytes: &[u8]) {
         let now = SystemTime::now();
         let mut ring = self.ring();
-        let takes = Duration::from_nanos((bytes.len() as u64).saturating_mul(1_000_000_000) / self.0.config.rate.max(1));
+        let takes =
+            Duration::from_nanos((bytes.len() as u64).saturating_mul(1_000_000_000) / self.0.config.rate.max(1));
         ring.caught_up = ring.caught_up.max(Some(Instant::now())).map(|from| from + takes);
         let before = ring.next;
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -217,7 +218,9 @@ impl Ring {
         let time = open.since.unwrap_or_else(SystemTime::now);
         self.lines.push_back(Line { seq: self.next, stream, time, text, partial });
         self.next += 1;
-        while self.lines.len() > config.max_lines || (self.bytes.iter().sum::<usize>() > config.max_bytes && self.lines.len() > 1) {
+        while self.lines.len() > config.max_lines
+            || (self.bytes.iter().sum::<usize>() > config.max_bytes && self.lines.len() > 1)
+        {
             if let Some(oldest) = self.lines.pop_front() {
                 self.bytes[oldest.stream as usize] -= oldest.text.len();
             }

@@ -205,6 +205,11 @@ impl PodNet {
         self.address.remote(Protocol::Udp, wanted)
     }
 
+    /// How many of its sockets listen for calls.
+    pub(crate) fn listeners(&self) -> u64 {
+        self.open.values().filter(|port| port.key.0 == Protocol::Tcp).count() as u64
+    }
+
     /// Forgets a socket that is gone.
     pub(crate) fn forget(&mut self, handle: u32) {
         self.as_v6.remove(&handle);

@@ -14,17 +14,22 @@ const PIECE: usize = 16 << 10;
 
 /// Takes the place of wasmtime-wasi's `random_get` (TERM-04).
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
-    linker.func_wrap_async("wasi_snapshot_preview1", "random_get", |mut caller: Caller<'_, Guest>, (at, length): (u32, u32)| {
-        Box::new(async move {
-            let (memory, guest) = memory_of(&mut caller)?.data_and_store_mut(&mut caller);
-            let wanted = memory.get_mut(at as usize..).and_then(|rest| rest.get_mut(..length as usize));
-            let wanted = wanted.ok_or_else(|| wasmtime::Error::msg("random_get: the buffer is not in the memory"))?;
-            for piece in wanted.chunks_mut(PIECE) {
-                piece.copy_from_slice(&guest.ctx().ctx.random().get_random_bytes(piece.len() as u64)?);
-                turns::pause_if_long().await;
-            }
-            Ok(0_i32)
-        })
-    })?;
+    linker.func_wrap_async(
+        "wasi_snapshot_preview1",
+        "random_get",
+        |mut caller: Caller<'_, Guest>, (at, length): (u32, u32)| {
+            Box::new(async move {
+                let (memory, guest) = memory_of(&mut caller)?.data_and_store_mut(&mut caller);
+                let wanted = memory.get_mut(at as usize..).and_then(|rest| rest.get_mut(..length as usize));
+                let wanted =
+                    wanted.ok_or_else(|| wasmtime::Error::msg("random_get: the buffer is not in the memory"))?;
+                for piece in wanted.chunks_mut(PIECE) {
+                    piece.copy_from_slice(&guest.ctx().ctx.random().get_random_bytes(piece.len() as u64)?);
+                    turns::pause_if_long().await;
+                }
+                Ok(0_i32)
+            })
+        },
+    )?;
     Ok(())
 }

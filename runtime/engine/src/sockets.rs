@@ -14,20 +14,18 @@ use wasmtime_wasi::{WasiCtxView, WasiView as _};
 use self::network::{ErrorCode, IpAddress, IpAddressFamily, IpSocketAddress, Network};
 use self::tcp::{ShutdownType, TcpSocket};
 use self::udp::{IncomingDatagram, IncomingDatagramStream, OutgoingDatagram, OutgoingDatagramStream, UdpSocket};
+use crate::buffers::{BACKLOG, Buffers};
 use crate::guest::Guest;
 use crate::net::{Egress, PodNet, Protocol, Refused};
 
 /// Ports below are root's.
 const FIRST_UNPRIVILEGED: u16 = 1024;
-/// Calls that may wait for a listener, each with a buffer in the kernel.
-const BACKLOG: u64 = 128;
 
 /// wasmtime-wasi's sockets and what the pod makes of them.
 struct Sockets<'a> {
     inner: WasiSocketsCtxView<'a>,
     net: &'a mut PodNet,
-    /// The largest size of a buffer that the kernel is told: it keeps twice as much, and more without end where it is told none.
-    buffer: u64,
+    buffers: &'a mut Buffers,
 }
 
 struct HasSockets;
@@ -47,7 +45,11 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 
 fn sockets(guest: &mut Guest) -> Sockets<'_> {
     let WasiCtxView { ctx, table } = guest.wasi.ctx();
-    Sockets { inner: WasiSocketsCtxView { ctx: ctx.sockets(), table }, net: &mut guest.net, buffer: guest.buffers.socket / 2 }
+    Sockets {
+        inner: WasiSocketsCtxView { ctx: ctx.sockets(), table },
+        net: &mut guest.net,
+        buffers: &mut guest.buffers,
+    }
 }
 
 impl From<Refused> for SocketError {
@@ -149,6 +151,7 @@ impl network::HostNetwork for Sockets<'_> {
 impl tcp_create_socket::Host for Sockets<'_> {
     fn create_tcp_socket(&mut self, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
         let socket = tcp_create_socket::Host::create_tcp_socket(&mut self.inner, IpAddressFamily::Ipv4)?;
+        tcp::HostTcpSocket::set_listen_backlog_size(self, Resource::new_borrow(socket.rep()), BACKLOG)?;
         // Connections that a listener accepts have its sizes.
         tcp::HostTcpSocket::set_receive_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         tcp::HostTcpSocket::set_send_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
@@ -215,11 +218,12 @@ macro_rules! delegate {
     };
 }
 
-/// Methods that set the size of a buffer, which WASI lets a host cut down in silence.
+/// Methods that set the size of a buffer, which WASI lets a host cut down in silence. The kernel keeps twice what it is told, and
+/// megabytes where it is told nothing.
 macro_rules! bounded {
     ($host:path, $socket:ty: $($name:ident),*) => {
         $(fn $name(&mut self, this: Resource<$socket>, bytes: u64) -> SocketResult<()> {
-            <WasiSocketsCtxView<'_> as $host>::$name(&mut self.inner, this, bytes.min(self.buffer))
+            <WasiSocketsCtxView<'_> as $host>::$name(&mut self.inner, this, bytes.min(self.buffers.socket / 2))
         })*
     };
 }
@@ -266,6 +270,13 @@ impl tcp::HostTcpSocket for Sockets<'_> {
     ) -> SocketResult<(Resource<TcpSocket>, Resource<DynInputStream>, Resource<DynOutputStream>)> {
         let (listener, family) = (this.rep(), self.family_of(this.rep()));
         let accepted = tcp::HostTcpSocket::accept(&mut self.inner, this)?;
+        if !self.buffers.admit(self.inner.table, self.net) {
+            let (socket, input, output) = accepted;
+            self.inner.table.delete(input)?;
+            self.inner.table.delete(output)?;
+            self.inner.table.delete(socket)?;
+            return Err(ErrorCode::ConnectionAborted.into());
+        }
         self.made(accepted.0.rep(), family);
         if let Some(port) = self.net.stands_for.get(&listener).copied() {
             self.net.stands_for.insert(accepted.0.rep(), port);

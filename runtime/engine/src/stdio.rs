@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
@@ -76,13 +75,13 @@ pub(crate) struct Channel {
     sender: mpsc::Sender<Bytes>,
     is_terminal: bool,
     waiting: Mutex<VecDeque<Bytes>>,
-    /// Bytes of the largest piece: a channel says how many are in it, and no more.
-    largest: AtomicUsize,
+    /// Bytes of the last pieces, the newest first: a channel says how many are in it, and no more.
+    sizes: Mutex<VecDeque<usize>>,
 }
 
 impl Channel {
     pub(crate) fn new(sender: mpsc::Sender<Bytes>, is_terminal: bool) -> Self {
-        Self { sender, is_terminal, waiting: Mutex::default(), largest: AtomicUsize::new(0) }
+        Self { sender, is_terminal, waiting: Mutex::default(), sizes: Mutex::default() }
     }
 
     /// Waits until all is in the channel, or nobody reads any more.
@@ -97,8 +96,10 @@ impl Channel {
 
     /// Takes bytes as they are.
     pub(crate) fn write_raw(&self, bytes: Bytes) {
-        self.largest.fetch_max(bytes.len(), Ordering::Relaxed);
         let mut waiting = self.waiting();
+        let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        sizes.truncate(self.sender.max_capacity() + waiting.len());
+        sizes.push_front(bytes.len());
         waiting.push_back(bytes);
         while let Some(bytes) = waiting.pop_front() {
             match self.sender.try_send(bytes) {
@@ -121,8 +122,8 @@ impl Sink for Channel {
     }
 
     fn held(&self) -> usize {
-        let sent = self.sender.max_capacity() - self.sender.capacity();
-        sent * self.largest.load(Ordering::Relaxed) + self.waiting().iter().map(Bytes::len).sum::<usize>()
+        let pieces = self.sender.max_capacity() - self.sender.capacity() + self.waiting().len();
+        self.sizes.lock().unwrap_or_else(PoisonError::into_inner).iter().take(pieces).sum()
     }
 
     fn room(&self) -> Room {
@@ -160,27 +161,30 @@ impl StdoutStream for Output {
     }
 
     fn p2_stream(&self) -> Box<dyn OutputStream> {
-        Box::new(OutputWriter(self.sink.clone()))
+        Box::new(OutputWriter { sink: self.sink.clone(), permit: 0 })
     }
 }
 
-struct OutputWriter(Arc<dyn Sink>);
+struct OutputWriter {
+    sink: Arc<dyn Sink>,
+    /// Bytes that are left of what `check_write` has granted.
+    permit: usize,
+}
 
 #[async_trait::async_trait]
 impl Pollable for OutputWriter {
     async fn ready(&mut self) {
-        self.0.ready().await;
+        self.sink.ready().await;
     }
 }
 
 impl OutputStream for OutputWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
         // Nobody else holds a component to what `check_write` has said.
-        if bytes.len() > WRITE_PERMIT {
-            return Err(StreamError::trap("more was written than check-write permits"));
-        }
+        self.permit =
+            self.permit.checked_sub(bytes.len()).ok_or_else(|| StreamError::trap(crate::buffers::NOT_PERMITTED))?;
         if !bytes.is_empty() {
-            self.0.write(bytes);
+            self.sink.write(bytes);
         }
         Ok(())
     }
@@ -190,8 +194,11 @@ impl OutputStream for OutputWriter {
     }
 
     fn check_write(&mut self) -> StreamResult<usize> {
-        match self.0.room() {
-            Room::Free => Ok(WRITE_PERMIT),
+        match self.sink.room() {
+            Room::Free => {
+                self.permit = WRITE_PERMIT;
+                Ok(WRITE_PERMIT)
+            }
             Room::Full => Ok(0),
             Room::Closed => Err(StreamError::Closed),
         }

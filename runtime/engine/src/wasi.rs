@@ -74,3 +74,8 @@ fn is_allowed(ip: Ipv4Addr, egress: Egress, address: SocketAddr, purpose: Socket
         SocketAddrUse::TcpAccept | SocketAddrUse::UdpReceive => true,
     }
 }
+
+/// An interface as wasmtime-wasi names it. With another version nothing in it would be replaced, which the tests of hostile guests see.
+pub(crate) fn interface(name: &str) -> String {
+    format!("wasi:{name}@0.2.12")
+}

@@ -334,8 +334,8 @@ fn who_takes_signed_bundles_only_asks_no_registry() {
     let asked = registry.requests("GET");
     let mut world = World::configured("husk: {requireSignedBundles: true}");
     world.create("app", &pod_of(&registry.name("app:1"), ""));
-    let message = waits(&mut world, "app", "ImagePullBackOff");
-    assert!(message.contains("this node takes images of signed bundles only"), "{message}");
+    let message = waits(&mut world, "app", "SignatureValidationFailed");
+    assert!(message.contains("this node runs images of signed bundles only"), "{message}");
     assert_eq!(registry.requests("GET"), asked);
 }
 

@@ -7,6 +7,9 @@ use crate::attack::Attack;
 use crate::sockets::intruder;
 use crate::wat::{forever, guest, times};
 
+/// The guest has lived to see that a connection was closed, for which there was no room.
+const HUNG_UP: i64 = 99;
+
 // spec: RES-04
 #[test]
 fn what_the_host_keeps_for_a_guest_counts_as_its_own() {
@@ -17,8 +20,12 @@ fn what_the_host_keeps_for_a_guest_counts_as_its_own() {
     let lines = forever(&format!("(call $say {{{}\n}})", "x".repeat(999)));
     let folder = |files| guest(&format!("{} {LIST}", times(files, MAKE_FILE)));
     withstand([
-        intruder("buffers of connections that nobody reads from", "hoard-buffers").memory(8).oom_killed(),
+        intruder("buffers of connections that nobody reads from", "hoard-buffers").memory(8).exits(HUNG_UP),
         intruder("a few of them", "deaf").memory(8).writes("full"),
+        intruder("buffers of sockets", "hoard-sockets").memory(8).oom_killed(),
+        intruder("room for calls to wait in", "hoard-listeners").memory(512).oom_killed(),
+        intruder("a megabyte for a stream to keep", "too-much").says(134, |message| message.contains("check-write")),
+        intruder("output that nobody has permitted", "unasked").says(134, |message| message.contains("check-write")),
         intruder("listings that are never closed", "hoard-listings").memory(8).oom_killed(),
         intruder("listings that are closed", "list").memory(8).exits(0),
         small(Attack::new("the listing of a big folder", folder(2000))).oom_killed(),

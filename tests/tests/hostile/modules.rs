@@ -57,8 +57,8 @@ fn modules_that_are_too_much_are_compiled_in_bounds_or_not_at_all() {
         Attack::new("a function of 500 KB", with_code(&b"\x41\x01\x1a".repeat(170_000))).exits(0).grows(600),
         Attack::new("a function of 8 MB", with_code(&[1; 8 << 20])).refused(""),
         Attack::new("10,000 nested blocks", with_code(&nested(10_000))).grows(400).exits(0),
-        Attack::new("a function with a million locals", with_locals(1_000_000)).refused(""),
-        Attack::new("50,000 locals that all live", with_locals(50_000)).exits(0),
+        Attack::new("a function with a million locals", with_locals(1_000_000, 1)).refused(""),
+        Attack::new("50,000 locals that all live", with_locals(50_000, 1)).exits(0),
         Attack::new("100,000 exports", exports(100_000)).exits(0).grows(256),
         Attack::new("100,000 imports", imports(100_000)).refused("nobody::").grows(256),
         Attack::new("a name of a megabyte", imports_of(&"n".repeat(1 << 20))).refused(""),
@@ -75,19 +75,25 @@ fn modules_that_are_too_much_are_compiled_in_bounds_or_not_at_all() {
 // spec: TERM-04
 #[test]
 fn modules_that_are_bombs_are_compiled_for_so_long_and_with_so_much_and_no_more() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("config.yaml");
-    std::fs::write(&file, "husk: {compileTimeout: 2s, compileMemory: 72Mi}").expect("written");
-    let config = file.to_str().expect("text");
-    Arena::new(&["--config", config]).withstands([
-        Attack::new("200 KB that take a minute", with_code(&nested(70_000)))
-            .not_created("takes more than 2 s of a processor"),
+    // Each bound by itself: which of two is met first is a matter of how fast the machine is.
+    let arena = |bound: &str| {
+        // The neighbour's shell is compiled before there is a bound that a slow machine would meet with it.
+        let mut world = Arena::new(&[]).world;
+        world.delete("neighbour");
+        world.gone("neighbour");
+        world.end();
+        world.configure(&format!("husk: {{{bound}}}"));
+        world.start();
+        Arena::of(world)
+    };
+    let modest = || Attack::new("one who is let wait and asks for nothing more", with_code(&[])).exits(0);
+    let slow = |name| Attack::new(name, with_locals(50_000, 100_000)).not_created("takes more than 2 s of a processor");
+    // Nobody tries the second again.
+    arena("compileTimeout: 2s").withstands([slow("800 KB that take minutes"), slow("the same once more"), modest()]);
+    arena("compileMemory: 72Mi").withstands([
         Attack::new("3 MB that take hundreds", with_code(&b"\x41\x01\x1a".repeat(1_000_000)))
             .not_created("takes more than 75497472 bytes of memory"),
-        // Nobody tries that again.
-        Attack::new("the first once more", with_code(&nested(70_000)))
-            .not_created("takes more than 2 s of a processor"),
-        Attack::new("one who is let wait and asks for nothing more", with_code(&[])).exits(0),
+        modest(),
     ]);
 }
 
@@ -100,9 +106,9 @@ fn nested(depth: usize) -> Vec<u8> {
     [b"\x02\x40".repeat(depth), vec![0x0b; depth]].concat()
 }
 
-fn with_locals(count: usize) -> Vec<u8> {
+fn with_locals(count: usize, times: usize) -> Vec<u8> {
     let function = [vec![1], number(count), vec![0x7e, 0x0b]].concat();
-    module(&[one_type(), functions(1), start(0), section(CODE, 1, [sized(&function)])])
+    module(&[one_type(), functions(times), start(0), section(CODE, times, vec![sized(&function); times])])
 }
 
 fn exports(count: usize) -> Vec<u8> {

@@ -51,7 +51,7 @@ fn sockets_lead_nowhere_but_to_pods() {
         intruder("the address of nobody", "bind 10.0.0.1:8080").exits(ADDRESS_NOT_AVAILABLE),
         intruder("every address, at a port of the host", &format!("bind 0.0.0.0:{tcp}")).exits(IN_USE),
         intruder("a port of root's", "bind 0.0.0.0:22").exits(0),
-        intruder("more sockets than there may be", "hoard-listeners").exits(ABORTED),
+        intruder("more sockets than there may be", "hoard-sockets").exits(ABORTED),
         intruder("calls that nobody takes", "hoard-calls").writes("calling"),
         intruder("connections that nobody reads from", "deaf").writes("full"),
         intruder("datagrams without end", "flood").writes("flooding"),

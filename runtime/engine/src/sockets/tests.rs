@@ -39,15 +39,9 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     });
     let stdio = Stdio { stdin: None, stdout: Arc::new(Nowhere), stderr: Arc::new(Nowhere), is_terminal: false };
     let buffers = Buffers::new(Arc::new(Account::of_node(None)), crate::Bounds::default().socket_buffer, &stdio);
-    let wasi = wasi::context(Setting {
-        argv: &[],
-        env: &[],
-        working_dir: None,
-        mounts: &[],
-        address: Some(&address),
-        stdio,
-    })
-    .expect("context");
+    let wasi =
+        wasi::context(Setting { argv: &[], env: &[], working_dir: None, mounts: &[], address: Some(&address), stdio })
+            .expect("context");
     Guest {
         wasi,
         buffers,

@@ -1,11 +1,13 @@
 //! Tries what a guest should not get by its sockets and folders, for the tests of hostile guests. It exits with the error that it got.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 /// No machine gives so many to one guest.
 const TOO_MANY: usize = 100_000;
+/// Its exit code when a call of its own was hung up on.
+const HUNG_UP: u8 = 99;
 
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -33,6 +35,9 @@ fn attempt(words: &[&str]) -> io::Result<()> {
             let hoard: io::Result<Vec<_>> = (0..TOO_MANY).map(|_| TcpListener::bind("0.0.0.0:0")).collect();
             hoard.map(drop)
         }
+        ["hoard-sockets"] => (0..TOO_MANY).try_for_each(|_| UdpSocket::bind("0.0.0.0:0").map(std::mem::forget)),
+        ["unasked"] => wasip2::cli::stdout::get_stdout().write(b"without check-write").map_err(io::Error::other),
+        ["too-much"] => too_much(),
         ["hoard-calls"] => hoard_calls(),
         ["deaf"] => deaf(20),
         ["hoard-buffers"] => deaf(500),
@@ -61,11 +66,18 @@ fn hoard_calls() -> io::Result<()> {
 /// Writes to somebody who never reads, until nothing more goes in.
 fn deaf(connections: usize) -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
+    listener.set_nonblocking(true)?;
     let mut pairs = Vec::new();
     for _ in 0..connections {
         let mut caller = TcpStream::connect(listener.local_addr()?)?;
         caller.set_nonblocking(true)?;
-        let (callee, _) = listener.accept()?;
+        let callee = loop {
+            match (listener.accept(), caller.read(&mut [0])) {
+                (Ok((callee, _)), _) => break callee,
+                (_, Ok(0)) => husk_guest::exit(HUNG_UP),
+                _ => std::thread::sleep(Duration::from_millis(1)),
+            }
+        };
         let taken: usize = std::iter::from_fn(|| caller.write(&[7; 65536]).ok()).sum();
         if taken > 256 << 10 {
             return Err(io::Error::other(format!("one connection holds {taken} bytes")));
@@ -76,6 +88,17 @@ fn deaf(connections: usize) -> io::Result<()> {
     loop {
         std::thread::sleep(Duration::from_secs(3600));
     }
+}
+
+/// Gives a stream to a file more than it has room for.
+fn too_much() -> io::Result<()> {
+    use wasip2::filesystem::types::{DescriptorFlags, OpenFlags, PathFlags};
+    let folders = wasip2::filesystem::preopens::get_directories();
+    let (root, _) = folders.iter().find(|(_, path)| path == "/").ok_or(io::ErrorKind::NotFound)?;
+    let file =
+        root.open_at(PathFlags::empty(), "big", OpenFlags::CREATE, DescriptorFlags::WRITE).map_err(io::Error::other)?;
+    let stream = file.write_via_stream(0).map_err(io::Error::other)?;
+    stream.write(&vec![7; 1 << 20]).map_err(io::Error::other)
 }
 
 /// Begins to list a big folder, again and again.
