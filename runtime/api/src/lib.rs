@@ -24,6 +24,7 @@ mod quote;
 mod raw;
 mod scalar;
 mod schema;
+mod settings;
 mod status_object;
 mod strict;
 mod suggest;
@@ -49,6 +50,7 @@ pub use placement::{label_selector, node_demand, taint, toleration};
 pub use printing::PodRow;
 pub use problem::Problem;
 pub use raw::{PodReading, RawObject, json_of_json, json_of_yaml, read_pod};
+pub use settings::settings;
 pub use status_object::{Wall, status_object};
 pub use typed::{Misfit, from_json, from_json_and_unknown};
 pub use validate::{

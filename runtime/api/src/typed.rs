@@ -43,18 +43,28 @@ pub fn from_json<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit
 /// # Errors
 /// As [`from_json`].
 pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<(T, Vec<String>), Misfit> {
-    let seen = RefCell::new(Seen::default());
+    read(json, Seen::default())
+}
+
+/// As [`from_json`], but a number where a text is expected is that text, as in `cpu: 1`.
+pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit> {
+    read(json, Seen { numbers_are_text: true, ..Seen::default() }).map(|(object, _)| object)
+}
+
+fn read<'de, T: Deserialize<'de>>(json: &'de Value, seen: Seen) -> Result<(T, Vec<String>), Misfit> {
+    let seen = RefCell::new(seen);
     let result = T::deserialize(At { json, place: Place::Object, seen: &seen });
-    let Seen { failed, unknown } = seen.into_inner();
+    let Seen { failed, unknown, .. } = seen.into_inner();
     match result {
         Ok(object) => Ok((object, unknown)),
         Err(Wrong(message)) => Err(Misfit { path: failed.unwrap_or_default(), message }),
     }
 }
 
-/// What was seen on the way.
+/// How it is read, and what was seen on the way.
 #[derive(Default)]
 struct Seen {
+    numbers_are_text: bool,
     /// The innermost place where something was wrong.
     failed: Option<String>,
     /// Fields that nobody read.
@@ -93,9 +103,13 @@ impl<'de> At<'de, '_> {
     fn give<S: DeserializeSeed<'de>>(&self, json: &'de Value, place: Place<'_>, seed: S) -> Result<S::Value, Wrong> {
         let given = seed.deserialize(At { json, place, seen: self.seen });
         if given.is_err() {
-            self.seen.borrow_mut().failed.get_or_insert_with(|| place.to_string());
+            self.fail_at(place);
         }
         given
+    }
+
+    fn fail_at(&self, place: Place<'_>) {
+        self.seen.borrow_mut().failed.get_or_insert_with(|| place.to_string());
     }
 }
 
@@ -115,6 +129,13 @@ impl<'de> Deserializer<'de> for At<'de, '_> {
                 (None, None, Some(value)) => visitor.visit_f64(value),
                 (None, None, None) => Err(Wrong(format!("{number} is not a number that can be read"))),
             },
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        match self.json {
+            Value::Number(number) if self.seen.borrow().numbers_are_text => visitor.visit_string(number.to_string()),
+            _ => self.deserialize_any(visitor),
         }
     }
 
@@ -144,7 +165,7 @@ impl<'de> Deserializer<'de> for At<'de, '_> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct seq tuple tuple_struct
         map struct identifier
     }
 }
@@ -183,7 +204,8 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Wrong> {
         let Some((key, value)) = self.fields.next() else { return Ok(None) };
         self.value = Some((key, value));
-        seed.deserialize(de::value::BorrowedStrDeserializer::new(key)).map(Some)
+        let given = seed.deserialize(de::value::BorrowedStrDeserializer::new(key));
+        given.map(Some).inspect_err(|_| self.of.fail_at(Place::Field(&self.of.place, key)))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Wrong> {
