@@ -192,6 +192,10 @@ pub struct HuskConfiguration {
     pub socket: Option<PathBuf>,
     /// A loopback address where the API listens as well, as in `127.0.0.1:8001`. Whoever is on this machine may use it.
     pub listen: Option<SocketAddr>,
+    /// An address where the API listens with TLS for who has a token, as in `0.0.0.0:6443`.
+    pub secure_listen: Option<SocketAddr>,
+    /// The folder with what that takes, as `husk kubeconfig` makes it (`credentials` in the data folder).
+    pub credentials_path: Option<PathBuf>,
     /// Name of the node; the machine's if not given.
     pub node_name: Option<String>,
     /// Folders that images are pulled from, in this order: OCI image layouts, or folders with layouts, tars of them, Wasm files.
@@ -284,11 +288,7 @@ impl AgentConfiguration {
     /// # Errors
     /// What is wrong in it, and where.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let is_empty = text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
-        let read: Self = match is_empty {
-            true => Self::default(),
-            false => serde_saphyr::from_str(text).map_err(|error| error.to_string())?,
-        };
+        let read: Self = husk_api::settings(text)?;
         read.check()?;
         Ok(read)
     }

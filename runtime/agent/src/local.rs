@@ -15,7 +15,7 @@ use husk_core::record::{Interruption, PodRecord};
 use husk_core::spec::ResourceList;
 use husk_core::status::PodStatus;
 use husk_core::{Input, Instant, NodeConfig};
-use husk_engine::{Bounds, LogConfig, Engine, EngineConfig, EngineError, Log, Metering};
+use husk_engine::{Bounds, Engine, EngineConfig, EngineError, Log, LogConfig, Metering};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;

@@ -89,7 +89,10 @@ impl Logs {
         let outputs = all.entry(uid.clone()).or_default();
         for name in container_names(pod.spec.as_ref()) {
             if !outputs.contains_key(name) {
-                outputs.insert(name.to_owned(), Output { log: Log::new(self.config), instances: watch::Sender::default() });
+                outputs.insert(
+                    name.to_owned(),
+                    Output { log: Log::new(self.config), instances: watch::Sender::default() },
+                );
             }
         }
         outputs.iter().map(|(name, output)| (name.clone(), output.log.clone())).collect()

@@ -146,7 +146,8 @@ mod tests {
 
     fn pod(cpu: u64) -> HashMap<PodUid, PodUse> {
         let usage = Usage { cpu: Duration::from_millis(cpu), ..Usage::default() };
-        let container = ContainerUse { name: "app".into(), cpu: usage, memory: MemoryUse::default(), fuel: 0, cores: 0.0 };
+        let container =
+            ContainerUse { name: "app".into(), cpu: usage, memory: MemoryUse::default(), fuel: 0, cores: 0.0 };
         let pod = PodUse { pod: Arc::default(), cpu: usage, containers: vec![container] };
         [(PodUid::from("uid"), pod)].into()
     }

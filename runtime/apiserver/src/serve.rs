@@ -1,5 +1,6 @@
-//! Connections: a Unix socket for this user, and loopback for tools that only know TCP.
+//! Connections: a Unix socket for this user, loopback for tools that only know TCP, and TLS with tokens for the network.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
@@ -9,18 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::header::{HOST, ORIGIN};
+use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::api::Api;
 use crate::body::Body;
+use crate::credentials::Credentials;
 use crate::respond::{self, Payload};
 use crate::status::ApiError;
 use crate::storage::StorageError;
@@ -28,6 +31,12 @@ use crate::{budgets, namespaces};
 
 /// More connections wait until others end.
 const CONNECTIONS: usize = 1024;
+/// Those of the network are counted apart: strangers can neither fill a small board's memory nor keep out who is on it.
+const REMOTE_CONNECTIONS: usize = 64;
+/// So many of them may be of one address, so that one stranger locks nobody out.
+const PER_ADDRESS: usize = 16;
+/// For the handshake of TLS, on a bad network and a slow processor.
+const HANDSHAKE: Duration = Duration::from_secs(30);
 /// A connection that says nothing for so long is closed.
 const IDLE: Duration = Duration::from_secs(120);
 /// Longer heads of requests are refused.
@@ -44,6 +53,8 @@ pub enum Listener {
     Unix(UnixListener),
     /// TCP, on a loopback address.
     Tcp(TcpListener),
+    /// TLS, on any address, for who has a token.
+    Tls(TcpListener, Arc<Credentials>),
 }
 
 impl Listener {
@@ -75,11 +86,17 @@ impl Listener {
         TcpListener::bind(address).await.map(Self::Tcp)
     }
 
+    /// Any address, with the [`Credentials`] of a folder.
+    pub async fn tls(address: SocketAddr, credentials: &Path) -> io::Result<Self> {
+        let credentials = Arc::new(Credentials::read(credentials)?);
+        Ok(Self::Tls(TcpListener::bind(address).await?, credentials))
+    }
+
     /// The address, if it is TCP.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             Self::Unix(_) => None,
-            Self::Tcp(listener) => listener.local_addr().ok(),
+            Self::Tcp(listener) | Self::Tls(listener, _) => listener.local_addr().ok(),
         }
     }
 }
@@ -93,7 +110,11 @@ pub async fn serve(api: Api, listeners: Vec<Listener>) -> Result<(), StorageErro
     let mut tasks = JoinSet::new();
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
     for listener in listeners {
-        tasks.spawn(accept(api.clone(), listener, permits.clone()));
+        let permits = match listener {
+            Listener::Unix(_) | Listener::Tcp(_) => permits.clone(),
+            Listener::Tls(..) => Arc::new(Semaphore::new(REMOTE_CONNECTIONS)),
+        };
+        tasks.spawn(accept(api.clone(), listener, permits));
     }
     let keeper = api.clone();
     tasks.spawn(async move {
@@ -116,6 +137,8 @@ pub async fn serve(api: Api, listeners: Vec<Listener>) -> Result<(), StorageErro
 
 async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     let mut connections = JoinSet::new();
+    // Each connection holds what is here for its address.
+    let mut addresses = HashMap::<IpAddr, Arc<()>>::new();
     loop {
         let accepting = async {
             // The semaphore is never closed.
@@ -129,13 +152,18 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
         while connections.try_join_next().is_some() {}
         let api = api.clone();
         match accepted {
-            Ok(stream) => {
+            Ok((stream, peer)) => {
+                addresses.retain(|_, held| Arc::strong_count(held) > 1);
+                let held = match &peer {
+                    Peer::Anybody(address, _) => addresses.entry(*address).or_default().clone(),
+                    Peer::ThisUser | Peer::ThisMachine => Arc::default(),
+                };
+                if Arc::strong_count(&held) - 1 > PER_ADDRESS {
+                    continue;
+                }
                 connections.spawn(async move {
-                    match stream {
-                        Stream::Unix(stream) => connection(api, stream, false).await,
-                        Stream::Tcp(stream) => connection(api, stream, true).await,
-                    }
-                    drop(permit);
+                    connection(api, stream, peer).await;
+                    drop((permit, held));
                 });
             }
             Err(error) => {
@@ -151,29 +179,53 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     }
 }
 
-enum Stream {
-    Unix(UnixStream),
-    Tcp(tokio::net::TcpStream),
+/// Any connection: HTTP is compiled once for all of them.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// What is known of who has connected.
+enum Peer {
+    ThisUser,
+    ThisMachine,
+    Anybody(IpAddr, Arc<Credentials>),
 }
 
-async fn next(listener: &Listener) -> io::Result<Stream> {
-    match listener {
-        Listener::Unix(listener) => listener.accept().await.map(|(stream, _)| Stream::Unix(stream)),
-        Listener::Tcp(listener) => {
-            let (stream, _) = listener.accept().await?;
-            stream.set_nodelay(true)?;
-            Ok(Stream::Tcp(stream))
-        }
+async fn next(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
+    let (listener, credentials) = match listener {
+        Listener::Unix(listener) => return Ok((Box::new(listener.accept().await?.0), Peer::ThisUser)),
+        Listener::Tcp(listener) => (listener, None),
+        Listener::Tls(listener, credentials) => (listener, Some(credentials.clone())),
+    };
+    let (stream, from) = listener.accept().await?;
+    // Who follows a quiet log may be gone without a word.
+    sockopt::set_socket_keepalive(&stream, true).and_then(|()| sockopt::set_tcp_keepidle(&stream, IDLE))?;
+    stream.set_nodelay(true)?;
+    Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Anybody(from.ip(), credentials))))
+}
+
+/// The one answer that a stranger gets on a connection.
+fn unauthorized() -> Response<Payload> {
+    let mut response = respond::error(&ApiError::new(401, "Unauthorized", "Unauthorized"));
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
+    if let Peer::Anybody(_, credentials) = &peer {
+        let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE, credentials.tls.accept(stream)).await else { return };
+        stream = Box::new(secured);
     }
-}
-
-async fn connection<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(api: Api, stream: S, is_tcp: bool) {
     let service = service_fn(|mut request: Request<Incoming>| {
         let api = api.clone();
+        let refused = match &peer {
+            Peer::ThisUser => None,
+            Peer::ThisMachine => from_elsewhere(&request).as_ref().map(respond::error),
+            Peer::Anybody(_, credentials) => (!credentials.admit(request.headers())).then(unauthorized),
+        };
         async move {
-            let refused = if is_tcp { from_elsewhere(&request) } else { None };
             let response: Response<Payload> = match refused {
-                Some(error) => respond::error(&error),
+                Some(refusal) => refusal,
                 None => api.handle(&mut request).await,
             };
             Body::finish(request.body_mut()).await;

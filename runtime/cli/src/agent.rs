@@ -16,6 +16,8 @@ use husk_agent::{
 };
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::out::err;
 use crate::{INTERNAL, compile, pull};
@@ -50,7 +52,7 @@ pub(crate) struct Agent {
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
     /// What an image is: a .wasm file or a folder with one
-    #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::run::image)]
+    #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
     /// How its own log is written
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
@@ -88,14 +90,15 @@ impl Agent {
     }
 
     fn log(&self) {
-        let filter = tracing_subscriber::EnvFilter::try_from_env("HUSK_LOG").unwrap_or_else(|_| DEFAULT_LOG.into());
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
+        let asked = std::env::var("HUSK_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
+        let filtered = tracing_subscriber::registry().with(asked.or_else(|| DEFAULT_LOG.parse().ok()));
+        let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
         // It may be a file on the disk that is full, where a line about that would be one too many: that panics.
         let log = log.log_internal_errors(false);
         // It is set once, here.
         let _ = match self.log_format {
-            LogFormat::Text => log.with_ansi(std::io::stderr().is_terminal()).try_init(),
-            LogFormat::Json => log.json().try_init(),
+            LogFormat::Text => filtered.with(log.with_ansi(std::io::stderr().is_terminal())).try_init(),
+            LogFormat::Json => filtered.with(log.json()).try_init(),
         };
     }
 
@@ -116,6 +119,7 @@ impl Agent {
         let keys = trusted_keys(own.trusted_keys.as_deref(), &data_dir);
         let bundles_path = own.bundles_path.clone().unwrap_or_else(|| data_dir.join("bundles"));
         let bundles = BundlesConfig::new(bundles_path, keys, own.require_signed_bundles.unwrap_or(false));
+        let credentials = own.credentials_path.clone().unwrap_or_else(|| data_dir.join("credentials"));
         Ok(DeviceConfig {
             node: AgentConfig {
                 cache_dir: Some(own.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
@@ -129,6 +133,7 @@ impl Agent {
             },
             socket: self.socket.clone().or_else(|| own.socket.clone()).unwrap_or_else(default_socket),
             listen: self.listen.or(own.listen),
+            secure_listen: own.secure_listen.map(|address| (address, credentials)),
             static_pods,
             bundles: Some(bundles),
             shutdown_grace: grace,

@@ -1,25 +1,35 @@
 //! The `husk` binary: runs Kubernetes Pods of WebAssembly modules, checks their manifests, and plays their lives in virtual time.
 
+// What only the verbs of `tools` use is left to the linker; the whole program is checked for what nobody uses.
+#![cfg_attr(not(feature = "tools"), allow(dead_code))]
+
 mod agent;
+mod alias;
 mod bundle;
+mod cells;
 mod check;
 mod client;
 mod compile;
+#[cfg(feature = "tools")]
 mod image;
 mod init;
 mod install;
+#[cfg(feature = "tools")]
+mod kubeconfig;
 mod manifest;
 mod out;
 mod pull;
+#[cfg(feature = "tools")]
 mod run;
+#[cfg(feature = "tools")]
 mod simulate;
 mod style;
+#[cfg(feature = "tools")]
 mod timeline;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
-use clap_complete::Shell;
+use clap::{Parser, Subcommand};
 
 /// Exit code for input that can't be used: nothing was started.
 const BAD_INPUT: u8 = 2;
@@ -46,25 +56,34 @@ A first tour:
 enum Verb {
     /// Run pods here and now, in the foreground
     #[command(after_help = RUN_HELP)]
+    #[cfg(feature = "tools")]
     Run(run::Run),
     /// Run pods from files and from the API, for years
     #[command(after_help = AGENT_HELP)]
     Agent(agent::Agent),
     /// Write the systemd unit that starts the agent at boot and looks after it
+    #[cfg(feature = "tools")]
     Install(install::Install),
+    /// Let somebody into a device over the network: credentials for it, a kubeconfig for him
+    #[command(after_help = kubeconfig::HELP)]
+    #[cfg(feature = "tools")]
+    Kubeconfig(kubeconfig::Kubeconfig),
     /// Be the first process of a board: mount, load, connect, and look after the agent
     Init(init::Init),
     /// Say what is wrong with manifests, all of it at once
     #[command(after_help = CHECK_HELP)]
+    #[cfg(feature = "tools")]
     Check(check::Check),
     /// Play a pod's life in virtual time: a table, and a picture
     #[command(after_help = SIMULATE_HELP)]
+    #[cfg(feature = "tools")]
     Simulate(simulate::Simulate),
     /// Pods with their images in one file, for devices without a network: build, sign, verify, import
     #[command(after_help = BUNDLE_HELP)]
     Bundle(bundle::Bundle),
     /// The images of this device: list, import, pull, inspect, remove
     #[command(after_help = IMAGE_HELP)]
+    #[cfg(feature = "tools")]
     Image(image::Image),
     /// Compile a module for another machine
     #[cfg(feature = "cross")]
@@ -81,12 +100,14 @@ enum Verb {
     },
     /// Pull the image that standard input says, as an agent has it
     #[command(name = pull::VERB, hide = true)]
+    #[cfg(feature = "pull")]
     PullAsTold,
     /// Write completions for a shell
     #[command(after_help = COMPLETIONS_HELP)]
+    #[cfg(feature = "tools")]
     Completions {
         /// Your shell
-        shell: Shell,
+        shell: clap_complete::Shell,
     },
 }
 
@@ -187,23 +208,32 @@ Examples:
 fn main() -> ExitCode {
     let verb = if init::is_called() { Verb::Init(init::Init::of_kernel()) } else { Cli::parse().verb };
     let done = match verb {
+        #[cfg(feature = "tools")]
         Verb::Run(run) => run.run(),
         Verb::Agent(agent) => agent.run(),
+        #[cfg(feature = "tools")]
         Verb::Install(install) => install.run(),
+        #[cfg(feature = "tools")]
+        Verb::Kubeconfig(kubeconfig) => kubeconfig.run(),
         Verb::Init(init) => init.run(),
+        #[cfg(feature = "tools")]
         Verb::Check(check) => Ok(check.run()),
+        #[cfg(feature = "tools")]
         Verb::Simulate(simulate) => simulate.run(),
         Verb::Bundle(bundle) => bundle.run(),
+        #[cfg(feature = "tools")]
         Verb::Image(image) => image.run(),
         Verb::Client(verb) => Ok(verb.run()),
         #[cfg(feature = "cross")]
         Verb::Compile(compile) => compile.run(),
         #[cfg(feature = "compile")]
         Verb::CompileAsTold { bounds } => Ok(husk_engine::compile_as_told(&bounds)),
+        #[cfg(feature = "pull")]
         Verb::PullAsTold => Ok(husk_agent::pull_as_told()),
+        #[cfg(feature = "tools")]
         Verb::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "husk", &mut script);
+            clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "husk", &mut script);
             out::out(String::from_utf8_lossy(&script).trim_end());
             Ok(ExitCode::SUCCESS)
         }

@@ -28,7 +28,8 @@ fn arguments_and_environment_have_a_size() {
     world.running("modest");
     world.pod_until("wordy", |pod| {
         let waiting = &pod["status"]["containerStatuses"][0]["state"]["waiting"];
-        waiting["reason"] == "CreateContainerError" && waiting["message"].to_string().contains("allows 4096 (husk.guestArgumentsSize)")
+        waiting["reason"] == "CreateContainerError"
+            && waiting["message"].to_string().contains("allows 4096 (husk.guestArgumentsSize)")
     });
 }
 
@@ -46,7 +47,10 @@ fn so_many_processes_run_in_a_container_and_its_probes_beside_them() {
     assert_eq!(said.next().expect("a line").expect("text"), "here");
     world.pod_until("busy", crate::world::is_ready);
     let second = world.husk(&["exec", "busy", "--", "true"]).output().expect("husk");
-    assert!(!second.status.success() && String::from_utf8_lossy(&second.stderr).contains("husk.guestExecs"), "{second:?}");
+    assert!(
+        !second.status.success() && String::from_utf8_lossy(&second.stderr).contains("husk.guestExecs"),
+        "{second:?}"
+    );
     assert!(first.wait().expect("it ends with its input").success());
     assert_eq!(world.husk_says(&["exec", "busy", "--", "echo", "again"]).trim(), "again");
 }

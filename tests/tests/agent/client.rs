@@ -35,12 +35,23 @@ fn is_warning((name, _): &(&str, &str)) -> bool {
 
 /// One request. None if no server answers.
 pub(crate) fn ask(socket: &Path, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
-    let mut stream = UnixStream::connect(socket).ok()?;
+    let stream = UnixStream::connect(socket).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+    ask_by(stream, "", method, path, body)
+}
+
+/// The same by any connection, with more lines in its head.
+pub(crate) fn ask_by(
+    mut stream: impl Read + Write,
+    more: &str,
+    method: &str,
+    path: &str,
+    body: Option<&Value>,
+) -> Option<Answer> {
     let body = body.map(Value::to_string).unwrap_or_default();
     let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: husk\r\nConnection: close\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\r\n",
+        "{method} {path} HTTP/1.1\r\nHost: husk\r\n{more}Connection: close\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body.as_bytes())).ok()?;

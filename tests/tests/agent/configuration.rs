@@ -110,7 +110,8 @@ fn hang_up_reads_the_configuration_again() {
     world.until("it says what is wrong", |world| {
         let log = world.log();
         let (_, wrong) = log.split_once("the configuration stays as it was")?;
-        (wrong.contains("config.yaml") && wrong.contains("maxPods: many")).then_some(())
+        (wrong.contains("config.yaml") && wrong.contains("line 1: maxPods: invalid type: string \"many\""))
+            .then_some(())
     });
     assert_eq!(allocatable(&world, "pods").as_deref(), Some("9"));
     // New names of images count for the next container.

@@ -105,7 +105,7 @@ impl AgentConfiguration {
         }
         if let Some(listen) = self.husk.listen.filter(|listen| !listen.ip().is_loopback()) {
             return Err(format!(
-                "husk.listen: {listen} is not a loopback address, and the API has no authentication there"
+                "husk.listen: {listen} is not a loopback address, and the API has no authentication there: use husk.secureListen"
             ));
         }
         let name = self.husk.node_name.as_deref();

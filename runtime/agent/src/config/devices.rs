@@ -296,9 +296,6 @@ impl<'de> Deserialize<'de> for NamedDevices {
                     let kind = DeviceKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
                     let Some(kind) = kind else { return Err(A::Error::custom(bad_name(&name))) };
                     let device = map.next_value_seed(Of(kind))?;
-                    if devices.contains_key(&name) {
-                        return Err(A::Error::custom(format!("husk.devices[{name}]: it is there twice")));
-                    }
                     devices.insert(name, device);
                 }
                 Ok(NamedDevices(devices))

@@ -153,7 +153,7 @@ fn mistakes_are_named() {
         ("maxParallelImagePulls: 2", "maxParallelImagePulls: 2 cannot be larger than 1 unless serializeImagePulls"),
         ("memoryThrottlingFactor: 0", "memoryThrottlingFactor: 0 must be greater than 0 and less than or equal to 1.0"),
         ("memoryThrottlingFactor: 1.1", "memoryThrottlingFactor: 1.1 must be greater than 0"),
-        ("memoryThrottlingFactor: .nan", "memoryThrottlingFactor: NaN must be greater than 0"),
+        ("memoryThrottlingFactor: .nan", "line 1: memoryThrottlingFactor: invalid type"),
         ("memoryReservationPolicy: Some", "memoryReservationPolicy"),
         ("husk: {guestThreads: 0}", "guestThreads"),
         ("husk: {guestOpenFiles: 0}", "guestOpenFiles"),

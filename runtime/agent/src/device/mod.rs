@@ -69,6 +69,8 @@ pub struct DeviceConfig {
     pub socket: PathBuf,
     /// A loopback address where the API listens as well.
     pub listen: Option<SocketAddr>,
+    /// An address where it listens for who has a token, and the folder with the credentials for that.
+    pub secure_listen: Option<(SocketAddr, PathBuf)>,
     /// Where pods come from beside the API.
     pub static_pods: Option<StaticPodsConfig>,
     /// Where bundles of pods and images come from.
@@ -399,6 +401,15 @@ async fn listen(config: &DeviceConfig) -> Result<Vec<Listener>, DeviceError> {
     if let Some(address) = config.listen {
         let tcp = Listener::tcp(address).await;
         listeners.push(tcp.map_err(|error| DeviceError::Listen { place: address.to_string(), error })?);
+    }
+    if let Some((address, credentials)) = &config.secure_listen {
+        // Pods need no network, and run whatever is wrong with it (NODE-05).
+        match Listener::tls(*address, credentials).await {
+            Ok(listener) => listeners.push(listener),
+            Err(error) => {
+                tracing::warn!("the API does not listen on {address}: {error}; `husk kubeconfig` makes credentials")
+            }
+        }
     }
     Ok(listeners)
 }

@@ -42,7 +42,9 @@ const SECONDS_OF_CONTAINERS: [Figure<ContainerUse, f64>; 2] = [
 ];
 
 const COUNTS_OF_CONTAINERS: [Figure<ContainerUse, u64>; 3] = [
-    ("husk_container_fuel", "Fuel burnt by the container, about one unit for an instruction", |container| container.fuel),
+    ("husk_container_fuel", "Fuel burnt by the container, about one unit for an instruction", |container| {
+        container.fuel
+    }),
     ("container_cpu_cfs_periods", "Number of elapsed enforcement period intervals", |container| {
         container.cpu.quota.periods
     }),

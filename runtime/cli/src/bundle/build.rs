@@ -26,7 +26,7 @@ pub(crate) struct Build {
     #[arg(short, long, value_name = "PATH")]
     output: PathBuf,
     /// What an image is: a .wasm file, a folder with modules and files, or an OCI image layout
-    #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::run::image)]
+    #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
     /// What the bundle is called, and what it replaces on a device; without it as its file
     #[arg(short, long, value_name = "NAME")]

@@ -19,6 +19,9 @@ pub(crate) struct Import {
     /// Bundles: tars or folders
     #[arg(required = true, value_name = "BUNDLE")]
     bundles: Vec<PathBuf>,
+    /// Take nothing but what a trusted key has signed, whatever the configuration says
+    #[arg(long)]
+    signed_only: bool,
     #[command(flatten)]
     device: Device,
 }
@@ -45,6 +48,7 @@ impl Import {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let settings = self.device.settings()?;
         let (trust, node) = (settings.trust(), settings.node());
+        let trust = if self.signed_only { trust.signed_only(true) } else { trust };
         for path in &self.bundles {
             told(&take(path, &settings.data_dir, &trust, &node)?);
         }
@@ -75,7 +79,7 @@ impl Ls {
             let taken = Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
             [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, taken]
         }));
-        out(crate::image::columns(&rows));
+        out(crate::cells::columns(&rows));
         Ok(ExitCode::SUCCESS)
     }
 }

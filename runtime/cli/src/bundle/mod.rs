@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use crate::image::NO_NAME;
+use crate::cells::NO_NAME;
 
 /// What `husk bundle` is asked.
 #[derive(Args)]
@@ -26,17 +26,22 @@ pub(crate) struct Bundle {
 enum Verb {
     /// Make a bundle of manifests and the images that they name
     #[command(after_help = BUILD_HELP)]
+    #[cfg(feature = "tools")]
     Build(build::Build),
     /// Show what is in bundles, all of which is read and compared with its digests
+    #[cfg(feature = "tools")]
     Inspect(inspect::Inspect),
     /// Say whether bundles are whole and signed by a key that is trusted
     #[command(after_help = VERIFY_HELP)]
+    #[cfg(feature = "tools")]
     Verify(verify::Verify),
     /// Sign bundles with a private key; signatures of other keys stay
     #[command(after_help = SIGN_HELP)]
+    #[cfg(feature = "tools")]
     Sign(keys::Sign),
     /// Make a pair of keys to sign with: NAME.pem, which is secret, and NAME.pub.pem, which devices get
     #[command(after_help = KEYGEN_HELP)]
+    #[cfg(feature = "tools")]
     Keygen(keys::Keygen),
     /// Take bundles into an agent's data folder, whether it runs or not
     #[command(after_help = IMPORT_HELP)]
@@ -90,10 +95,15 @@ impl Bundle {
     /// Does it.
     pub(crate) fn run(self) -> Result<ExitCode> {
         match self.verb {
+            #[cfg(feature = "tools")]
             Verb::Build(build) => build.run(),
+            #[cfg(feature = "tools")]
             Verb::Inspect(inspect) => inspect.run(),
+            #[cfg(feature = "tools")]
             Verb::Verify(verify) => verify.run(),
+            #[cfg(feature = "tools")]
             Verb::Sign(sign) => sign.run(),
+            #[cfg(feature = "tools")]
             Verb::Keygen(keygen) => keygen.run(),
             Verb::Import(import) => import.run(),
             Verb::Ls(ls) => ls.run(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use husk_agent::bundle::{CodeSummary, ImageSummary, Summary};
 use serde_json::{Value, json};
 
-use crate::image::bytes;
+use crate::cells::bytes;
 use crate::out::printable;
 
 /// A bundle in one line.

@@ -30,6 +30,7 @@ mod stream;
 mod table;
 mod target;
 mod terminal;
+#[cfg(feature = "tools")]
 mod timeline;
 mod top;
 mod wait;
@@ -49,9 +50,11 @@ pub(crate) enum Verb {
     Get(get::Get),
     /// Make objects as manifests say
     #[command(after_help = help::APPLY)]
+    #[cfg(feature = "tools")]
     Apply(apply::Apply),
     /// Create objects that aren't there yet
     #[command(after_help = help::CREATE)]
+    #[cfg(feature = "tools")]
     Create(create::Create),
     /// Say everything about an object, for people
     #[command(after_help = help::DESCRIBE)]
@@ -61,27 +64,34 @@ pub(crate) enum Verb {
     Logs(logs::Logs),
     /// Run a program in a container
     #[command(after_help = help::EXEC)]
+    #[cfg(feature = "tools")]
     Exec(exec::Exec),
     /// Connect to the program that a container runs
     #[command(after_help = help::ATTACH)]
+    #[cfg(feature = "tools")]
     Attach(exec::Attach),
     /// Delete objects
     #[command(after_help = help::DELETE)]
+    #[cfg(feature = "tools")]
     Delete(delete::Delete),
     /// Show what happened
     #[command(after_help = help::EVENTS)]
+    #[cfg(feature = "tools")]
     Events(events::Events),
     /// Show what really happened to a pod: a table, and a picture
     #[command(after_help = help::TIMELINE)]
+    #[cfg(feature = "tools")]
     Timeline(timeline::Show),
     /// Show what pods and the node use
     #[command(after_help = help::TOP)]
     Top(top::Top),
     /// Add a container to a pod that runs, to look into it
     #[command(after_help = help::DEBUG)]
+    #[cfg(feature = "tools")]
     Debug(debug::Debug),
     /// Wait until objects are as they should be
     #[command(after_help = help::WAIT)]
+    #[cfg(feature = "tools")]
     Wait(wait::Wait),
 }
 
@@ -105,17 +115,26 @@ impl Verb {
     async fn done(self) -> Result<(), Failure> {
         match self {
             Self::Get(get) => get.run().await,
+            #[cfg(feature = "tools")]
             Self::Apply(apply) => apply.run().await,
+            #[cfg(feature = "tools")]
             Self::Create(create) => create.run().await,
             Self::Describe(describe) => describe.run().await,
             Self::Logs(logs) => logs.run().await,
+            #[cfg(feature = "tools")]
             Self::Exec(exec) => exec.run().await,
+            #[cfg(feature = "tools")]
             Self::Attach(attach) => attach.run().await,
+            #[cfg(feature = "tools")]
             Self::Delete(delete) => delete.run().await,
+            #[cfg(feature = "tools")]
             Self::Events(events) => events.run().await,
+            #[cfg(feature = "tools")]
             Self::Timeline(show) => show.run().await,
             Self::Top(top) => top.run().await,
+            #[cfg(feature = "tools")]
             Self::Debug(debug) => debug.run().await,
+            #[cfg(feature = "tools")]
             Self::Wait(wait) => wait.run().await,
         }
     }

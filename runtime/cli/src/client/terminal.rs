@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Read};
 
 use bytes::Bytes;
-use ratatui::crossterm::terminal::{disable_raw_mode, enable_raw_mode, size};
+use crossterm::terminal::{disable_raw_mode, enable_raw_mode, size};
 use tokio::sync::mpsc;
 
 use crate::out::err;

@@ -7,8 +7,7 @@ use husk_agent::{ImageStore, StoredImage};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// An image whose name was given to a newer one.
-pub(crate) const NO_NAME: &str = "<none>";
+use crate::cells::{NO_NAME, bytes, columns};
 
 /// A line for each name.
 pub(crate) fn table(images: &[StoredImage]) -> String {
@@ -27,17 +26,6 @@ pub(crate) fn table(images: &[StoredImage]) -> String {
         }
     }
     columns(&rows)
-}
-
-/// Cells in columns, as wide as they have to be.
-pub(crate) fn columns(rows: &[[String; 5]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
-    let widths: [usize; 5] = std::array::from_fn(width);
-    let line = |row: &[String; 5]| {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}"));
-        cells.collect::<Vec<_>>().join("   ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// The same for programs.
@@ -68,32 +56,4 @@ fn described(image: &StoredImage) -> Value {
 
 fn time(time: SystemTime) -> String {
     Timestamp::try_from(time).map_or_else(|_| "unknown".to_owned(), |time| format!("{time:.0}"))
-}
-
-/// `1.5 MiB`.
-pub(crate) fn bytes(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    let mut unit = None;
-    let (mut whole, mut tenths) = (bytes, 0);
-    for next in UNITS {
-        if whole < 1024 {
-            break;
-        }
-        (whole, tenths, unit) = (whole / 1024, whole % 1024 * 10 / 1024, Some(next));
-    }
-    unit.map_or_else(|| format!("{bytes} B"), |unit| format!("{whole}.{tenths} {unit}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_for_people() {
-        for (count, wanted) in
-            [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (1_572_864, "1.5 MiB"), (u64::MAX, "16777215.9 TiB")]
-        {
-            assert_eq!(bytes(count), wanted);
-        }
-    }
 }

@@ -3,8 +3,6 @@
 mod list;
 mod pull;
 
-pub(crate) use self::list::{NO_NAME, bytes, columns};
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -13,6 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use husk_agent::{Collected, ImageStore, ImagesConfig};
 use husk_sim::Span;
 
+use crate::cells::{NO_NAME, bytes};
 use crate::out::{err, out};
 use crate::style;
 
@@ -123,8 +122,7 @@ impl Image {
                 for path in paths {
                     for imported in store.import(&path, name.as_deref())? {
                         let digest = imported.digest.to_string();
-                        let names =
-                            if imported.names.is_empty() { list::NO_NAME.into() } else { imported.names.join(", ") };
+                        let names = if imported.names.is_empty() { NO_NAME.into() } else { imported.names.join(", ") };
                         out(format_args!("imported {names} {digest}"));
                         for note in &imported.notes {
                             err(format_args!("{}: {names}: {note}", style::yellow("warning")));
@@ -146,11 +144,11 @@ impl Image {
             Verb::Gc(gc) => {
                 let Collected { removed, freed, missing } = gc.run(&store)?;
                 removed.iter().for_each(|digest| out(format_args!("removed {digest}")));
-                out(format_args!("{} images removed, {} free", removed.len(), list::bytes(freed)));
+                out(format_args!("{} images removed, {} free", removed.len(), bytes(freed)));
                 if missing > 0 {
                     out(format_args!(
                         "{} more should be free, but what is left is in use or too young",
-                        list::bytes(missing)
+                        bytes(missing)
                     ));
                 }
             }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use husk_agent::{AgentConfiguration, ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
-use super::list::bytes;
+use crate::cells::bytes;
 use crate::out::{err, out};
 use crate::pull::puller;
 use crate::style;

@@ -23,7 +23,8 @@ pub(super) struct Board {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Data {
-    pub(super) device: PathBuf,
+    /// A path, or `LABEL=name` for ext4.
+    pub(super) device: String,
     pub(super) file_system: String,
     /// Seconds after which it is gone on without: a card may take a while to be found.
     pub(super) wait_seconds: u64,
@@ -31,7 +32,7 @@ pub(super) struct Data {
 
 impl Default for Data {
     fn default() -> Self {
-        Self { device: "/dev/vda".into(), file_system: "ext4".into(), wait_seconds: 10 }
+        Self { device: "LABEL=husk-data".into(), file_system: "ext4".into(), wait_seconds: 10 }
     }
 }
 
@@ -92,10 +93,7 @@ impl Board {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        if text.trim().is_empty() {
-            return Ok(Self::default());
-        }
-        serde_saphyr::from_str(text).map_err(|error| error.to_string())
+        husk_api::settings(text)
     }
 }
 

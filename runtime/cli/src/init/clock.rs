@@ -50,3 +50,11 @@ pub(super) fn keep() {
 fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|file| file.modified()).ok()
 }
+
+/// Seconds that the processors have computed since the board was switched on.
+pub(super) fn busy() -> Option<f64> {
+    let times = fs::read_to_string("/proc/uptime").ok()?;
+    let (up, idle) = times.trim().split_once(' ')?;
+    let processors = std::thread::available_parallelism().ok()?.get() as f64;
+    Some(up.parse::<f64>().ok()? * processors - idle.parse::<f64>().ok()?)
+}

@@ -4,14 +4,18 @@
 //! same socket. It stays small and does nothing that can fail for good: whatever is broken on the board, the rest goes on.
 
 mod board;
+mod child;
 mod clock;
 mod console;
 mod dhcp;
+mod disks;
+mod journal;
 mod modules;
 mod mounts;
 mod network;
 mod power;
 mod say;
+mod sticks;
 mod supervise;
 mod watchdog;
 
@@ -20,6 +24,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use husk_agent::AgentConfiguration;
 
 use self::board::Board;
 use self::say::say;
@@ -60,19 +65,35 @@ impl Init {
         }
         mounts::system();
         say::begin();
-        say(format_args!("husk {} on {}", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH));
+        let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::busy().unwrap_or_default());
+        say(format_args!("husk {version} on {}; the kernel has computed for {busy:.2} s", std::env::consts::ARCH));
         let mut board = Board::read(&self.board);
-        modules::load();
+        modules::load(modules::FIRST);
         let data = mounts::data(&board.data);
         board.override_by(&Path::new(DATA).join("board.yaml"));
         clock::set();
+        for folder in ["pods", "bundles", "trust.d"] {
+            // Of a new partition. What is wrong with one, the agent says.
+            let _ = std::fs::create_dir(Path::new(DATA).join(folder));
+        }
         mounts::keep_crashes();
         network::start(&board);
-        let own = Path::new(DATA).join("config.yaml");
-        let config = if own.is_file() { own } else { CONFIG.into() };
-        let power = supervise::run(&board, &config);
+        journal::start();
+        let power = supervise::run(&board, &config());
+        journal::write();
         clock::keep();
         mounts::close(data);
         power.switch()
     }
+}
+
+/// The configuration of the data partition, or else the image's: with one that is wrong no agent would run, and nobody could mend it.
+fn config() -> PathBuf {
+    let own = Path::new(DATA).join("config.yaml");
+    match own.exists().then(|| AgentConfiguration::read(&own)) {
+        Some(Ok(_)) => return own,
+        Some(Err(error)) => say(format_args!("{error}; going on with {CONFIG}")),
+        None => {}
+    }
+    CONFIG.into()
 }

@@ -1,17 +1,18 @@
 //! What is mounted where.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
 use super::board::Data;
 use super::say::say;
-use super::{DATA, supervise};
+use super::{DATA, disks, supervise};
 
 /// Panics of the kernel that are kept.
 const MOST_CRASHES: usize = 10;
+const CRASHES: &str = "crashes";
 
 /// What every Linux has.
 const SYSTEM: &[(&str, &str, &str, &str)] = &[
@@ -55,21 +56,22 @@ pub(super) enum Mounted {
 /// Mounts the data partition, or what there is instead: the device has to run in any case, and to say what is wrong.
 pub(super) fn data(data: &Data) -> Mounted {
     let _ = fs::create_dir_all(DATA);
-    let device = data.device.display();
+    let (name, kind) = (&data.device, data.file_system.as_str());
     let until = Instant::now() + Duration::from_secs(data.wait_seconds);
-    while !data.device.exists() && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(20));
+    while disks::find(name).is_none() && Instant::now() < until {
+        std::thread::sleep(Duration::from_millis(50));
     }
     let flags = MountFlags::NOATIME | MountFlags::NOSUID | MountFlags::NODEV;
-    let kind = data.file_system.as_str();
-    let failed = match mount(&data.device, DATA, kind, flags, None) {
-        Ok(()) => return Mounted::Partition,
-        Err(error) => error,
-    };
-    say(format_args!("{device}: can't be mounted as {kind} ({failed})"));
-    if mount(&data.device, DATA, kind, flags | MountFlags::RDONLY, None).is_ok() {
-        say(format_args!("{device}: it can be read, but nothing that happens from now on is kept"));
-        return Mounted::ReadOnly;
+    match disks::find(name).map(|device| (mount(&device, DATA, kind, flags, None), device)) {
+        Some((Ok(()), _)) => return Mounted::Partition,
+        Some((Err(error), device)) => {
+            say(format_args!("{name}: can't be mounted as {kind} ({error})"));
+            if below_memory(&device, kind, flags).is_ok() {
+                say(format_args!("{name}: it can be read, but nothing that happens from now on is kept"));
+                return Mounted::ReadOnly;
+            }
+        }
+        None => say(format_args!("{name}: no such partition")),
     }
     say("there is no data partition: what happens from now on is kept in memory, and gone with the power");
     if let Err(error) = mount("tmpfs", DATA, "tmpfs", flags, Some(c"mode=0755,size=50%")) {
@@ -78,12 +80,33 @@ pub(super) fn data(data: &Data) -> Mounted {
     Mounted::Memory
 }
 
+/// Mounts a partition that can only be read, as a worn card is, with memory above it for what is written: no agent runs without writing.
+fn below_memory(device: &Path, kind: &str, flags: MountFlags) -> std::io::Result<()> {
+    ["/run/card", "/run/changes"].into_iter().try_for_each(fs::create_dir_all)?;
+    let read_only = flags | MountFlags::RDONLY;
+    // After a cut there is a journal to replay, which takes writing too.
+    mount(device, "/run/card", kind, read_only, None)
+        .or_else(|_| mount(device, "/run/card", kind, read_only, c"norecovery"))?;
+    mount("tmpfs", "/run/changes", "tmpfs", flags, c"mode=0755,size=50%")?;
+    ["/run/changes/upper", "/run/changes/work"].into_iter().try_for_each(fs::create_dir)?;
+    let layers = c"lowerdir=/run/card,upperdir=/run/changes/upper,workdir=/run/changes/work,redirect_dir=on";
+    Ok(mount("overlay", DATA, "overlay", flags, layers)?)
+}
+
+/// What kernels said before they died, the oldest first.
+pub(super) fn crashes() -> Vec<PathBuf> {
+    let entries = fs::read_dir(Path::new(DATA).join(CRASHES)).into_iter().flatten().flatten();
+    let mut kept: Vec<_> = entries.map(|entry| entry.path()).collect();
+    kept.sort();
+    kept
+}
+
 /// Keeps what the kernel said before it died last time, beside what else happened on this device.
 pub(super) fn keep_crashes() {
     if mount("pstore", PSTORE, "pstore", MountFlags::NOSUID | MountFlags::NODEV, None).is_err() {
         return;
     }
-    let folder = Path::new(DATA).join("crashes");
+    let folder = Path::new(DATA).join(CRASHES);
     for record in fs::read_dir(PSTORE).into_iter().flatten().flatten() {
         let name = record.file_name().to_string_lossy().into_owned();
         let kept = fs::create_dir_all(&folder).and_then(|()| {
@@ -93,15 +116,14 @@ pub(super) fn keep_crashes() {
         match kept {
             Ok(()) => {
                 say(format_args!("the kernel died last time; what it said is in {}", folder.display()));
+                rustix::fs::sync();
                 let _ = fs::remove_file(record.path());
             }
             Err(error) => say(format_args!("{name}: what the kernel said can't be kept: {error}")),
         }
     }
     // The oldest go.
-    let mut kept: Vec<_> = fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    kept.sort();
-    for old in kept.iter().rev().skip(MOST_CRASHES) {
+    for old in crashes().iter().rev().skip(MOST_CRASHES) {
         let _ = fs::remove_file(old);
     }
 }

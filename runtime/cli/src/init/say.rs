@@ -14,7 +14,8 @@ pub(super) fn begin() {
     }
 }
 
-/// Writes a line. Nobody may be there to read it.
+/// Writes a line, and notes it: nobody may be there to read it.
 pub(super) fn say(line: impl Display) {
+    super::journal::note("init", &line);
     let _ = writeln!(std::io::stderr().lock(), "init: {line}");
 }

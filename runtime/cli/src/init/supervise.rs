@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Stdio};
+use std::sync::Once;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -16,10 +17,8 @@ use super::console;
 use super::power::{Power, watch_buttons};
 use super::say::say;
 use super::watchdog::Watchdog;
-use super::{DATA, clock};
+use super::{child, journal, sticks};
 
-/// The program that runs.
-pub(super) const THIS: &str = "/proc/self/exe";
 /// Where the agent says how it is.
 const NOTIFY: &str = "/run/notify";
 /// The agent says within this time that it is well.
@@ -32,9 +31,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// After so long, an agent that ends has nothing to do with the one before.
 const LONG_ENOUGH: Duration = Duration::from_secs(60);
 /// How often it is looked at what nobody tells.
-const TURN: Duration = Duration::from_secs(5);
-/// How often the time is noted, for a board without a clock: once an hour costs its flash nothing.
-const NOTE_TIME: Duration = Duration::from_secs(3600);
+const TURN: Duration = Duration::from_secs(1);
 
 /// What is to be reacted to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +67,7 @@ pub(super) fn run(board: &Board, config: &Path) -> Power {
     console::watch(&tell);
     let mut watchdog = Watchdog::start(&board.watchdog);
     let mut agent = Agent::new(config);
-    let mut noted = Instant::now();
+    let sticks = Once::new();
     loop {
         let what = happened.recv_timeout(TURN);
         match what {
@@ -83,7 +80,9 @@ pub(super) fn run(board: &Board, config: &Path) -> Power {
             Ok(Happened::Ended) => agent.reap(),
             Ok(Happened::Ready) => {
                 agent.heard = Instant::now();
-                console::page();
+                // Not before: it is the agent that makes the data folder.
+                sticks.call_once(|| sticks::watch(config.to_owned()));
+                say("the agent is ready; Enter shows what runs, `help` what else there is");
             }
             Ok(Happened::Well) => agent.heard = Instant::now(),
             // The senders live as long as this process.
@@ -91,10 +90,6 @@ pub(super) fn run(board: &Board, config: &Path) -> Power {
         }
         agent.look();
         watchdog.feed();
-        if noted.elapsed() > NOTE_TIME {
-            clock::keep();
-            noted = Instant::now();
-        }
     }
 }
 
@@ -131,15 +126,16 @@ impl<'a> Agent<'a> {
     }
 
     fn start(&mut self) {
-        let mut command = Command::new(THIS);
-        command.arg("agent").arg("--data-dir").arg(Path::new(DATA).join("husk"));
-        if self.config.is_file() {
-            command.arg("--config").arg(self.config);
-        }
+        let mut command = child::of_device(&["agent"], self.config);
+        // glibc would keep memory for each thread apart, which is speed for many processors and waste for few.
+        command.env("MALLOC_ARENA_MAX", "1");
         command.env("NOTIFY_SOCKET", NOTIFY).env("WATCHDOG_USEC", PATIENCE.as_micros().to_string());
         (self.started, self.heard) = (Instant::now(), Instant::now());
-        match command.spawn() {
-            Ok(process) => self.process = Some(process),
+        match command.stderr(Stdio::piped()).spawn() {
+            Ok(mut process) => {
+                process.stderr.take().into_iter().for_each(journal::hear_agent);
+                self.process = Some(process);
+            }
             Err(error) => {
                 say(format_args!("the agent can't be started: {error}"));
                 self.next = Instant::now() + LONGEST_PAUSE;

@@ -49,7 +49,7 @@ pub(crate) struct Run {
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// What an image is: a .wasm file or a folder with one; also adds to the well-known names or replaces one
-    #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = image)]
+    #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
     /// A configuration of the agent, for the devices that it names under `husk.devices`
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
@@ -204,14 +204,6 @@ fn cache_folder() -> Option<PathBuf> {
     let folder = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = folder("XDG_CACHE_HOME").or_else(|| folder("HOME").map(|home| home.join(".cache")));
     cache.map(|cache| cache.join("husk/modules"))
-}
-
-/// `NAME=PATH` of an image.
-pub(crate) fn image(text: &str) -> Result<(String, PathBuf), String> {
-    match text.split_once('=') {
-        Some((name, path)) if !name.is_empty() && !path.is_empty() => Ok((name.into(), path.into())),
-        _ => Err("write NAME=PATH, as in redis=./redis.wasm".into()),
-    }
 }
 
 fn restart_period(text: &str) -> Result<Span, String> {

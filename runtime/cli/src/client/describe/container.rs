@@ -206,8 +206,8 @@ fn known_resource(pod: &Value, container: &Value, source: &Value) -> String {
     let reference = &source["resourceFieldRef"];
     let value = || {
         let pod = husk_api::pod_from_json(pod).ok()?;
-        let field = serde_json::from_value(reference.clone()).ok()?;
-        let container = serde_json::from_value(container.clone()).ok()?;
+        let field = husk_api::from_json(reference).ok()?;
+        let container = husk_api::from_json(container).ok()?;
         husk_api::resource_value(&field, &pod, &container, &Default::default()).ok()
     };
     value().unwrap_or_default()

@@ -1,0 +1,77 @@
+//! Sticks: the bundles in the folder `husk` of a disk on USB are taken when it is plugged in, or found at boot.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use super::say::say;
+use super::{DATA, child, disks, modules};
+
+/// Where one is while it is read.
+const PLACE: &str = "/run/stick";
+const FOLDER: &str = "husk";
+/// Between two looks.
+const PAUSE: Duration = Duration::from_secs(2);
+/// One that is found so soon was there when the board started.
+const LEFT_IN: Duration = Duration::from_secs(30);
+/// The file of the data partition that says which bundles were seen on sticks, and how many of them.
+const SEEN: &str = "sticks";
+const MOST_SEEN: usize = 100;
+
+/// Waits for sticks. Anybody can plug one in: what they bring has to be signed by a key of this configuration.
+pub(super) fn watch(config: PathBuf) {
+    thread::spawn(move || {
+        // Pods come first.
+        thread::sleep(PAUSE);
+        modules::load(modules::OF_STICKS);
+        let (mut known, begun) = (Vec::new(), Instant::now());
+        loop {
+            let there: Vec<_> = disks::all().into_iter().filter(|disk| is_on_usb(disk)).collect();
+            there
+                .iter()
+                .filter(|disk| !known.contains(*disk))
+                .for_each(|disk| take(disk, &config, begun.elapsed() < LEFT_IN));
+            known = there;
+            thread::sleep(PAUSE);
+        }
+    });
+}
+
+fn is_on_usb(disk: &Path) -> bool {
+    let way = fs::read_link(Path::new("/sys/class/block").join(disk.file_name().unwrap_or_default()));
+    way.is_ok_and(|way| way.to_string_lossy().contains("/usb"))
+}
+
+fn take(disk: &Path, config: &Path, was_left_in: bool) {
+    let _ = fs::create_dir_all(PLACE);
+    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
+    // A disk with partitions has no file system of its own.
+    if !["vfat", "exfat", "ext4"].into_iter().any(|kind| mount(disk, PLACE, kind, flags, None).is_ok()) {
+        return;
+    }
+    let entries = fs::read_dir(Path::new(PLACE).join(FOLDER)).into_iter().flatten().flatten();
+    let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let mut bundles: Vec<_> = shown.map(|entry| entry.path()).collect();
+    bundles.sort();
+    // Each by a process of its own: nothing on a stick may end the first one, nor keep another bundle out.
+    for bundle in &bundles {
+        let about = fs::metadata(bundle).ok().map(|about| (about.len(), about.mtime()));
+        let (stamp, notes) = (format!("{bundle:?} {about:?}"), Path::new(DATA).join(SEEN));
+        let seen = fs::read_to_string(&notes).unwrap_or_default();
+        // A stick that was forgotten would undo each later update, with the next power cut.
+        if was_left_in && seen.lines().any(|line| line == stamp) {
+            say(format_args!("{}: seen before; plug the stick in anew to have it taken again", bundle.display()));
+            continue;
+        }
+        child::run(child::of_device(&["bundle", "import", "--signed-only"], config).arg(bundle));
+        let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MOST_SEEN).collect();
+        let _ = fs::write(notes, lines.join("\n"));
+        rustix::fs::sync();
+    }
+    let _ = unmount(PLACE, UnmountFlags::DETACH);
+    say(format_args!("{}: {} found in its folder {FOLDER}; it can be pulled out", disk.display(), bundles.len()));
+}

@@ -1,0 +1,89 @@
+//! `husk kubeconfig`: what a device needs to let somebody in over the network, and what `kubectl` needs to get in.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use clap::Args;
+use husk_apiserver::Credentials;
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::out::out;
+
+/// What a device is called in its certificate. The kubeconfig trusts that one certificate, so the address may change.
+const SERVER_NAME: &str = "husk";
+
+pub(crate) const HELP: &str = "\
+The folder gets a key and a certificate if it has none, and the digest of a new token. It is the device's husk.credentialsPath, which
+its agent reads when it starts. The kubeconfig goes to standard output. Who has it may do everything on the device, until his line is
+taken out of the file `tokens`.
+
+Examples:
+  husk kubeconfig --credentials pump-3/credentials --server https://pump-3:6443 > pump-3.kubeconfig
+  kubectl --kubeconfig pump-3.kubeconfig get pods";
+
+/// What `husk kubeconfig` is asked.
+#[derive(Args)]
+pub(crate) struct Kubeconfig {
+    /// The folder that the device has, or will get
+    #[arg(long, value_name = "FOLDER")]
+    credentials: PathBuf,
+    /// Where kubectl reaches its husk.secureListen, as in `https://pump-3:6443`
+    #[arg(long, value_name = "URL")]
+    server: String,
+    /// Whose token it is
+    #[arg(long, value_name = "NAME", default_value = "admin")]
+    user: String,
+}
+
+impl Kubeconfig {
+    /// Adds a token and writes the kubeconfig.
+    pub(crate) fn run(self) -> Result<ExitCode> {
+        let Self { credentials, server, user } = self;
+        let device = server.strip_prefix("https://").filter(|device| !device.is_empty());
+        let device = device.with_context(|| format!("--server {server}: write it as in https://pump-3:6443"))?;
+        ensure!(!user.contains(char::is_control), "--user {user:?}: must be one line");
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&credentials)
+            .with_context(|| credentials.display().to_string())?;
+        let [certificate, key, tokens] =
+            [Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|file| credentials.join(file));
+        if !certificate.exists() && !key.exists() {
+            let new = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
+            append(&key, &pem("PRIVATE KEY", &new.signing_key.serialize_der()))?;
+            append(&certificate, &pem("CERTIFICATE", new.cert.der()))?;
+        }
+        append(&tokens, "")?;
+        // What the device would refuse is told here, where somebody listens.
+        Credentials::read(&credentials)?;
+        let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+        let is_open = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
+        append(&tokens, &format!("{}{} {user}\n", if is_open { "\n" } else { "" }, Credentials::digest(&token)))?;
+        let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{user}@{device}"));
+        out(serde_json::to_string_pretty(&json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": device,
+            "clusters": [{"name": device, "cluster": {"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority}}],
+            "users": [{"name": user, "user": {"token": token}}],
+            "contexts": [{"name": device, "context": {"cluster": device, "user": user}}],
+        }))?);
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// To a file that is this user's alone.
+fn append(path: &Path, text: &str) -> Result<()> {
+    let file = File::options().create(true).append(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+}
