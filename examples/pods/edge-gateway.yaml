@@ -40,14 +40,14 @@ spec:
     env:
     - {name: PERIOD, value: 200ms}
     resources:
-      limits: {i2c.husk.dev/bus0: 1, memory: 16Mi}
+      limits: {i2c.husk.dev/bus0: 1, memory: 8Mi}
     volumeMounts: [{name: calibration, mountPath: /calibration}]
   - name: ship
     image: edge-gateway
     restartPolicy: Always
     args: ["ship"]
     resources:
-      limits: {memory: 16Mi}
+      limits: {memory: 8Mi}
     volumeMounts:
     - {name: spool, mountPath: /spool}
     - {name: data, mountPath: /data}
@@ -61,7 +61,7 @@ spec:
     ports:
     - {name: http, containerPort: 8080}
     resources:
-      limits: {i2c.husk.dev/bus0: 1, gpio.husk.dev/relay-1: 1, memory: 16Mi}
+      limits: {i2c.husk.dev/bus0: 1, gpio.husk.dev/relay-1: 1, memory: 8Mi}
     volumeMounts:
     - {name: calibration, mountPath: /calibration, readOnly: true}
     - {name: spool, mountPath: /spool}

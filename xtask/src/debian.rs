@@ -52,6 +52,16 @@ pub(crate) fn install(packages: &[&str]) -> Result<()> {
     })
 }
 
+/// A program, for which a package is installed if it isn't there.
+pub(crate) fn program(name: &str, package: &str) -> Result<Command> {
+    // Tools for file systems are not on everybody's PATH.
+    let find = || which(name).or(Some(Path::new("/sbin").join(name)).filter(|file| file.is_file()));
+    if find().is_none() && is_debian() {
+        install(&[package])?;
+    }
+    find().map(Command::new).with_context(|| format!("no {name}: install {package}"))
+}
+
 /// The folder with the libraries of WASI preview 2, from a newer suite, without touching what is installed.
 pub(crate) fn newer_wasi_libc(scratch: &Path) -> Result<PathBuf> {
     eprintln!("setup: fetching a newer wasi-libc ({NEWER_SUITE}; unpacked into the cache, not installed)");
@@ -62,7 +72,7 @@ pub(crate) fn newer_wasi_libc(scratch: &Path) -> Result<PathBuf> {
 }
 
 /// Unpacks a package of this suite into a folder, which is there as a whole or not at all. Nothing is installed or started.
-pub(crate) fn unpack(package: &str, into: &Path) -> Result<()> {
+pub(crate) fn unpack(package: &str, component: &str, into: &Path) -> Result<()> {
     if !is_debian() {
         bail!("this is not Debian or a relative of it");
     }
@@ -71,7 +81,7 @@ pub(crate) fn unpack(package: &str, into: &Path) -> Result<()> {
     let outcome = (|| {
         fs::create_dir_all(&scratch)?;
         let (lists, files) = (scratch.join("apt"), scratch.join("files"));
-        Apt::new(&lists, &suite, None)?.unpack(package, &files)?;
+        Apt::of_component(&lists, &suite, component, None)?.unpack(package, &files)?;
         if into.exists() {
             fs::remove_dir_all(into)?;
         }
@@ -92,11 +102,15 @@ pub(crate) struct Apt<'a> {
 impl<'a> Apt<'a> {
     /// Reads the lists of a suite.
     pub(crate) fn new(folder: &'a Path, suite: &'a str, architecture: Option<&str>) -> Result<Self> {
+        Self::of_component(folder, suite, "main", architecture)
+    }
+
+    fn of_component(folder: &'a Path, suite: &'a str, component: &str, architecture: Option<&str>) -> Result<Self> {
         let source = source_of(suite).context("no entry for Debian itself was found among the apt sources")?;
         fs::create_dir_all(folder.join("lists/partial"))?;
         fs::create_dir_all(folder.join("archives/partial"))?;
         fs::write(folder.join("status"), "")?;
-        fs::write(folder.join("private.list"), source)?;
+        fs::write(folder.join("private.list"), format!("{source} {component}\n"))?;
         let option = |name: &str, path: &str| format!("{name}={}", folder.join(path).display());
         let mut options = vec![
             option("Dir::Etc::SourceList", "private.list"),
@@ -185,7 +199,7 @@ fn own_suite() -> Option<String> {
     Some(release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="))?.trim_matches('"').to_owned())
 }
 
-/// The machine's own source for Debian, as a line for another suite.
+/// The machine's own source for Debian, as a line for another suite, up to its component.
 fn source_of(wanted: &str) -> Option<String> {
     let suite = own_suite()?;
     let parts = fs::read_dir("/etc/apt/sources.list.d").ok();
@@ -211,7 +225,7 @@ fn from_one_line_style(text: &str, suite: &str, wanted: &str) -> Option<String> 
         let mut words = rest.split_whitespace();
         let (uri, its_suite) = (words.next()?, words.next()?);
         (its_suite == suite && words.any(|component| component == "main"))
-            .then(|| format!("deb {options}{uri} {wanted} main\n"))
+            .then(|| format!("deb {options}{uri} {wanted}"))
     })
 }
 
@@ -228,7 +242,7 @@ fn from_deb822_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
         // A key that is written out in the paragraph (it begins with an empty line) can't be named on one line.
         let key = field("Signed-By").filter(|key| key.starts_with('/'));
         let options = key.map(|key| format!("[signed-by={key}] ")).unwrap_or_default();
-        Some(format!("deb {options}{uri} {wanted} main\n"))
+        Some(format!("deb {options}{uri} {wanted}"))
     })
 }
 
@@ -239,7 +253,7 @@ mod tests {
     #[test]
     fn the_newer_suite_comes_from_where_this_one_comes_from() {
         let line = "# a comment\ndeb mirror:/x bookworm-security main\ndeb [arch=amd64] mirror:/debian bookworm main non-free\n";
-        let expected = "deb [arch=amd64] mirror:/debian sid main\n";
+        let expected = "deb [arch=amd64] mirror:/debian sid";
         assert_eq!(from_one_line_style(line, "bookworm", "sid").as_deref(), Some(expected));
         assert_eq!(from_one_line_style("deb mirror:/other stable main", "bookworm", "sid"), None);
     }
@@ -249,7 +263,7 @@ mod tests {
         let text = "Types: deb\nURIs: mirror:/security\nSuites: bookworm-security\nComponents: main\n\n\
                     Types: deb\n# a comment\nURIs: mirror:/debian\nSuites: bookworm bookworm-updates\nComponents: main\n\
                     Signed-By: /usr/share/keyrings/key.gpg\n";
-        let expected = "deb [signed-by=/usr/share/keyrings/key.gpg] mirror:/debian sid main\n";
+        let expected = "deb [signed-by=/usr/share/keyrings/key.gpg] mirror:/debian sid";
         assert_eq!(from_deb822_style(text, "bookworm", "sid").as_deref(), Some(expected));
     }
 }

@@ -46,9 +46,9 @@ pub(crate) fn cargo() -> Command {
 /// Builds a program of the workspace, and says where it is.
 ///
 /// As a part of the whole workspace: for its package alone cargo would choose other features for shared dependencies
-/// and compile them, wasmtime among them, a second time.
+/// and compile them, wasmtime among them, a second time. And with an example, for which it chooses those that tests have.
 pub(crate) fn build(binary: &str) -> Result<PathBuf> {
-    run_quietly(cargo().args(["build", "--workspace", "--bin", binary]))?;
+    run_quietly(cargo().args(["build", "--workspace", "--bin", binary, "--example", "clock"]))?;
     Ok(target_dir().join("debug").join(binary))
 }
 

@@ -16,7 +16,7 @@ use crate::run::{cache_dir, output, run};
 use crate::toolchain::{Cross, sysroot_in_use};
 
 /// Part of the key: grows when the way in which the library is built changes.
-const RECIPE: u32 = 2;
+const RECIPE: u32 = 3;
 
 /// The distribution's compiler, with the sources of its standard library.
 pub(crate) struct Compiler {
@@ -97,7 +97,8 @@ fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>
     let cross = Cross::find(target);
     let (crates, features) = match libc {
         Some(_) => ("std,panic_abort,proc_macro", "panic-unwind"),
-        None if cross.is_some() => ("std,panic_abort", "panic-unwind"),
+        // With what rustup's has, so that a program is as big with one as with the other.
+        None if cross.is_some() => ("std,panic_abort", "backtrace"),
         // Without an operating system nobody else brings memcpy.
         None => ("core,alloc", "compiler-builtins-mem"),
     };
@@ -110,6 +111,8 @@ fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>
         cargo.env_remove(variable);
     }
     if let Some(cross) = cross {
+        // These targets unwind unless they are told not to, and a `panic_abort` that was compiled so is refused.
+        cargo.env("CARGO_PROFILE_RELEASE_PANIC", "abort");
         cargo.env(format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_")), cross.gcc);
         cargo.env(format!("CC_{}", target.replace('-', "_")), cross.gcc);
     }

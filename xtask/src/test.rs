@@ -26,6 +26,7 @@ Steps, in this order (all of them if none is named):
   format      rustfmt would change nothing
   no-std      husk-core compiles for a microcontroller without an operating system
   guests      the example guests compile to WebAssembly
+  images      images for the step boards begin to be built, whenever a processor is free
   clippy      no warnings
   docs        the documentation has no warnings
   husk        the program itself, which some tests start
@@ -34,7 +35,7 @@ Steps, in this order (all of them if none is named):
   fuzz        some hundred drawn inputs for each fuzz target, the same ones each time
   sim         ten million steps of random pods in virtual time
   guest-tests the guests' own tests, compiled for this machine
-  boards      an emulated board is switched on, cut off and switched on again
+  boards      emulated boards are switched on, cut off and switched on again
   conformance every row that claims a test has one that ran, and docs/conformance.md says so
 
 A failed step does not keep later ones from running, unless they can't do without it.
@@ -46,7 +47,7 @@ struct Step {
     name: &'static str,
     /// Later steps can't do without it.
     needed: bool,
-    run: fn(&mut Count) -> Result<()>,
+    run: fn(&mut Progress) -> Result<()>,
 }
 
 /// What fails fast comes first. Clippy and docs share the metadata of dependencies that `cargo check` makes, and all
@@ -56,10 +57,11 @@ const STEPS: &[Step] = &[
     Step { name: "format", needed: false, run: |_| format() },
     Step { name: "no-std", needed: false, run: |_| no_std() },
     Step { name: "guests", needed: true, run: |_| guests::build_all() },
+    Step { name: "images", needed: false, run: begin_images },
     Step { name: "clippy", needed: false, run: |_| clippy() },
     Step { name: "docs", needed: false, run: |_| docs() },
     Step { name: "husk", needed: false, run: |_| build("husk").map(drop) },
-    Step { name: "tests", needed: false, run: |count| count_tests("workspace", || workspace("test"), count) },
+    Step { name: "tests", needed: false, run: |progress| count_tests("workspace", || workspace("test"), progress) },
     Step { name: "vectors", needed: false, run: |_| vectors(&[]) },
     Step { name: "fuzz", needed: false, run: |_| fuzz::short() },
     Step { name: "sim", needed: false, run: |_| sim(&[]) },
@@ -71,21 +73,22 @@ const STEPS: &[Step] = &[
 /// One failure must not hide the others.
 const FINISH: &str = "--no-fail-fast";
 
-/// Sum over all test runs.
+/// What steps leave to later ones: the sum over all test runs, and what is being built.
 #[derive(Default)]
-struct Count {
+struct Progress {
     passed: u64,
     failed: u64,
+    building: Option<boards::Building>,
 }
 
 fn test(arguments: Arguments) -> Result<()> {
     let chosen = choose(arguments)?;
-    let mut count = Count::default();
+    let mut progress = Progress::default();
     let mut outcomes: Vec<(&str, Duration, Result<()>)> = Vec::new();
     for (index, step) in chosen.iter().enumerate() {
         eprintln!("\n==== {} ({} of {})", step.name, index + 1, chosen.len());
         let begun = Instant::now();
-        let outcome = (step.run)(&mut count);
+        let outcome = (step.run)(&mut progress);
         let (took, failed) = (begun.elapsed(), outcome.is_err());
         match &outcome {
             Ok(()) => eprintln!("==== {}: ok, {:.1} s", step.name, took.as_secs_f32()),
@@ -97,7 +100,7 @@ fn test(arguments: Arguments) -> Result<()> {
             break;
         }
     }
-    report(&outcomes, &count)
+    report(&outcomes, &progress)
 }
 
 fn choose(arguments: Arguments) -> Result<Vec<&'static Step>> {
@@ -114,7 +117,7 @@ fn choose(arguments: Arguments) -> Result<Vec<&'static Step>> {
 }
 
 /// The end of the output: what took how long, what failed, and the sum as the last line.
-fn report(outcomes: &[(&str, Duration, Result<()>)], count: &Count) -> Result<()> {
+fn report(outcomes: &[(&str, Duration, Result<()>)], progress: &Progress) -> Result<()> {
     eprintln!();
     for (name, took, outcome) in outcomes {
         eprintln!("{name:<12} {:>7.1} s  {}", took.as_secs_f32(), if outcome.is_ok() { "ok" } else { "FAILED" });
@@ -124,7 +127,7 @@ fn report(outcomes: &[(&str, Duration, Result<()>)], count: &Count) -> Result<()
     if !failed.is_empty() {
         eprintln!("failed: {}", failed.join(", "));
     }
-    println!("{} passed, {} failed", count.passed, count.failed);
+    println!("{} passed, {} failed", progress.passed, progress.failed);
     // Not an error for main to report: the sum has to stay the last line.
     if !failed.is_empty() {
         std::process::exit(1);
@@ -166,15 +169,23 @@ fn docs() -> Result<()> {
     }
 }
 
-fn guest_tests(count: &mut Count) -> Result<()> {
+fn guest_tests(progress: &mut Progress) -> Result<()> {
     match guests_manifest() {
-        Some(manifest) => count_tests("guests", || native_guests("test", &manifest), count),
+        Some(manifest) => count_tests("guests", || native_guests("test", &manifest), progress),
         None => Ok(()),
     }
 }
 
-fn boards(count: &mut Count) -> Result<()> {
-    count_tests("boards", boards::tests_of_ci()?, count)
+fn begin_images(progress: &mut Progress) -> Result<()> {
+    progress.building = Some(boards::Building::start());
+    Ok(())
+}
+
+fn boards(progress: &mut Progress) -> Result<()> {
+    let building = progress.building.take().unwrap_or_else(boards::Building::start);
+    let outcomes: Vec<_> =
+        building.tests().map(|built| built.and_then(|(board, tests)| count_tests(board, tests, progress))).collect();
+    outcomes.into_iter().collect()
 }
 
 /// The guests are a workspace of their own, since cargo compiles a workspace for one target.
@@ -198,7 +209,7 @@ fn workspace(verb: &str) -> Command {
 }
 
 /// Runs `cargo test`, shows what it writes, adds up its summaries and notes which tests passed.
-fn count_tests(set: &str, command: impl Fn() -> Command, count: &mut Count) -> Result<()> {
+fn count_tests(set: &str, command: impl Fn() -> Command, progress: &mut Progress) -> Result<()> {
     let mut recorder = Recorder::begin(set)?;
     // Built first, for cargo to say which source file each binary comes from.
     let mut build = command();
@@ -220,8 +231,8 @@ fn count_tests(set: &str, command: impl Fn() -> Command, count: &mut Count) -> R
         println!("{text}");
         recorder.hear(&text);
         if let Some((passed, failed)) = summary(&text) {
-            count.passed += passed;
-            count.failed += failed;
+            progress.passed += passed;
+            progress.failed += failed;
         }
     }
     let status = child.wait()?;

@@ -125,7 +125,14 @@ impl Toolchain {
         };
         if let Some(cross) = Cross::find(target) {
             // A board has no libraries but what is brought there, and nobody unwinds: a panic ends the program.
-            flags.push(" -Ctarget-feature=+crt-static -Cforce-unwind-tables=no");
+            flags.push(" -Ctarget-feature=+crt-static -Crelocation-model=static -Cforce-unwind-tables=no");
+            // The same bytes wherever the sources of crates are kept.
+            let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cargo")));
+            for registry in home.into_iter().flat_map(|home| home.join("registry/src").read_dir()).flatten().flatten() {
+                flags.push(format!(" --remap-path-prefix={}=", registry.path().display()));
+            }
+            // Names that say which types a function was made for, for who looks at what takes the room.
+            flags.push(" -Csymbol-mangling-version=v0");
             command.env(for_target("LINKER"), cross.gcc).env(format!("CC_{}", target.replace('-', "_")), cross.gcc);
         }
         if !flags.is_empty() {

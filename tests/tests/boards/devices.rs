@@ -1,5 +1,5 @@
 //! Pins and a bus, moved and read from outside of the machine: through the emulator's two sockets, one that looks at its memory and one that
-//! has its wires.
+//! has its wires. A machine without pins has outputs that show on its console.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
@@ -7,7 +7,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::board::{Board, Ending};
+use crate::board::{Board, until};
+use crate::kind::KIND;
+use crate::workstation::Workstation;
 
 /// Where the chip with the pins has what is on all of them.
 const PINS: &str = "xp /1wx 0x090303fc";
@@ -15,8 +17,8 @@ const RELAY: u32 = 1 << 0;
 const LED: u32 = 1 << 1;
 const BUTTON: u32 = 2;
 
-/// Who says how warm it is, and a button that is looked at.
-const BESIDE: &str = r#"
+/// Who says how warm it is: it changes each time that the relay is seen to have followed.
+const WEATHER: &str = r#"
 ---
 apiVersion: v1
 kind: Pod
@@ -26,8 +28,12 @@ spec:
   containers:
   - name: app
     image: busybox
-    command: [sh, -c, "while true; do echo 20500 > /sensor/temperature; sleep 15; echo 30000 > /sensor/temperature; sleep 15; done"]
+    command: [sleep, "100000"]
     volumeMounts: [{name: sensor, mountPath: /sensor}]
+"#;
+
+/// A button that is looked at.
+const DOORBELL: &str = r#"
 ---
 apiVersion: v1
 kind: Pod
@@ -42,8 +48,7 @@ spec:
 "#;
 
 fn example(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/pods").join(name);
-    std::fs::read_to_string(path).expect("an example")
+    std::fs::read_to_string(crate::husk::example(name)).expect("an example")
 }
 
 /// A socket of the emulator, a line for each answer.
@@ -51,13 +56,7 @@ struct Wire(BufReader<UnixStream>);
 
 impl Wire {
     fn to(socket: &Path) -> Self {
-        for _ in 0..600 {
-            if let Ok(stream) = UnixStream::connect(socket) {
-                return Self(BufReader::new(stream));
-            }
-            std::thread::sleep(std::time::Duration::from_millis(100));
-        }
-        panic!("{}: nobody listens", socket.display());
+        Self(BufReader::new(until("the emulator listens", || UnixStream::connect(socket).ok())))
     }
 
     fn line(&mut self) -> String {
@@ -98,27 +97,11 @@ impl Monitor {
         self.ask(&question).as_str().expect("text").to_owned()
     }
 
-    /// Ends the emulator, which a board that is off doesn't.
-    fn quit(&mut self) {
-        self.0.tell(&json!({"execute": "quit"}).to_string());
-    }
-
     /// What is on the pins.
     fn pins(&mut self) -> u32 {
         let said = self.human(PINS);
         let word = said.trim().rsplit("0x").next().unwrap_or_default();
         u32::from_str_radix(word, 16).unwrap_or_else(|_| panic!("{said}"))
-    }
-
-    /// Waits until a pin is so.
-    fn until(&mut self, pin: u32, is_high: bool) {
-        for _ in 0..3000 {
-            if (self.pins() & pin != 0) == is_high {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(100));
-        }
-        panic!("pin {pin:#b} never is {is_high}");
     }
 
     /// The chip with the pins, among all that the machine is made of.
@@ -132,32 +115,49 @@ impl Monitor {
 
 // spec: RES-14
 #[test]
-fn the_examples_move_pins_by_what_the_bus_says() {
-    let manifests = format!("{}\n---\n{}{BESIDE}", example("edge-gateway.yaml"), example("blinky.yaml"));
-    let (mut board, sockets) = Board::with_sockets(&manifests);
-    let (mut monitor, mut wires) = (Monitor::new(&sockets.monitor), Wire::to(&sockets.wires));
-    let chip = monitor.chip();
+fn the_examples_move_pins_by_what_the_bus_says_on_the_smallest_machine() {
+    let (here, has_chip) = (Workstation::new(), !KIND.has("gpio-husk-sim"));
+    let (gateway, blinky) = (example("edge-gateway.yaml"), example("blinky.yaml"));
+    let manifests = format!("{gateway}\n---\n{blinky}{WEATHER}{}", if has_chip { DOORBELL } else { "" });
+    here.bundle("data/bundles/pods.tar", &manifests, &KIND.code);
+    let mut board = Board::new(here);
+    if !KIND.has_compiler {
+        board.memory = &KIND.budget.memory;
+    }
+    board.kernel = if has_chip { "" } else { "loglevel=7" };
+    board.add("-qmp unix:monitor,server=on,wait=off -qtest unix:wires,server=on,wait=off -qtest-log none -no-shutdown");
+    board.on();
+    let mut monitor = Monitor::new(&board.workstation.path("monitor"));
+    let pins = |monitor: &mut Monitor| match has_chip {
+        true => Some(monitor.pins()),
+        false => u32::from_str_radix(board.console().rsplit_once("pins: 0x")?.1.get(..2)?, 16).ok(),
+    };
+    board.ready("edge-gateway-husk");
+    board.ready("weather-husk");
     // The relay follows the temperature, and the light blinks beside.
-    for is_on in [true, false, true] {
-        monitor.until(RELAY, is_on);
+    for (temperature, is_on) in [(30000, true), (20500, false), (30000, true)] {
+        let order = format!("echo {temperature} > /sensor/temperature");
+        crate::workstation::said(&mut board.kubectl(&["exec", "weather-husk", "--", "sh", "-c", &order]));
+        for pin in [RELAY, LED] {
+            until("a pin follows", || pins(&mut monitor).filter(|pins| (pins & pin != 0) == is_on));
+        }
     }
-    for is_on in [true, false, true] {
-        monitor.until(LED, is_on);
+    if has_chip {
+        let (chip, mut wires) = (monitor.chip(), Wire::to(&board.workstation.path("wires")));
+        board.log("doorbell-husk", "watching");
+        for (level, word) in [(1, "rising"), (0, "falling")] {
+            wires.tell(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
+            assert_eq!(wires.line().trim(), "OK");
+            board.log("doorbell-husk", word);
+        }
+        board.log("doorbell-husk", "rung");
+        monitor.ask(&json!({"execute": "system_powerdown"}));
+        board.shows("the power button was pressed");
+    } else {
+        board.say("poweroff");
     }
-    // Somebody rings.
-    board.until("watching", "logs doorbell-husk");
-    for level in [1, 0] {
-        wires.tell(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
-        assert_eq!(wires.line().trim(), "OK");
-        let word = if level == 1 { "rising" } else { "falling" };
-        board.until(word, "logs doorbell-husk");
-    }
-    board.until("rung", "logs doorbell-husk");
     // Whatever they did last: nobody has them, and they are off.
-    board.say("poweroff");
-    board.until("Power down", "");
-    let ended = monitor.pins();
-    assert_eq!(ended & (RELAY | LED), 0, "{ended:#b}");
-    monitor.quit();
-    assert_eq!(board.end(), Ending::PowerDown);
+    board.shows("Power down");
+    assert_eq!(pins(&mut monitor).map(|pins| pins & (RELAY | LED)), Some(0));
+    assert!(!board.console().contains("the agent ended"));
 }

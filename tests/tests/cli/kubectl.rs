@@ -108,7 +108,7 @@ impl Kubectl {
 
     /// On a TCP port; none if there is none on this machine.
     fn at(address: SocketAddr) -> Option<Self> {
-        Some(Self { program: newest_kubectl()?, address, home: tempfile::tempdir().expect("a folder") })
+        Some(Self { program: crate::newest::newest_kubectl()?, address, home: tempfile::tempdir().expect("a folder") })
     }
 
     /// Runs a command to its end.
@@ -127,20 +127,6 @@ impl Kubectl {
             .stdin(Stdio::null());
         command
     }
-}
-
-/// The newest version that is installed here: beside the one on the path there may be others.
-fn newest_kubectl() -> Option<PathBuf> {
-    let folders = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&folders).map(|folder| folder.join("kubectl")).find(|path| path.is_file());
-    let Some(found) = found.and_then(|path| path.canonicalize().ok()) else {
-        eprintln!("SKIPPED: kubectl is not installed, so that nothing is known about how it says it");
-        return None;
-    };
-    let beside = found.parent().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
-    let is_version =
-        |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl.1."));
-    Some(beside.map(|entry| entry.path()).filter(is_version).max().unwrap_or(found))
 }
 
 /// A TCP port that leads to a Unix socket: `kubectl` knows no other way. It is there as long as the test process.

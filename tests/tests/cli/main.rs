@@ -11,5 +11,6 @@ mod device;
 mod drain;
 mod kubectl;
 mod manifests;
+mod newest;
 mod timeline;
 mod verbs;

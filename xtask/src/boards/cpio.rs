@@ -33,6 +33,12 @@ impl Archive {
         self.0.insert(path.into(), Entry { mode: FILE | mode, major_minor: (0, 0), content });
     }
 
+    /// Adds to the end of a text, which need not be there yet.
+    pub(super) fn append(&mut self, path: &str, text: &str) {
+        let before = self.0.remove(path).map(|entry| entry.content).unwrap_or_default();
+        self.file(path, 0o644, [&before, text.as_bytes()].concat());
+    }
+
     /// Adds a folder.
     pub(super) fn folder(&mut self, path: &str) {
         self.parents(path);
@@ -74,7 +80,7 @@ impl Archive {
 
     /// The archive, compressed. All files have one time, in seconds since 1970.
     pub(super) fn write(&self, time: u64) -> Result<Vec<u8>> {
-        let mut out = GzEncoder::new(Vec::new(), Compression::best());
+        let mut out = GzEncoder::new(Vec::new(), Compression::default());
         let end = Entry { mode: 0, major_minor: (0, 0), content: Vec::new() };
         let entries = self.0.iter().map(|(name, entry)| (name.as_str(), entry));
         for (number, (name, entry)) in entries.chain([("TRAILER!!!", &end)]).enumerate() {

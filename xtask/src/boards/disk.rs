@@ -5,48 +5,63 @@
 //! needs a check after a cut, for which a board without tools has no program.)
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
+use super::TIME;
 use crate::debian;
-use crate::run::{run, which};
+use crate::run::run;
 
-/// Bytes of a new partition.
-const SIZE: u64 = 256 << 20;
-/// What would be drawn at random, and the time at which everything was made: the same inputs give the same bytes.
+/// What would be drawn at random: the same inputs give the same bytes.
 const UUID: &str = "68757368-0000-4000-8000-626f61726473";
-const TIME: &str = "1767225600";
 
-/// Makes sure that file systems can be made.
-pub(super) fn install() -> Result<()> {
-    if which("mke2fs").is_none() && !Path::new("/sbin/mke2fs").exists() {
-        if !debian::is_debian() {
-            bail!("no mke2fs: install e2fsprogs");
-        }
-        debian::install(&["e2fsprogs"])?;
+/// Makes a partition of these bytes of an image, with what is in a folder.
+pub(super) fn make(image: &Path, place: Range<u64>, content: Option<&Path>) -> Result<()> {
+    let (offset, time) = (place.start, [("E2FSPROGS_FAKE_TIME", TIME.to_string())]);
+    let mut make = debian::program("mke2fs", "e2fsprogs")?;
+    // No reserved blocks, for all of it is the data's, and no lazy work that the board would have to end.
+    make.args(["-q", "-F", "-t", "ext4", "-b", "4096", "-I", "256", "-m", "0", "-L", "husk-data", "-U", UUID, "-E"]);
+    make.arg(format!("offset={offset},hash_seed={UUID},lazy_itable_init=0,lazy_journal_init=0,root_owner=0:0"));
+    run(make.arg(image).arg(format!("{}k", (place.end - offset) >> 10)).envs(time.clone()))?;
+    let Some(content) = content else { return Ok(()) };
+    // mke2fs could copy them, but with the owners and times that they have here.
+    let mut orders = String::new();
+    for path in tree(content)? {
+        let name = path.to_str().filter(|name| !name.contains(['"', '\n']));
+        let name = name.with_context(|| format!("{path:?}: rename it, without quotes and line feeds"))?;
+        // Secret or not, whatever the umask was.
+        let mode = if fs::metadata(content.join(&path))?.mode() & 0o044 == 0 { "0100600" } else { "0100644" };
+        let is_folder = content.join(&path).is_dir();
+        orders += &if is_folder {
+            format!("mkdir \"{name}\"\n")
+        } else {
+            format!("write \"{name}\" \"{name}\"\nsif \"{name}\" mode {mode}\n")
+        };
     }
-    Ok(())
+    let script = image.with_extension("orders");
+    fs::write(&script, orders)?;
+    let mut copy = debian::program("debugfs", "e2fsprogs")?;
+    copy.args(["-w", "-f"]).arg(&script).arg(format!("{}?offset={offset}", image.display()));
+    let done = copy.current_dir(content).envs(time).output().context("debugfs")?;
+    // It ends well whatever went wrong, and has said no more than its version if nothing did.
+    let said = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success() && said.lines().count() <= 1, "{}: can't be copied: {said}", content.display());
+    Ok(fs::remove_file(script)?)
 }
 
-/// Makes a partition with what is in a folder.
-pub(super) fn make(image: &Path, content: Option<&Path>) -> Result<()> {
-    install()?;
-    let new = image.with_extension("new");
-    let _ = fs::remove_file(&new);
-    fs::File::create(&new).and_then(|file| file.set_len(SIZE)).with_context(|| format!("{}", new.display()))?;
-    let program = which("mke2fs").unwrap_or_else(|| "/sbin/mke2fs".into());
-    let mut command = Command::new(program);
-    // No reserved blocks, for all of it is the data's, and no lazy work that the board would have to end.
-    command.args(["-q", "-F", "-t", "ext4", "-m", "0", "-L", "husk-data", "-U", UUID]);
-    command.args(["-E", &format!("hash_seed={UUID},lazy_itable_init=0,lazy_journal_init=0,root_owner=0:0")]);
-    if let Some(content) = content {
-        if !content.is_dir() {
-            bail!("{}: no folder", content.display());
+/// All that is in a folder, relative to it and in order.
+pub(super) fn tree(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut all = Vec::new();
+    for entry in folder.read_dir().with_context(|| format!("{}", folder.display()))? {
+        let name = PathBuf::from(entry?.file_name());
+        if folder.join(&name).is_dir() {
+            all.extend(tree(&folder.join(&name))?.iter().map(|inside| name.join(inside)));
         }
-        command.arg("-d").arg(content);
+        all.push(name);
     }
-    run(command.arg(&new).env("E2FSPROGS_FAKE_TIME", TIME).env("SOURCE_DATE_EPOCH", TIME))?;
-    Ok(fs::rename(&new, image)?)
+    all.sort();
+    Ok(all)
 }

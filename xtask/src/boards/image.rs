@@ -1,79 +1,126 @@
 //! What a board starts from: a kernel, and an initramfs with husk.
 
 use std::fs;
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
 use super::cpio::Archive;
-use super::{Board, husk, kernel, own, size};
+use super::husk::Flavour;
+use super::kernel::Unpacked;
+use super::{Board, TIME, card, disk, husk, kernel, own};
 
-/// When everything in an image was made, in seconds since 1970: a board without a clock begins there. (2026-01-01)
-const TIME: u64 = 1_767_225_600;
+/// Modules that init needs on every board. ext4 asks for its checksums only when it is mounted.
+const OF_ALL: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
+/// And those that it needs for sticks.
+const OF_STICKS: &[&str] = &[
+    "vfat",
+    "exfat",
+    "nls_cp437",
+    "nls_ascii",
+    "nls_utf8",
+    "crct10dif_generic",
+    "crc64_rocksoft_generic",
+    "sd_mod",
+    "usb-storage",
+    "uas",
+    "xhci-pci",
+];
+
+/// Bytes of the disk of a machine `virt`, all of which is its data partition.
+const DISK: u64 = 256 << 20;
 
 /// An image that was built.
 pub(super) struct Image {
     pub(super) kernel: PathBuf,
     pub(super) initramfs: PathBuf,
-    /// Where the data partition is, if there is one.
-    pub(super) data: PathBuf,
+    /// Where the data partition or the card is, once it is made.
+    pub(super) disk: PathBuf,
+    pub(super) flavour: Flavour,
+    /// The folder with all that it starts from.
+    boot: PathBuf,
     program: PathBuf,
-    modules: usize,
-    kernel_name: String,
 }
 
 /// Builds it.
-pub(super) fn build(board: &Board) -> Result<Image> {
+pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
     let kernel = kernel::fetch(board)?;
-    let program = husk::build(board)?;
-    let output = board.output();
-    fs::create_dir_all(&output).with_context(|| format!("{}", output.display()))?;
-    let mut modules = kernel.modules(&board.kernel.modules)?;
-    modules.extend(own::build(board, &kernel)?);
+    let boot = board.output().join("boot");
+    let _ = fs::remove_dir_all(&boot);
+    fs::create_dir_all(&boot).with_context(|| format!("{}", boot.display()))?;
+    if let Some(card) = &board.card {
+        card::gather(board, card, &kernel, &boot)?;
+    }
+    let mut archive = root(board, &kernel)?;
+    let image = Image {
+        kernel: boot.join("kernel"),
+        initramfs: boot.join("initramfs.cpio.gz"),
+        disk: board.output().join(if board.card.is_some() { "card.img" } else { "data.ext4" }),
+        program: husk::build(board, flavour)?,
+        flavour,
+        boot,
+    };
+    archive.file("init", 0o755, fs::read(&image.program)?);
+    fs::write(&image.initramfs, archive.write(TIME)?).with_context(|| format!("{}", image.initramfs.display()))?;
+    fs::copy(kernel.image()?, &image.kernel).with_context(|| format!("{}", image.kernel.display()))?;
+    Ok(image)
+}
 
+/// The files of a board, all but the program.
+fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
     for folder in ["proc", "sys", "dev", "run", "tmp", "data"] {
         archive.folder(folder);
     }
     // The kernel opens it before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
-    archive.file("init", 0o755, fs::read(&program).with_context(|| format!("{}", program.display()))?);
     for folder in board.rootfs() {
         archive.tree(&folder, "")?;
     }
-    let order: String = modules.iter().map(|(name, _)| format!("{name}\n")).collect();
-    let count = modules.len();
-    archive.file("lib/modules/order", 0o644, order.into_bytes());
-    for (name, content) in modules {
-        archive.file(&format!("lib/modules/{name}"), 0o644, content);
+    if let Some(devices) = &board.devices {
+        // The file ends in what is `husk`'s.
+        archive.append("etc/husk/config.yaml", &format!("  devices: {devices}\n"));
     }
-
-    let initramfs = output.join("initramfs.cpio.gz");
-    fs::write(&initramfs, archive.write(TIME)?).with_context(|| format!("{}", initramfs.display()))?;
-    let copy = output.join("kernel");
-    fs::copy(kernel.image()?, &copy).with_context(|| format!("{}", copy.display()))?;
-    Ok(Image {
-        kernel: copy,
-        initramfs,
-        data: output.join("data.ext4"),
-        program,
-        modules: count,
-        kernel_name: kernel.name,
-    })
+    let names: Vec<&str> = board.kernel.modules.iter().map(String::as_str).chain(OF_ALL.iter().copied()).collect();
+    let (mut first, mut later) = (kernel.modules(&names)?, kernel.modules(OF_STICKS)?);
+    first.extend(own::build(board, kernel)?);
+    later.retain(|module| !first.contains(module));
+    for (order, modules) in [("lib/modules/order", first), ("lib/modules/order.sticks", later)] {
+        for (name, content) in modules {
+            archive.append(order, &format!("{name}\n"));
+            archive.file(&format!("lib/modules/{name}"), 0o644, content);
+        }
+    }
+    Ok(archive)
 }
 
 impl Image {
+    /// Makes its disk anew, with what is in a folder on the data partition.
+    pub(super) fn make_disk(&self, board: &Board, content: Option<&Path>) -> Result<()> {
+        let (new, data) = (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK });
+        // It may have the key of the device.
+        fs::File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&new)
+            .and_then(|file| file.set_len(data.end))
+            .with_context(|| format!("{}", new.display()))?;
+        disk::make(&new, data, content)?;
+        if board.card.is_some() {
+            card::make(&new, &self.boot)?;
+        }
+        Ok(fs::rename(&new, &self.disk)?)
+    }
+
     /// For people: what is where, and how big it is.
     pub(super) fn describe(&self) -> Result<String> {
-        Ok(format!(
-            "{:>9}  husk, without a compiler\n{:>9}  {} ({} modules, husk as the first process)\n{:>9}  {} ({})",
-            size(&self.program)?,
-            size(&self.initramfs)?,
-            self.initramfs.display(),
-            self.modules,
-            size(&self.kernel)?,
-            self.kernel.display(),
-            self.kernel_name,
-        ))
+        let line =
+            |path: &PathBuf| Ok(format!("{:>8.2} MB  {}", fs::metadata(path)?.len() as f64 / 1e6, path.display()));
+        let lines: Result<Vec<_>> =
+            [&self.program, &self.initramfs, &self.kernel, &self.disk].into_iter().map(line).collect();
+        Ok(lines?.join("\n"))
     }
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use super::{Board, Kernel};
+use super::board::{Board, Kernel};
 use crate::debian::{self, Apt};
 use crate::run::cache_dir;
 
@@ -73,8 +73,13 @@ impl Unpacked {
         found.with_context(|| format!("{}: no kernel in it", boot.display()))
     }
 
+    /// One of its device trees.
+    pub(super) fn device_tree(&self, path: &str) -> PathBuf {
+        self.folder.join("usr/lib").join(&self.name).join(path)
+    }
+
     /// The modules of these names and those that they need, uncompressed, in the order in which they can be loaded.
-    pub(super) fn modules(&self, wanted: &[String]) -> Result<Vec<(String, Vec<u8>)>> {
+    pub(super) fn modules(&self, wanted: &[&str]) -> Result<Vec<(String, Vec<u8>)>> {
         let mut paths = Vec::new();
         for root in ["lib/modules", "usr/lib/modules"] {
             collect(&self.folder.join(root), &mut paths)?;

@@ -1,65 +1,75 @@
 //! A board under QEMU.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use serde_json::json;
 
 use super::Board;
+use super::husk::Flavour;
 use super::image::Image;
 use crate::debian;
-use crate::run::{run as run_command, which};
+use crate::run::run as run_command;
 
-/// The emulator and its arguments, with this data partition. Beside its processor each board has a disk, and a network that leads nowhere.
-pub(super) fn command(board: &Board, image: &Image, data: &Path, memory: Option<&str>) -> Vec<String> {
-    let memory = memory.unwrap_or(&board.machine.memory);
-    let file = |path: &Path| path.display().to_string();
-    let append = format!("console={} rdinit=/init panic=-1 quiet", board.machine.console);
-    let more = [
-        "-nographic",
-        "-no-reboot",
-        "-m",
-        memory,
-        "-kernel",
-        &file(&image.kernel),
-        "-initrd",
-        &file(&image.initramfs),
-        "-append",
-        &append,
-        "-drive",
-        &format!("file={},format=raw,if=none,id=data", file(data)),
-        "-device",
-        "virtio-blk-device,drive=data",
-        "-netdev",
-        "user,id=net,restrict=on",
-        "-device",
-        "virtio-net-device,netdev=net",
-    ]
-    .map(str::to_owned);
-    board.machine.command.iter().cloned().chain(more).collect()
+/// Where the API of a machine `virt` is reached from here.
+pub(super) const API: &str = "127.0.0.1:16443";
+
+/// The emulator and its arguments, with `DISK` for its disk, without memory and network.
+fn command(board: &Board, image: &Image) -> Vec<String> {
+    let mut words = board.machine.command.clone();
+    words.push("-nographic".into());
+    if let Some(console) = &board.machine.console {
+        let options = [
+            ["-kernel", &image.kernel.display().to_string()],
+            ["-initrd", &image.initramfs.display().to_string()],
+            // Memory for screens and cameras, and tables for tracing, are a fifth of a small machine.
+            [
+                "-append",
+                &format!(
+                    "console={console} panic=-1 quiet cma=0 cryptomgr.notests initcall_blacklist=tracer_init_tracefs"
+                ),
+            ],
+            ["-drive", "file=DISK,format=raw,if=none,id=data"],
+            ["-device", "virtio-blk-device,drive=data"],
+            ["-device", "virtio-rng-device"],
+        ];
+        words.extend(options.as_flattened().iter().map(|word| word.to_string()));
+    }
+    words
 }
 
 /// Makes sure that the emulator is there.
 pub(super) fn install(board: &Board) -> Result<()> {
-    let program = board.machine.command.first().context("machine.command is empty")?;
-    if which(program).is_none() && debian::is_debian() {
-        debian::install(&[&board.machine.package, "qemu-system-data"])?;
-    }
-    Ok(())
+    debian::install(&board.machine.packages.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Runs it with its console on this terminal.
 pub(super) fn run(board: &Board, image: &Image, memory: Option<&str>) -> Result<()> {
     install(board)?;
-    let words = command(board, image, &image.data, memory);
-    let (program, arguments) = words.split_first().context("machine.command is empty")?;
-    run_command(Command::new(program).args(arguments))
+    let disk = format!("file={}", image.disk.display());
+    let mut words = command(board, image).into_iter().map(|word| word.replace("file=DISK", &disk));
+    let mut emulator = Command::new(words.next().context("machine.command is empty")?);
+    emulator.args(words).args(["-m", memory.unwrap_or(&board.machine.memory)]).current_dir(board.output());
+    if board.machine.console.is_some() {
+        // A network that leads nowhere, with one way in.
+        emulator.args(["-netdev", &format!("user,id=net,restrict=on,hostfwd=tcp:{API}-:6443")]);
+        emulator.args(["-device", "virtio-net-device,netdev=net"]);
+    }
+    run_command(&mut emulator)
 }
 
-/// For the tests: how this board is started, with `DATA` for its data partition.
+/// For the tests: a file that says how this board is started, and what is asked of it.
 pub(super) fn describe(board: &Board, image: &Image) -> Result<PathBuf> {
     let path = board.output().join("machine.json");
-    let words = command(board, image, "DATA".as_ref(), None);
-    std::fs::write(&path, serde_json::to_vec_pretty(&words)?).with_context(|| format!("{}", path.display()))?;
+    let description = json!({
+        "command": command(board, image),
+        "memory": board.machine.memory,
+        "code": board.code,
+        "modules": ([&board.kernel.modules[..], &board.kernel.own].concat()),
+        "has_compiler": image.flavour == Flavour::WithCompiler,
+        "budget": board.budget.running,
+    });
+    std::fs::write(&path, format!("{description:#}")).with_context(|| format!("{}", path.display()))?;
     Ok(path)
 }

@@ -1,15 +1,17 @@
 //! Modules of the kernel that are this project's own (`boards/linux/modules`): compiled against the headers that belong to the kernel.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::board::{Board, folder};
+use super::disk::tree;
 use super::kernel::Unpacked;
-use super::{Board, folder};
 use crate::debian::{self, Apt};
-use crate::run::{cache_dir, run, run_quietly};
+use crate::run::{cache_dir, output, run};
 use crate::setup;
 use crate::toolchain::Cross;
 
@@ -38,9 +40,15 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     make.arg(format!("ARCH={}", architecture(&board.kernel.architecture)?));
     // Whatever version of it: a module needs nothing of the kernel's own.
     make.arg(format!("CROSS_COMPILE={prefix}")).arg(format!("CC={gcc}"));
-    run_quietly(&mut make).with_context(|| format!("the module {name}"))?;
+    // Types for tracers, which would take one more tool.
+    make.arg("CONFIG_DEBUG_INFO_BTF_MODULES=");
+    // The same bytes wherever it is built.
+    make.arg(format!("KCFLAGS=-ffile-prefix-map={}= -ffile-prefix-map={}=", place.display(), cache_dir()?.display()));
+    output(&mut make).with_context(|| format!("the module {name}"))?;
     let module = place.join(format!("{name}.ko"));
-    run(Command::new(format!("{prefix}strip")).arg("--strip-debug").arg(&module))?;
+    run(Command::new(format!("{prefix}strip"))
+        .args(["--strip-debug", "--remove-section=.note.gnu.build-id"])
+        .arg(&module))?;
     let content = fs::read(&module).with_context(|| format!("{}", module.display()))?;
     Ok((format!("{}.ko", name.replace('-', "_")), content))
 }
@@ -87,7 +95,10 @@ fn fetch(board: &Board, name: &str, scratch: &Path, kept: &Path) -> Result<()> {
     apt.unpack(&apt.real(name, "linux-headers-")?, &unpacked)?;
     let tools = apt.real(name, "linux-kbuild-")?;
     // They run here, whatever the board is.
-    Apt::new(&ours, &board.kernel.suite, None)?.unpack(&tools, &unpacked)?;
+    let apt = Apt::new(&ours, &board.kernel.suite, None)?;
+    apt.unpack(&tools, &unpacked)?;
+    apt.unpack("libc6", &unpacked.join("libc"))?;
+    with_own_libc(&unpacked, &Path::new("usr/lib").join(&tools).join("scripts/mod"), kept)?;
     // It says where it would have been installed.
     let makefile = unpacked.join("usr/src").join(name).join("Makefile");
     let text = fs::read_to_string(&makefile).with_context(|| format!("{}", makefile.display()))?;
@@ -95,4 +106,29 @@ fn fetch(board: &Board, name: &str, scratch: &Path, kept: &Path) -> Result<()> {
     let parent = kept.parent().context("it is in a folder")?;
     fs::create_dir_all(parent)?;
     Ok(fs::rename(&unpacked, kept)?)
+}
+
+/// Has the programs of a folder run with the C library of their own suite, which may be newer than this machine's.
+fn with_own_libc(unpacked: &Path, programs: &Path, kept: &Path) -> Result<()> {
+    let is_loader = |path: &PathBuf| {
+        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("ld-linux"))
+            && !unpacked.join("libc").join(path).is_symlink()
+    };
+    let loader = kept
+        .join("libc")
+        .join(tree(&unpacked.join("libc"))?.into_iter().find(is_loader).context("libc6 has no loader")?);
+    let libraries = loader.with_file_name("");
+    for name in tree(&unpacked.join(programs))? {
+        let program = unpacked.join(programs).join(name);
+        if fs::read(&program).is_ok_and(|bytes| bytes.starts_with(b"\x7fELF")) {
+            fs::rename(&program, program.with_added_extension("elf"))?;
+            let (loader, libraries) = (loader.display(), libraries.display());
+            fs::write(
+                &program,
+                format!("#!/bin/sh\nexec '{loader}' --library-path '{libraries}' --argv0 \"$0\" \"$0.elf\" \"$@\"\n"),
+            )?;
+            fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
+        }
+    }
+    Ok(())
 }

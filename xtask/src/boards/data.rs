@@ -1,17 +1,18 @@
-//! What a workstation puts on a board's data partition: a signed bundle with pods, and the key that says it may be trusted.
+//! What a workstation puts on a board's data partition: a signed bundle with pods, the key that says it may be trusted, and credentials.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::Board;
+use super::{Board, machine};
 use crate::guests;
-use crate::run::{build, run, target_dir};
+use crate::run::{build, output, run, target_dir};
 
 /// Makes a folder for [`disk::make`](super::disk::make) from manifests.
-pub(super) fn folder(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
+pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     guests::build_all()?;
     let husk = build("husk")?;
     let data = board.output().join("data");
@@ -19,13 +20,19 @@ pub(super) fn folder(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     for name in ["bundles", "trust.d", "pods"] {
         fs::create_dir_all(data.join(name)).with_context(|| format!("{}", data.display()))?;
     }
-    // One key for all boards that are built here: nobody but these emulated ones trusts it.
+    // One key for all boards that are built here: it is for trying things out, and goes with the build folder.
     let key = target_dir().join("boards/key");
     let (private, public) = (key.with_extension("pem"), key.with_extension("pub.pem"));
     if !private.is_file() {
         run(Command::new(&husk).args(["bundle", "keygen"]).arg(&key))?;
     }
     fs::copy(&public, data.join("trust.d/key.pub.pem")).with_context(|| format!("{}", public.display()))?;
+    let mut kubeconfig = Command::new(&husk);
+    kubeconfig.args(["kubeconfig", "--server", &format!("https://{}", machine::API), "--credentials"]);
+    let path = board.output().join("kubeconfig");
+    fs::write(&path, output(kubeconfig.arg(data.join("credentials")))?)?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+    eprintln!("boards: kubectl --kubeconfig {} get pods", path.display());
     let bundle = data.join("bundles/pods.tar");
     let husk = |words: &[&str], files: &[&Path]| run(Command::new(&husk).arg("bundle").args(words).args(files));
     let files: Vec<&Path> = manifests.iter().map(PathBuf::as_path).collect();

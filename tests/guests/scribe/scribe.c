@@ -1,0 +1,58 @@
+// Keeps books on a board whose power is cut, and ends with 1 if they are not as it left them.
+//
+//   scribe boot         notes which boot this is: an init container
+//   scribe count        looks at the books, then writes number after number, and says each once it is on the disk
+//   scribe show S FILE  waits for S seconds and shows a file
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+enum { ID = 36 };
+
+static void must(int is_so, const char *what) {
+    if (!is_so) {
+        printf("wrong: %s\n", what);
+        exit(1);
+    }
+}
+
+static int book(const char *path) {
+    int file = open(path, O_RDWR | O_CREAT | O_APPEND, 0644);
+    must(file >= 0, path);
+    return file;
+}
+
+static void note(int file, const void *bytes, ssize_t length) {
+    must(write(file, bytes, length) == length && fsync(file) == 0, "it is written");
+}
+
+static void count(const char *boot) {
+    char noted[ID];
+    int times = 0;
+    for (int boots = book("/books/boots"); read(boots, noted, ID) == ID;) times += memcmp(noted, boot, ID) == 0;
+    must(times == 1, "init has run once since the boot");
+    FILE *before = fopen("/books/numbers", "r");
+    unsigned last = 0, number;
+    while (before && fread(&number, sizeof number, 1, before)) must(number == ++last, "no number is missing");
+    printf("%u\n", last);
+    for (int numbers = book("/books/numbers");; usleep(50000)) {
+        last++;
+        note(numbers, &last, sizeof last);
+        printf("%u\n", last);
+    }
+}
+
+int main(int argc, char **argv) {
+    char text[4096] = {0};
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    if (argc == 4) {
+        sleep(atoi(argv[2]));
+        must(read(open(argv[3], O_RDONLY), text, sizeof text - 1) > 0, argv[3]);
+        return puts(text) < 0;
+    }
+    must(argc == 2 && read(open("/proc/sys/kernel/random/boot_id", O_RDONLY), text, ID) == ID, "the boot has a name");
+    if (strcmp(argv[1], "boot") == 0) note(book("/books/boots"), text, ID);
+    else count(text);
+}

@@ -1,0 +1,77 @@
+//! The API of a board, through a forwarded port.
+
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::board::{Board, READY, until};
+use crate::client::{Answer, ask_by};
+
+pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
+pub(crate) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+impl Board {
+    /// One request with these lines in its head. None if nobody answers.
+    pub(crate) fn ask_as(&self, head: &str, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(self.workstation.path("data/credentials/tls.crt")).ok()?).ok()?;
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config =
+            config.with_safe_default_protocol_versions().ok()?.with_root_certificates(roots).with_no_client_auth();
+        let tls = ClientConnection::new(Arc::new(config), "husk".try_into().ok()?).ok()?;
+        let tcp = TcpStream::connect(self.address?).ok()?;
+        tcp.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
+        ask_by(StreamOwned::new(tls, tcp), head, method, path, body)
+    }
+
+    /// The same with the token of the kubeconfig.
+    pub(crate) fn try_ask(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
+        let config: Value = std::fs::read_to_string(self.workstation.path("kubeconfig")).ok()?.parse().ok()?;
+        let token = config["users"][0]["user"]["token"].as_str()?;
+        self.ask_as(&format!("Authorization: Bearer {token}\r\n"), method, path, body)
+    }
+
+    /// The same, as soon as it answers.
+    pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
+        self.shows(READY);
+        self.shows("eth0: 10.0.2.15/24");
+        until(path, || self.try_ask(method, path, body))
+    }
+
+    pub(crate) fn create(&self, pod: &Value) {
+        self.ask("POST", PODS, Some(pod)).ok();
+    }
+
+    /// Waits until a pod is so. One of a bundle has `-husk` at the end of its name.
+    pub(crate) fn pod(&self, name: &str, is_so: impl Fn(&Value) -> bool) -> Value {
+        until(name, || self.ask("GET", &format!("{PODS}/{name}"), None).body.parse().ok().filter(&is_so))
+    }
+
+    pub(crate) fn ready(&self, name: &str) -> Value {
+        self.pod(name, |pod| app(pod)["ready"] == true)
+    }
+
+    /// Waits for the end of a pod's container: its exit code and the reason.
+    pub(crate) fn ended(&self, name: &str) -> String {
+        let pod = self.pod(name, |pod| app(pod)["state"]["terminated"].is_object());
+        let end = &app(&pod)["state"]["terminated"];
+        format!("{} {}", end["exitCode"], end["reason"].as_str().unwrap_or_default())
+    }
+
+    /// Waits until the log of a pod has something in it.
+    pub(crate) fn log(&self, name: &str, wanted: &str) -> String {
+        let log = || Some(self.ask("GET", &format!("{PODS}/{name}/log"), None));
+        until(wanted, || log().filter(|log| log.code == 200 && log.body.contains(wanted))).body
+    }
+}
+
+/// The status of a pod's first container.
+pub(crate) fn app(pod: &Value) -> &Value {
+    &pod["status"]["containerStatuses"][0]
+}

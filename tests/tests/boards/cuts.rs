@@ -1,0 +1,97 @@
+//! Power cuts: the emulator is killed.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::api::{CONFIG_MAPS, app};
+use crate::board::Board;
+use crate::workstation::{Workstation, pod};
+
+const CUTS: u64 = 20;
+/// Each so manieth comes while the board gets up from the one before.
+const AGAIN: u64 = 4;
+/// One from the bundle, one that was applied.
+const PODS: [&str; 2] = ["bundled-husk", "applied"];
+
+/// A pod that writes to a volume of its own all the time, and fails if anything is missing there or init has not run exactly once.
+fn scribe(name: &str) -> Value {
+    let mut scribe = pod(name, "scribe", &["count"]);
+    scribe["spec"]["volumes"][0] = json!({"name": "books", "emptyDir": {}});
+    scribe["spec"]["initContainers"] = pod(name, "scribe", &["boot"])["spec"]["containers"].take();
+    scribe["spec"]["initContainers"][0]["name"] = "once".into();
+    scribe
+}
+
+/// What a client sees of one.
+#[derive(Debug)]
+struct Seen {
+    uid: Value,
+    /// Of its app and its init container.
+    restarts: [u64; 2],
+    /// The last number that it found in its books, then those that it has written since.
+    numbers: Vec<u64>,
+}
+
+fn look(board: &Board, name: &str) -> Seen {
+    let pod = board.ready(name);
+    let restarts = |status: &Value| status["restartCount"].as_u64().expect("a count");
+    Seen {
+        uid: pod["metadata"]["uid"].clone(),
+        restarts: [app(&pod), &pod["status"]["initContainerStatuses"][0]].map(restarts),
+        numbers: board.log(name, "\n").lines().map(|line| line.parse().expect(line)).collect(),
+    }
+}
+
+fn cut_within(board: &mut Board, time: Duration) {
+    let after = time * (RandomState::new().hash_one(()) % 1000) as u32 / 1000;
+    println!("a cut after {after:?} of {time:?}");
+    sleep(after);
+    board.cut();
+}
+
+// spec: INIT-06
+// spec: NODE-04
+#[test]
+fn after_twenty_cuts_at_any_time_pods_are_themselves_and_nothing_that_was_written_is_lost() {
+    let mut board = Board::new(Workstation::with(&[scribe("bundled")]));
+    board.on();
+    board.shows("init: husk");
+    let begun = Instant::now();
+    board.ready(PODS[0]);
+    let getting_up = begun.elapsed();
+    board.create(&scribe("applied"));
+    let (mut before, mut cuts, mut written) = (PODS.map(|name| look(&board, name)), 0, 0);
+    while cuts < CUTS {
+        written += 1;
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("note-{written}")}});
+        board.ask("POST", CONFIG_MAPS, Some(&object)).ok();
+        cut_within(&mut board, Duration::from_millis(500));
+        let boots = if (cuts + 2) % AGAIN == 0 { 2 } else { 1 };
+        if boots == 2 {
+            board.on();
+            board.shows("init: husk");
+            cut_within(&mut board, getting_up);
+        }
+        cuts += boots;
+        board.on();
+        let after = PODS.map(|name| look(&board, name));
+        for (before, after) in before.iter().zip(&after) {
+            // A boot that was cut short may have started a container or not.
+            let is_counted =
+                |n: usize| (before.restarts[n] + 1..=before.restarts[n] + boots).contains(&after.restarts[n]);
+            let is_whole = after.numbers.first() >= before.numbers.last();
+            assert!(
+                after.uid == before.uid && is_counted(0) && is_counted(1) && is_whole,
+                "cut {cuts}: {before:?}, then {after:?}"
+            );
+        }
+        assert_eq!(board.ask("GET", CONFIG_MAPS, None).ok()["items"].as_array().map(Vec::len), Some(written));
+        before = after;
+    }
+    board.off();
+    let left = board.workstation.examine("ls husk/containers");
+    assert!(left.matches("husk-").count() < CUTS as usize / 2, "each cut leaves something for ever: {left}");
+}

@@ -1,0 +1,103 @@
+//! What is broken on a board is said, and the rest goes on.
+
+use serde_json::json;
+
+use crate::api::{CONFIG_MAPS, app};
+use crate::board::{Board, READY, until};
+use crate::kind::KIND;
+use crate::wat::guest_with;
+use crate::workstation::{Workstation, idler, job, manifest, script};
+
+#[test]
+fn a_partition_that_is_garbage_leaves_a_board_that_runs_from_memory() {
+    let here = Workstation::new();
+    let mut bytes = std::fs::read(here.partition()).expect("a partition");
+    // All but what says whose it is.
+    bytes[2048..].fill(0x5a);
+    here.write("data.ext4", bytes);
+    let mut board = Board::new(here);
+    board.on();
+    board.shows("kept in memory");
+    board.answers("status", " Ready");
+    board.off();
+}
+
+#[test]
+fn pods_run_from_a_card_that_became_read_only_with_a_wrong_configuration_and_a_module_missing() {
+    let mut board = Board::new(Workstation::with(&[idler("bundled")]));
+    board.workstation.write("data/config.yaml", "maxPod: 3");
+    board.kernel = "module_blacklist=i2c_dev";
+    board.on();
+    board.shows("i2c_dev.ko: the kernel does not take this module");
+    board.shows("going on with /etc/husk/config.yaml");
+    board.shows("/dev/i2c-0");
+    board.ready("bundled-husk");
+    board.create(&idler("applied"));
+    board.ready("applied");
+    board.off();
+    board.disk = ",readonly=on";
+    board.on();
+    board.shows("it can be read, but nothing that happens from now on is kept");
+    board.ready("bundled-husk");
+    board.ready("applied");
+}
+
+/// Writes to a file of the first folder until that fails, and ends with the error.
+const FILL: &str = "(local $error i32) (call $must (call $open {filler} (i32.const 1)))
+    (loop $more (br_if $more (i32.eqz (local.tee $error (call $write (i32.load (i32.const 0)) (i32.const 65536) (i32.const 1048576))))))
+    (call $exit (local.get $error))";
+
+#[test]
+fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kernel() {
+    let here = Workstation::new();
+    here.write("filler.wasm", ::wat::parse_str(guest_with(17, "", FILL)).expect("a module"));
+    // These bring their images. The filler can't write yet.
+    let mut filler = job("brings-filler", "filler", &[]);
+    filler["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = true.into();
+    let pods =
+        [idler("neighbour"), filler, job("brings-vandal", "vandal", &["twice"]), script("shell", "sleep 100000")];
+    here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+    let mut board = Board::new(here);
+    if KIND.has("ramoops") {
+        // The last MB of the machine is not the kernel's, and keeps what it has over a reset.
+        board.kernel = "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
+    }
+    board.on();
+    let restarts = || app(&board.ready("neighbour-husk"))["restartCount"].clone();
+    board.ready("shell-husk");
+
+    board.create(&job("hog", "vandal", &["hoard"]));
+    assert!(board.ended("hog").starts_with("137 "));
+    assert_eq!(restarts(), 0);
+
+    // The node may still count as short of memory, and takes only who asks for some.
+    let create = |mut pod: serde_json::Value| {
+        pod["spec"]["containers"][0]["resources"] = json!({"requests": {"memory": "1Mi"}});
+        board.try_ask("POST", crate::api::PODS, Some(&pod));
+    };
+    create(job("filler", "filler", &[]));
+    assert_eq!(board.ended("filler"), "51 Error", "ENOSPC");
+    let big = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "big-"}, "data": {"a": "x".repeat(300_000)}});
+    let refused =
+        until("a refusal", || Some(board.ask("POST", CONFIG_MAPS, Some(&big))).filter(|answer| answer.code != 201));
+    assert!(refused.body.contains("No space left"), "{refused:?}");
+    assert!(board.kubectl(&["exec", "shell-husk", "--", "rm", "/books/filler"]).status().expect("kubectl").success());
+    until("room", || (board.ask("POST", CONFIG_MAPS, Some(&big)).code == 201).then_some(()));
+    assert_eq!(restarts(), 0);
+
+    // Not before the agent has noted that they run, or they would do it again.
+    let magic = |key: char| script(&format!("key-{key}"), &format!("sleep 3; echo {key} > /proc/sysrq-trigger"));
+    let starts = |times: usize| until(READY, || (board.console().matches(READY).count() == times).then_some(()));
+    // What the kernel does when it has no memory left.
+    create(magic('f'));
+    starts(2);
+    assert_eq!(restarts(), 1);
+    create(magic('c'));
+    starts(3);
+    assert_eq!(restarts(), 2);
+    board.answers("messages", "kernel: Out of memory: Killed process");
+    board.answers("messages", "init: the agent ended by signal 9");
+    if KIND.has("ramoops") {
+        board.answers("crashes", "Kernel panic - not syncing: sysrq triggered crash");
+    }
+}

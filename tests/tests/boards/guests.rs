@@ -1,0 +1,84 @@
+//! Code for another processor is other code: guests end on a board as they do on a workstation.
+
+use serde_json::{Value, json};
+
+use crate::api::app;
+use crate::board::Board;
+use crate::kind::KIND;
+use crate::wat::{forever, guest, guest_with, module};
+use crate::workstation::{Workstation, idler, job, manifest};
+
+const FAULT: &str = "139 Error";
+const ARITHMETIC: &str = "136 Error";
+const NO_MEMORY: &str = "137 OOMKilled";
+/// By the TERM that comes when its probe fails.
+const STOPPED: &str = "143 Error";
+
+/// One of each kind in the hostile suite: its name, its module, its end.
+fn attacks() -> Vec<(&'static str, String, &'static str)> {
+    let fill = "(memory.fill (i32.const 65536) (i32.const 7) (i32.const 2000000))";
+    vec![
+        ("unreachable", module("", "unreachable"), "134 Error"),
+        ("exit", guest("(call $exit (i32.const 200))"), "200 Error"),
+        ("by-zero", guest("(call $exit (i32.div_u (i32.const 1) (i32.load (i32.const 0))))"), ARITHMETIC),
+        ("overflow", guest("(call $exit (i32.div_s (i32.const 0x80000000) (i32.const -1)))"), ARITHMETIC),
+        ("no-number", guest("(call $exit (i32.trunc_f32_s (f32.const nan)))"), ARITHMETIC),
+        ("beyond", module("(memory 1)", "(i32.store (i32.const 65533) (i32.const 1))"), FAULT),
+        ("far-beyond", module("(memory 1)", "(i32.store offset=4294967295 (i32.const -1) (i32.const 1))"), FAULT),
+        ("fill-beyond", module("(memory 1)", fill), FAULT),
+        ("no-function", module("(table 1 funcref)", "(call_indirect (i32.const 77))"), FAULT),
+        ("recursion", module("(func $deeper (call $deeper) (call $deeper))", "(call $deeper)"), FAULT),
+        ("memory", module("(memory 1)", &forever("(drop (memory.grow (i32.const 1)))")), NO_MEMORY),
+        (
+            "table",
+            module("(table 1 funcref)", &forever("(drop (table.grow (ref.null func) (i32.const 10000)))")),
+            NO_MEMORY,
+        ),
+        ("way-out", guest("(call $exit (call $open {../init} (i32.const 0)))"), "63 Error"),
+        ("fuel", module("", &forever("")), "152 Error"),
+        ("loop", module("", &forever("nop")), STOPPED),
+        ("start", module("(func $s (loop (br 0))) (start $s)", ""), STOPPED),
+        ("fills", guest_with(32, "", &forever(fill)), STOPPED),
+        ("output", guest(&forever("(call $say {flood\n})")), STOPPED),
+        ("sleep", guest("(call $sleep)"), STOPPED),
+    ]
+}
+
+fn limited(name: &str, end: &str) -> Value {
+    let mut pod = job(name, name, &[]);
+    let app = &mut pod["spec"]["containers"][0];
+    app["resources"] = json!({"limits": {"memory": "3Mi"}, "requests": {"memory": "1Mi"}});
+    if name == "fuel" {
+        app["resources"]["limits"]["husk.dev/fuel"] = "1000000".into();
+    }
+    if end == STOPPED {
+        app["livenessProbe"] =
+            json!({"tcpSocket": {"port": 80}, "initialDelaySeconds": 3, "periodSeconds": 1, "failureThreshold": 1});
+    }
+    pod
+}
+
+// spec: TERM-04
+#[test]
+fn wasi_is_as_promised_attacks_end_as_they_must_and_code_of_another_machine_is_not_run() {
+    let (here, attacks) = (Workstation::new(), attacks());
+    let mut pods = vec![idler("neighbour"), job("inspector", "inspector", &["two words", "ü"])];
+    for (name, text, end) in &attacks {
+        here.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
+        pods.push(limited(name, end));
+    }
+    here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+    here.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
+    let mut board = Board::new(here);
+    board.on();
+    assert_eq!(board.ended("inspector-husk"), "0 Completed", "{}", board.log("inspector-husk", ""));
+    let ends: Vec<_> = attacks.iter().map(|(name, _, end)| (name, board.ended(&format!("{name}-husk")), end)).collect();
+    assert!(ends.iter().all(|(_, seen, end)| seen == *end), "{ends:?}");
+    assert_eq!(app(&board.ready("neighbour-husk"))["restartCount"], 0);
+    if KIND.has_compiler {
+        assert_eq!(board.ended("foreign-husk"), "0 Completed");
+    } else {
+        let remedy = format!("`husk bundle build --target {}`", KIND.code);
+        board.pod("foreign-husk", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains(&remedy));
+    }
+}

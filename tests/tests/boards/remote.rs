@@ -1,0 +1,43 @@
+//! A real `kubectl`, from outside of the board.
+
+use std::process::Command;
+
+use crate::api::PODS;
+use crate::board::{Board, until};
+use crate::newest::newest_kubectl;
+use crate::workstation::{Workstation, manifest, said, script};
+
+impl Board {
+    /// With the kubeconfig that `husk kubeconfig` wrote.
+    pub(crate) fn kubectl(&self, words: &[&str]) -> Command {
+        let mut kubectl = Command::new(newest_kubectl().expect("kubectl"));
+        let server = format!("--server=https://{}", self.address.expect("a network"));
+        // A server on the command line drops the name that the kubeconfig has for it.
+        kubectl.args(["--kubeconfig=kubeconfig", &server, "--tls-server-name=husk", "--cache-dir=cache"]);
+        kubectl.args(words).current_dir(self.workstation.path(""));
+        kubectl
+    }
+}
+
+#[test]
+fn kubectl_drives_a_board_with_a_token_and_nobody_does_without() {
+    let mut board = Board::new(Workstation::with(&[script("first", "sleep 100000")]));
+    board.on();
+    board.ready("first-husk");
+    board.workstation.write("second.yaml", manifest(&[script("second", "echo hello; sleep 100000")]));
+    let kubectl = |line: &str| said(&mut board.kubectl(&line.split(' ').collect::<Vec<_>>()));
+    assert_eq!(kubectl("apply -f second.yaml"), "pod/second created\n");
+    kubectl("wait --for=condition=Ready pod/second --timeout=3m");
+    until("its log", || (kubectl("logs second") == "hello\n").then_some(()));
+    assert_eq!(kubectl("exec second -- hostname"), "second\n");
+    kubectl("delete pod second --grace-period=1");
+    assert_eq!(kubectl("get pods -o name"), "pod/first-husk\n");
+
+    let kept = std::fs::read_to_string(board.workstation.path("data/credentials/tokens")).expect("a file");
+    let bearer = |token: &str| format!("Authorization: Bearer {token}\r\n");
+    for head in [String::new(), bearer(""), bearer("guess"), bearer(&kept[..64])] {
+        for path in [PODS, "/metrics"] {
+            assert_eq!(board.ask_as(&head, "GET", path, None).expect("an answer").code, 401, "{head}");
+        }
+    }
+}

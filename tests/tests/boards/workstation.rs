@@ -1,0 +1,134 @@
+//! What is made for a board before it is switched on: keys, bundles, file systems.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::kind::KIND;
+
+/// A folder with a key, whose `data` will be the data partition.
+pub(crate) struct Workstation(TempDir);
+
+impl Workstation {
+    pub(crate) fn new() -> Self {
+        let here = Self(tempfile::tempdir().expect("a folder"));
+        here.husk(&["bundle", "keygen", "key"]);
+        here.write("data/trust.d/key.pem", fs::read(here.path("key.pub.pem")).expect("a key"));
+        // An emulator on a busy machine may stand still for longer than a board's watchdog waits.
+        here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45}");
+        let config = here.husk(&["kubeconfig", "--credentials", "data/credentials", "--server", "https://board"]);
+        here.write("kubeconfig", config);
+        for guest in ["scribe", "inspector", "vandal"] {
+            let built =
+                Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{guest}.p1.wasm"));
+            here.write(&format!("{guest}.wasm"), fs::read(built).expect("`cargo xtask guests` has built it"));
+        }
+        here
+    }
+
+    /// One that has put a bundle of these pods onto the data partition.
+    pub(crate) fn with(pods: &[Value]) -> Self {
+        let here = Self::new();
+        here.bundle("data/bundles/pods.tar", &manifest(pods), &KIND.code);
+        here
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.path(name);
+        fs::create_dir_all(path.parent().expect("in a folder"))
+            .and_then(|()| fs::write(path, content))
+            .expect("written");
+    }
+
+    /// What husk says here, which has to end well.
+    pub(crate) fn husk(&self, words: &[&str]) -> String {
+        said(crate::husk::command().args(words).current_dir(self.0.path()))
+    }
+
+    /// A signed bundle with code for a target. An image `NAME` is the file `NAME.wasm` of this folder, if there is one.
+    pub(crate) fn bundle(&self, file: &str, manifest: &str, target: &str) {
+        self.write("pods.yaml", manifest);
+        fs::create_dir_all(self.path(file).parent().expect("in a folder")).expect("made");
+        let names = fs::read_dir(self.0.path())
+            .expect("a folder")
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok());
+        let images: Vec<_> = names
+            .filter_map(|file| Some(file.strip_suffix(".wasm")?.to_owned()))
+            .filter(|name| manifest.contains(&format!("\"image\":\"{name}\"")))
+            .map(|name| format!("--image={name}={name}.wasm"))
+            .collect();
+        let mut words = vec!["bundle", "build", "pods.yaml", "--target", target, "-o", file];
+        words.extend(images.iter().map(String::as_str));
+        self.husk(&words);
+        self.husk(&["bundle", "sign", file, "--key", "key.pem"]);
+    }
+
+    /// The data partition; it is made of `data` when it is asked for first.
+    pub(crate) fn partition(&self) -> PathBuf {
+        let image = self.path("data.ext4");
+        if !image.exists() {
+            let mut make = Command::new("/sbin/mke2fs");
+            make.args(["-q", "-t", "ext4", "-b", "4096", "-m", "0", "-L", "husk-data", "-d"]);
+            said(make.arg(self.path("data")).arg(&image).arg("64M"));
+        }
+        image
+    }
+
+    /// Looks into the partition of a board that is off, as in `cat FILE`. It has to be whole.
+    pub(crate) fn examine(&self, order: &str) -> String {
+        said(Command::new("/sbin/e2fsck").arg("-fn").arg(self.partition()));
+        said(Command::new("/sbin/debugfs").args(["-R", order]).arg(self.partition()))
+    }
+}
+
+/// What a command writes, which has to end well.
+pub(crate) fn said(command: &mut Command) -> String {
+    let done = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(done.status.success(), "{command:?}: {done:?}");
+    String::from_utf8_lossy(&done.stdout).into_owned()
+}
+
+pub(crate) fn manifest(pods: &[Value]) -> String {
+    pods.iter().map(|pod| format!("---\n{pod}\n")).collect()
+}
+
+/// A pod of one container, which sees the board's `/proc`, and its `/data` at `/books`.
+pub(crate) fn pod(name: &str, image: &str, args: &[&str]) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
+        "spec": {
+            "volumes": [{"name": "books", "hostPath": {"path": "/data"}}, {"name": "proc", "hostPath": {"path": "/proc"}}],
+            "containers": [{
+                "name": "app", "image": image, "args": args,
+                "volumeMounts": [{"name": "books", "mountPath": "/books"}, {"name": "proc", "mountPath": "/proc"}],
+            }],
+        },
+    })
+}
+
+/// The same that runs once.
+pub(crate) fn job(name: &str, image: &str, args: &[&str]) -> Value {
+    let mut pod = pod(name, image, args);
+    pod["spec"]["restartPolicy"] = "Never".into();
+    pod
+}
+
+/// The same with a script.
+pub(crate) fn script(name: &str, script: &str) -> Value {
+    let mut pod = job(name, "busybox", &[]);
+    pod["spec"]["containers"][0]["command"] = json!(["sh", "-c", script]);
+    pod
+}
+
+/// One that does nothing, for ever.
+pub(crate) fn idler(name: &str) -> Value {
+    pod(name, "pause", &[])
+}

@@ -1,0 +1,78 @@
+//! The card of a real board: a partition of FAT that its firmware starts from, and the data partition.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use super::board::{Board, Card, Firmware, folder};
+use super::kernel::Unpacked;
+use super::{TIME, disk};
+use crate::debian;
+use crate::run::{cache_dir, run};
+
+/// Bytes of the card. Each partition begins where an erase block does.
+const BOOT: Range<u64> = 4 << 20..132 << 20;
+pub(super) const DATA: Range<u64> = BOOT.end..1 << 30;
+const SECTOR: u64 = 512;
+
+/// Puts into a folder what the firmware needs beside kernel and initramfs.
+pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path) -> Result<()> {
+    let mut folders = vec![folder().join(&board.name).join("boot")];
+    if let Some(Firmware { package, component, folder }) = &card.firmware {
+        let kept = cache_dir()?.join(package);
+        if !kept.is_dir() {
+            eprintln!("boards: fetching {package} ({component}; unpacked into the cache)");
+            debian::unpack(package, component, &kept)?;
+        }
+        folders.push(kept.join(folder));
+    }
+    let mut files: Vec<_> =
+        card.device_trees.iter().map(|(to, from)| (kernel.device_tree(from), boot.join(to))).collect();
+    for from in folders {
+        files.extend(disk::tree(&from)?.iter().map(|path| (from.join(path), boot.join(path))));
+    }
+    for (from, to) in files.iter().filter(|(from, _)| !from.is_dir()) {
+        fs::create_dir_all(to.parent().unwrap_or(boot))?;
+        fs::copy(from, to).with_context(|| format!("{}", from.display()))?;
+    }
+    Ok(())
+}
+
+/// Writes the table of partitions into an image, and the boot partition with what is in a folder.
+pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
+    File::options().write(true).open(image)?.write_all_at(&partitions(), 446)?;
+    let tool = |name: &str| -> Result<_> {
+        let mut tool = debian::program(name, "mtools")?;
+        tool.arg("-i").arg(format!("{}@@{}", image.display(), BOOT.start));
+        tool.env("SOURCE_DATE_EPOCH", TIME.to_string()).env("TZ", "UTC");
+        Ok(tool)
+    };
+    let sectors = ((BOOT.end - BOOT.start) / SECTOR).to_string();
+    run(tool("mformat")?.args(["-F", "-T", &sectors, "-h", "64", "-s", "32", "-N", "6875736b", "-v", "HUSK", "::"]))?;
+    disk::tree(boot)?.iter().try_for_each(|path| {
+        let (from, to) = (boot.join(path), format!("::{}", path.display()));
+        if from.is_dir() { run(tool("mmd")?.arg(to)) } else { run(tool("mcopy")?.arg(from).arg(to)) }
+    })
+}
+
+/// The end of a master boot record, which every firmware reads: four entries and a mark.
+fn partitions() -> Vec<u8> {
+    const BY_SECTOR_ONLY: [u8; 3] = [0xfe, 0xff, 0xff];
+    let sectors = |bytes: u64| ((bytes / SECTOR) as u32).to_le_bytes();
+    let entry = |flags: u8, kind: u8, place: Range<u64>| {
+        [
+            &[flags][..],
+            &BY_SECTOR_ONLY,
+            &[kind],
+            &BY_SECTOR_ONLY,
+            &sectors(place.start),
+            &sectors(place.end - place.start),
+        ]
+        .concat()
+    };
+    let (bootable, fat32, linux) = (0x80, 0x0c, 0x83);
+    [entry(bootable, fat32, BOOT), entry(0, linux, DATA), vec![0; 32], vec![0x55, 0xaa]].concat()
+}
