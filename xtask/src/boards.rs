@@ -12,6 +12,7 @@ mod image;
 mod kernel;
 mod machine;
 mod own;
+mod strip;
 
 use std::path::PathBuf;
 use std::process::Command;

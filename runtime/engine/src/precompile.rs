@@ -14,7 +14,6 @@ use crate::engine::Metering;
 use crate::engine::{EngineConfig, wasmtime_config};
 use crate::image::hex;
 use crate::split;
-#[cfg(feature = "cross")]
 use crate::target::Target;
 use crate::threads::NICE;
 
@@ -44,7 +43,7 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
     let Job { metering, stack, memory_reservation, .. } = *job;
     let config = EngineConfig { metering, stack, memory_reservation, ..EngineConfig::default() };
     let engine = wasmtime::Engine::new(&wasmtime_config(&config)).map_err(|error| (FAILED, format!("{error:#}")))?;
-    let code = precompiled(&engine, &module).map_err(|error| {
+    let code = precompiled(&engine, Target::here(), &module).map_err(|error| {
         (if error.is::<wasmtime::OutOfMemory>() { NO_MEMORY } else { INVALID }, error.root_cause().to_string())
     })?;
     let mut out = io::stdout().lock();
@@ -52,14 +51,14 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
 }
 
 /// The code of a module or component, as [`wasmtime::Engine::precompile_module`] gives it.
-pub(crate) fn precompiled(engine: &wasmtime::Engine, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let of = |binary: &[u8]| match split::is_component(binary) {
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),
     };
     // What is wrong is said of what is in the file.
     let or_its_own = |error| of(binary).err().unwrap_or(error);
-    match split::split(binary) {
+    match split::split(binary, target) {
         Ok(None) => of(binary),
         Ok(Some(pieces)) => of(&pieces).map_err(or_its_own),
         Err(error) => Err(or_its_own(error.into())),
@@ -71,9 +70,13 @@ pub(crate) fn precompiled(engine: &wasmtime::Engine, binary: &[u8]) -> wasmtime:
 #[cfg(feature = "cross")]
 pub fn compile_for(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
     let mut config = wasmtime_config(&EngineConfig { metering, ..EngineConfig::default() });
+    if target == Target::Riscv64 {
+        // RV64GC has no vectors: a module with them is refused, where Cranelift would panic.
+        config.wasm_relaxed_simd(false).wasm_simd(false);
+    }
     config.target(target.triple()).map_err(|error| format!("{error:#}"))?;
     let engine = wasmtime::Engine::new(&config).map_err(|error| format!("{error:#}"))?;
-    precompiled(&engine, module).map_err(|error| error.root_cause().to_string())
+    precompiled(&engine, target, module).map_err(|error| error.root_cause().to_string())
 }
 
 /// What an engine compiles is the same where this is the same; in hexadecimal digits.

@@ -62,7 +62,7 @@ impl Program {
         cache: Option<&Cache>,
         file: &ModuleFile,
     ) -> Result<Arc<Self>, ImageError> {
-        let code = precompiled(engine, &file.read()?)
+        let code = precompiled(engine, crate::Target::here(), &file.read()?)
             .map_err(|error| ImageError::Invalid { path: file.path.clone(), detail: error.root_cause().to_string() });
         let program = code.and_then(|code| Self::of_code(engine, linkers, cache, &code, file));
         give_back_memory();

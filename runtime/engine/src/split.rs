@@ -20,6 +20,7 @@ use wasmparser::{BinaryReader, CodeSectionReader, Operator, Validator, WasmFeatu
 use self::bulk::Bulk;
 use self::mover::Mover;
 use self::spaces::Spaces;
+use crate::target::Target;
 
 /// Bytes, or elements of a table, that are moved at once: so few that nobody waits for them, and so many that a loop costs nothing.
 const PIECE: u32 = 64 * 1024;
@@ -32,6 +33,15 @@ const MOST_SECTIONS: usize = 1 << 20;
 
 /// Goes into the names of compiled code: change it with what comes out of here.
 pub(crate) const VERSION: u32 = 1;
+
+/// How instructions are split.
+#[derive(Clone, Copy)]
+struct Cut {
+    /// What is moved at once.
+    piece: u32,
+    /// One that is known to move no more than this stays as it is.
+    little: u32,
+}
 
 /// Why a binary can't be split.
 #[derive(Debug, thiserror::Error)]
@@ -47,8 +57,11 @@ pub(crate) enum SplitError {
 type Result<T, E = SplitError> = std::result::Result<T, E>;
 
 /// A module or component that does the same in pieces; none if it has nothing to split. What is valid can be split.
-pub(crate) fn split(binary: &[u8]) -> Result<Option<Vec<u8>>> {
-    let pieces = split_by(binary, PIECE, 0)?;
+pub(crate) fn split(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>> {
+    // wasmtime 48 copies with vectors what it knows to be 16 to 128 bytes, and Cranelift panics at them for RV64GC, which has none. In the
+    // functions that are added no length is known.
+    let little = if target == Target::Riscv64 { 0 } else { PIECE };
+    let pieces = split_by(binary, Cut { piece: PIECE, little }, 0)?;
     if pieces.is_some() {
         // What is added is there for whoever names it, so it has to be valid without. Which features there are is the compiler's affair.
         Validator::new_with_features(WasmFeatures::all()).validate_all(binary)?;
@@ -61,7 +74,7 @@ pub(crate) fn is_component(binary: &[u8]) -> bool {
     binary.get(6) == Some(&1)
 }
 
-fn split_by(binary: &[u8], piece: u32, depth: usize) -> Result<Option<Vec<u8>>> {
+fn split_by(binary: &[u8], cut: Cut, depth: usize) -> Result<Option<Vec<u8>>> {
     if depth > DEEPEST {
         return Err(SplitError::TooDeep);
     }
@@ -77,8 +90,8 @@ fn split_by(binary: &[u8], piece: u32, depth: usize) -> Result<Option<Vec<u8>>> 
         }
     }
     match is_component(header) {
-        true => split_component(&mut sections, piece, depth)?,
-        false => split_module(&mut sections, piece)?,
+        true => split_component(&mut sections, cut, depth)?,
+        false => split_module(&mut sections, cut)?,
     }
     if sections.iter().all(|section| section.new.is_none()) {
         return Ok(None);
@@ -115,23 +128,23 @@ impl Section<'_> {
     const DATA: u8 = 11;
 }
 
-fn split_component(sections: &mut [Section<'_>], piece: u32, depth: usize) -> Result<()> {
+fn split_component(sections: &mut [Section<'_>], cut: Cut, depth: usize) -> Result<()> {
     for section in sections {
         if matches!(section.id, Section::CORE_MODULE | Section::COMPONENT) {
-            section.new = split_by(section.content, piece, depth + 1)?;
+            section.new = split_by(section.content, cut, depth + 1)?;
         }
     }
     Ok(())
 }
 
-fn split_module(sections: &mut [Section<'_>], piece: u32) -> Result<()> {
+fn split_module(sections: &mut [Section<'_>], cut: Cut) -> Result<()> {
     let mut spaces = Spaces::default();
     for section in sections.iter() {
         spaces.read(section.id, section.content)?;
     }
     let mut added = Added::default();
     for section in sections.iter_mut().filter(|section| section.id == Section::CODE) {
-        section.new = split_code(section.content, &spaces, &mut added, piece)?;
+        section.new = split_code(section.content, &spaces, &mut added, cut)?;
     }
     if added.all.is_empty() {
         return Ok(());
@@ -194,7 +207,7 @@ fn named(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> 
 }
 
 /// The code of a module with calls where much is moved, and what they call; none if nowhere.
-fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, piece: u32) -> Result<Option<Vec<u8>>> {
+fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> Result<Option<Vec<u8>>> {
     let reader = CodeSectionReader::new(BinaryReader::new(content, 0))?;
     let (count, mut at) = (reader.count(), reader.original_position());
     let mut bodies = Vec::new();
@@ -204,7 +217,7 @@ fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, piece: u32) ->
         let function = function?;
         let begins = at;
         at = function.range().end;
-        if let Some(body) = split_body(content, &function, spaces, added, piece)? {
+        if let Some(body) = split_body(content, &function, spaces, added, cut)? {
             bodies.extend(&content[copied..begins]);
             body.as_slice().encode(&mut bodies);
             copied = at;
@@ -215,7 +228,7 @@ fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, piece: u32) ->
     }
     bodies.extend(&content[copied..]);
     for (bulk, params) in &added.all {
-        Mover { bulk: *bulk, params: *params, piece }.function().encode(&mut bodies);
+        Mover { bulk: *bulk, params: *params, piece: cut.piece }.function().encode(&mut bodies);
     }
     let mut out = Vec::with_capacity(bodies.len() + 5);
     sum(count, added.all.len())?.encode(&mut out);
@@ -229,7 +242,7 @@ fn split_body(
     function: &wasmparser::FunctionBody<'_>,
     spaces: &Spaces,
     added: &mut Added,
-    piece: u32,
+    cut: Cut,
 ) -> Result<Option<Vec<u8>>> {
     let Range { start, end } = function.range();
     let (mut out, mut copied) = (Vec::new(), start);
@@ -240,7 +253,7 @@ fn split_body(
         let (operator, at) = operators.read_with_offset()?;
         if !is_little
             && let Some(bulk) = Bulk::of(&operator)
-            && let Some(params) = spaces.params(bulk, piece)
+            && let Some(params) = spaces.params(bulk, cut.little)
         {
             out.extend(&content[copied..at]);
             out.push(CALL);
@@ -248,8 +261,8 @@ fn split_body(
             copied = operators.original_position();
         }
         is_little = match operator {
-            Operator::I32Const { value } => value.cast_unsigned() <= piece,
-            Operator::I64Const { value } => value.cast_unsigned() <= u64::from(piece),
+            Operator::I32Const { value } => value.cast_unsigned() <= cut.little,
+            Operator::I64Const { value } => value.cast_unsigned() <= u64::from(cut.little),
             _ => false,
         };
     }

@@ -35,7 +35,10 @@ static void count(const char *boot) {
     must(times == 1, "init has run once since the boot");
     FILE *before = fopen("/books/numbers", "r");
     unsigned last = 0, number;
-    while (before && fread(&number, sizeof number, 1, before)) must(number == ++last, "no number is missing");
+    while (before && fread(&number, sizeof number, 1, before) && number) must(number == ++last, "no number is missing");
+    // Of the one that was written and not yet synced, ext4 may have kept the room and not the bytes.
+    must(!before || !fread(&number, sizeof number, 1, before), "only the last one is blank");
+    must(ftruncate(book("/books/numbers"), last * sizeof last) == 0, "it is taken out");
     printf("%u\n", last);
     for (int numbers = book("/books/numbers");; usleep(50000)) {
         last++;

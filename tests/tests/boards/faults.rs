@@ -67,7 +67,9 @@ fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kerne
     board.ready("shell-husk");
 
     board.create(&job("hog", "vandal", &["hoard"]));
-    assert!(board.ended("hog").starts_with("137 "));
+    // Whichever is first: what pods may have together, or the look at what is left.
+    let hog = board.pod("hog", |pod| pod["status"]["phase"] == "Failed");
+    assert!(board.ended("hog") == "137 OOMKilled" || hog["status"]["reason"] == "Evicted", "{hog}");
     assert_eq!(restarts(), 0);
 
     // The node may still count as short of memory, and takes only who asks for some.

@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use super::Board;
-use crate::run::{output, run, run_quietly, target_dir};
-use crate::setup;
-use crate::toolchain::{Cross, Toolchain};
+use super::strip::strip;
+use crate::run::{output, run_quietly, target_dir};
+use crate::toolchain::Toolchain;
 
 /// The profile of the workspace that it is compiled with.
 const PROFILE: &str = "board";
@@ -29,7 +29,6 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
         Flavour::RunOnly => ("terse", board.budget.run_only),
         Flavour::WithCompiler => ("terse,compile,pull", board.budget.with_compiler),
     };
-    setup::linux(&board.target)?;
     let builds = target_dir().join("boards/build");
     let mut build = Toolchain::require(&board.target)?.cargo(&board.target);
     build.args([
@@ -56,9 +55,8 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     }
     run_quietly(&mut build).with_context(|| format!("husk for {}", board.target))?;
     let program = board.output().join("husk");
-    let gcc = Cross::find(&board.target).with_context(|| format!("no compiler for {}", board.target))?.gcc;
     let built = builds.join(&board.target).join(PROFILE).join("husk");
-    run(Command::new(gcc.replace("gcc", "strip")).arg(built).arg("-o").arg(&program))?;
+    fs::write(&program, strip(board, &fs::read(built)?)?)?;
     let bytes = fs::metadata(&program)?.len();
     ensure!(
         bytes <= budget,

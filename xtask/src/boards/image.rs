@@ -9,7 +9,9 @@ use anyhow::{Context, Result};
 use super::cpio::Archive;
 use super::husk::Flavour;
 use super::kernel::Unpacked;
+use super::strip::strip;
 use super::{Board, TIME, card, disk, husk, kernel, own};
+use crate::setup;
 
 /// Modules that init needs on every board. ext4 asks for its checksums only when it is mounted.
 const OF_ALL: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
@@ -45,6 +47,7 @@ pub(super) struct Image {
 
 /// Builds it.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
+    setup::linux(&board.target)?;
     let kernel = kernel::fetch(board)?;
     let boot = board.output().join("boot");
     let _ = fs::remove_dir_all(&boot);
@@ -89,7 +92,7 @@ fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     for (order, modules) in [("lib/modules/order", first), ("lib/modules/order.sticks", later)] {
         for (name, content) in modules {
             archive.append(order, &format!("{name}\n"));
-            archive.file(&format!("lib/modules/{name}"), 0o644, content);
+            archive.file(&format!("lib/modules/{name}"), 0o644, strip(board, &content)?);
         }
     }
     Ok(archive)

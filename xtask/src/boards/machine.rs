@@ -23,11 +23,12 @@ fn command(board: &Board, image: &Image) -> Vec<String> {
         let options = [
             ["-kernel", &image.kernel.display().to_string()],
             ["-initrd", &image.initramfs.display().to_string()],
-            // Memory for screens and cameras, and tables for tracing, are a fifth of a small machine.
+            // Memory for screens and cameras, and tables for tracing, are much of a small machine, and a root of tmpfs may
+            // have only half of the rest.
             [
                 "-append",
                 &format!(
-                    "console={console} panic=-1 quiet cma=0 cryptomgr.notests initcall_blacklist=tracer_init_tracefs"
+                    "console={console} panic=-1 quiet rootfstype=ramfs cma=0 cryptomgr.notests initcall_blacklist=tracer_init_tracefs"
                 ),
             ],
             ["-drive", "file=DISK,format=raw,if=none,id=data"],

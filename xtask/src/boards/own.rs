@@ -11,8 +11,7 @@ use super::board::{Board, folder};
 use super::disk::tree;
 use super::kernel::Unpacked;
 use crate::debian::{self, Apt};
-use crate::run::{cache_dir, output, run};
-use crate::setup;
+use crate::run::{cache_dir, output};
 use crate::toolchain::Cross;
 
 /// Compiles what the board has of them, in this order.
@@ -20,7 +19,6 @@ pub(super) fn build(board: &Board, kernel: &Unpacked) -> Result<Vec<(String, Vec
     if board.kernel.own.is_empty() {
         return Ok(Vec::new());
     }
-    setup::linux(&board.target)?;
     let headers = headers(board, kernel)?;
     board.kernel.own.iter().map(|name| compile(board, name, &headers)).collect()
 }
@@ -46,9 +44,6 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     make.arg(format!("KCFLAGS=-ffile-prefix-map={}= -ffile-prefix-map={}=", place.display(), cache_dir()?.display()));
     output(&mut make).with_context(|| format!("the module {name}"))?;
     let module = place.join(format!("{name}.ko"));
-    run(Command::new(format!("{prefix}strip"))
-        .args(["--strip-debug", "--remove-section=.note.gnu.build-id"])
-        .arg(&module))?;
     let content = fs::read(&module).with_context(|| format!("{}", module.display()))?;
     Ok((format!("{}.ko", name.replace('-', "_")), content))
 }

@@ -218,8 +218,9 @@ impl Left {
     }
 
     fn read_on(self, folder: OwnedFd) -> Option<Folder> {
-        let mut entries = Dir::new(folder).ok()?;
-        entries.seek(self.at).ok()?;
+        // `Dir` can seek on 64-bit machines only.
+        rustix::fs::seek(&folder, rustix::fs::SeekFrom::Start(self.at.cast_unsigned())).ok()?;
+        let entries = Dir::new(folder).ok()?;
         Some(Folder { name: self.name, entries, at: self.at })
     }
 }

@@ -58,7 +58,9 @@ static ENGINE: LazyLock<Engine> = LazyLock::new(Engine::default);
 static MODULES: LazyLock<[[Module; 2]; 2]> = LazyLock::new(|| {
     ["i32", "i64"].map(|index| {
         let whole = wat::parse_str(everything(index)).expect("text");
-        let pieces = split_by(&whole, TINY, 0).expect("readable").expect("something to split");
+        let pieces = split_by(&whole, super::Cut { piece: TINY, little: TINY }, 0)
+            .expect("readable")
+            .expect("something to split");
         [whole, pieces].map(|binary| Module::from_binary(&ENGINE, &binary).expect("valid"))
     })
 });
@@ -127,7 +129,7 @@ proptest! {
         binary[at] = byte;
         binary.truncate(length.index(binary.len() * 4));
         let is_valid = Module::validate(&ENGINE, &binary).is_ok();
-        match split(&binary) {
+        match split(&binary, crate::Target::X86_64) {
             Ok(Some(pieces)) => {
                 let of_pieces = Module::validate(&ENGINE, &pieces);
                 prop_assert_eq!(of_pieces.is_ok(), is_valid, "{:?} {:?}", of_pieces, Module::validate(&ENGINE, &binary));
@@ -152,14 +154,14 @@ fn what_moves_little_stays_as_it_is() {
     // In code that is never reached the operands may be anything.
     assert!(module("(local.get 0) unreachable").is_some());
     assert_eq!(pieces_of("(module (memory 1) (func))"), None);
-    assert!(split(b"short").is_err());
+    assert!(split(b"short", crate::Target::X86_64).is_err());
 }
 
 /// The text's binary, in pieces if there is anything to split. Both are valid.
 fn pieces_of(text: &str) -> Option<Vec<u8>> {
     let whole = wat::parse_str(text).expect("text");
     wasmtime::Module::validate(&ENGINE, &whole).expect("valid");
-    let pieces = split(&whole).expect("readable");
+    let pieces = split(&whole, crate::Target::X86_64).expect("readable");
     pieces.inspect(|pieces| wasmtime::Module::validate(&ENGINE, pieces).expect("still valid"))
 }
 
@@ -222,14 +224,14 @@ fn what_no_toolchain_makes_is_refused() {
         nested.as_slice().encode(&mut outer);
         nested = outer;
     }
-    assert!(matches!(split(&nested), Err(SplitError::TooDeep)));
+    assert!(matches!(split(&nested, crate::Target::X86_64), Err(SplitError::TooDeep)));
     let module = wat::parse_str("(module)").expect("text");
     let sections = |section: &[u8], count: usize| [module.clone(), section.repeat(count)].concat();
-    assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS)), Ok(None)));
-    assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS + 1)), Err(SplitError::TooMuch)));
+    assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS), crate::Target::X86_64), Ok(None)));
+    assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS + 1), crate::Target::X86_64), Err(SplitError::TooMuch)));
     // As many functions as there are numbers, and one more.
     let functions = [Section::FUNCTIONS, 5, 0xff, 0xff, 0xff, 0xff, 0x0f];
-    assert!(matches!(split(&sections(&functions, 2)), Err(SplitError::TooMuch)));
+    assert!(matches!(split(&sections(&functions, 2), crate::Target::X86_64), Err(SplitError::TooMuch)));
 }
 
 #[test]
@@ -237,11 +239,13 @@ fn nobody_can_name_what_is_added() {
     let text = r#"(module (memory 1)
         (func (param i32) (memory.fill (i32.const 0) (i32.const 0) (local.get 0))) (export "x" (func 0)))"#;
     let mut binary = wat::parse_str(text).expect("text");
-    assert!(split(&binary).is_ok_and(|pieces| pieces.is_some()));
+    assert!(split(&binary, crate::Target::X86_64).is_ok_and(|pieces| pieces.is_some()));
     let export = [1, b'x', 0, 0];
     let at = binary.windows(4).position(|four| four == export).expect("the export");
     binary[at + 3] = 1;
-    assert!(matches!(split(&binary), Err(SplitError::Unreadable(error)) if error.message().contains("out of bounds")));
+    assert!(
+        matches!(split(&binary, crate::Target::X86_64), Err(SplitError::Unreadable(error)) if error.message().contains("out of bounds"))
+    );
 }
 
 /// Two imports can be the same memory, or table, under two indices.
@@ -273,7 +277,8 @@ fn what_overlaps_under_two_names_is_copied_as_it_was() {
         (func (export "byte") (param "at" u32) (result s32) (canon lift (core func $used "byte")))
         (func (export "call") (param "at" u32) (result s32) (canon lift (core func $used "call"))))"#;
     let whole = wat::parse_str(text).expect("text");
-    let pieces = split_by(&whole, TINY, 0).expect("readable").expect("something to split");
+    let pieces =
+        split_by(&whole, super::Cut { piece: TINY, little: TINY }, 0).expect("readable").expect("something to split");
     for (to, from) in [(0, 3), (3, 0), (7, 7)] {
         let seen = [&whole, &pieces].map(|binary| {
             let component = wasmtime::component::Component::from_binary(&ENGINE, binary).expect("valid");
@@ -299,7 +304,7 @@ fn modules_within_components_are_split() {
         (component (core module (memory 1) (func (param i32) (memory.fill (i32.const 0) (i32.const 0) (local.get 0)))))
         (core module (memory i64 1) (func (param i64) (memory.copy (i64.const 0) (i64.const 1) (local.get 0)))))"#;
     let whole = wat::parse_str(text).expect("text");
-    let pieces = split(&whole).expect("readable").expect("something to split");
+    let pieces = split(&whole, crate::Target::X86_64).expect("readable").expect("something to split");
     wasmtime::component::Component::from_binary(&ENGINE, &pieces).expect("valid");
     // Nothing is left that isn't.
     let found = |binary: &[u8]| binary.windows(2).filter(|two| *two == [CALL, 1]).count();
@@ -318,4 +323,20 @@ fn a_trap_says_in_which_instruction_the_guest_was() {
     let trapped = format!("{:#}", clear.call(&mut store, 65_530).expect_err("out of bounds"));
     let places: Vec<_> = ["memory.fill", "clear", "out of bounds"].map(|part| trapped.find(part).is_some()).to_vec();
     assert_eq!(places, [true; 3], "{trapped}");
+}
+
+#[cfg(feature = "cross")]
+#[test]
+fn a_processor_without_vectors_gets_code_for_small_copies_and_an_error_for_vectors() {
+    let compile = |fields: &str, body: &str| {
+        let module = wat::parse_str(format!("(module {fields} (func {body}))")).expect("a module");
+        crate::compile_for(crate::Target::Riscv64, crate::Metering::Fuel, &module).map(drop)
+    };
+    let (data, of_32) = (format!("{:?}", "x".repeat(32)), "(i32.const 64) (i32.const 0) (i32.const 32)");
+    assert_eq!(compile("(memory 1 1)", &format!("(memory.copy {of_32})")), Ok(()));
+    assert_eq!(compile(&format!("(memory 1) (data {data})"), &format!("(memory.init 0 {of_32})")), Ok(()));
+    assert_eq!(compile(&format!("(memory 1) (data (i32.const 0) {data})"), ""), Ok(()));
+    assert_eq!(compile("(table 100 funcref)", &format!("(table.copy {of_32})")), Ok(()));
+    let vectors = compile("(memory 1)", "(v128.store (i32.const 0) (v128.load (i32.const 16)))");
+    assert!(vectors.is_err_and(|error| error.contains("SIMD")));
 }
