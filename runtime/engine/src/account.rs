@@ -211,6 +211,14 @@ impl Account {
         has_room && self.above.as_ref().is_none_or(|above| above.has_room(asked))
     }
 
+    /// Whether the node has so many bytes for a moment, whatever the limits below it.
+    pub(crate) fn node_lends(&self, bytes: u64) -> Result<(), OutOfMemory> {
+        match &self.above {
+            Some(above) => above.node_lends(bytes),
+            None => self.take(bytes).map(|()| self.give_back(bytes)),
+        }
+    }
+
     /// Counts what a container asks for, for all above it as well. Upwards only, so that nobody waits for one who waits for him.
     pub(crate) fn take(&self, asked: u64) -> Result<(), OutOfMemory> {
         self.take_for(asked, Claim::Ordinary, Reservation::default(), Reservation::default())

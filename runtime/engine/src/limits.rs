@@ -71,6 +71,10 @@ impl ResourceLimiterAsync for Meter {
         if desired as u64 > MAX_MEMORY && self.account.has_room(asked) {
             return Ok(false);
         }
+        // With 32 bits there are too few addresses to reserve them: a memory grows by a copy, and is there twice meanwhile.
+        if cfg!(target_pointer_width = "32") {
+            self.account.node_lends(desired as u64).map_err(wasmtime::Error::from)?;
+        }
         self.grow(asked).await
     }
 
