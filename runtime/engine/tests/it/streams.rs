@@ -98,7 +98,8 @@ async fn a_guest_waits_for_who_reads() {
 async fn a_process_ends_when_nobody_holds_it() {
     let (container, log) = shell("echo up; sleep 86400").await;
     next_line(&log).await;
-    let before = container.memory().used;
+    // What it waits for counts too, and it may not wait yet: less than a page, and any instance has one.
+    let before = container.memory().used + (32 << 10);
     let (stdout, mut pieces) = mpsc::channel(1);
     let streams = Streams { stdout: Some(stdout), ..Streams::default() };
     let process = container.spawn(&command(&["sh", "-c", "echo up; sleep 86400"]), streams).await.expect("spawned");
