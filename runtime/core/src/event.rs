@@ -6,6 +6,7 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::io::PodUid;
+use crate::pod::Out;
 use crate::status::Word;
 use crate::time::Instant;
 
@@ -57,9 +58,6 @@ impl EventKind {
     }
 }
 
-/// How many series a pod remembers; the one that was seen the longest ago is forgotten first.
-const SERIES: usize = 64;
-
 /// Counts equal events of one pod into series.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Recorder {
@@ -77,12 +75,13 @@ impl Recorder {
     pub(crate) fn record(
         &mut self,
         pod: &PodUid,
-        now: Instant,
+        out: &Out<'_>,
         field_path: String,
         kind: EventKind,
         reason: Word,
         message: String,
     ) -> Event {
+        let now = out.now;
         let same = |event: &Event| {
             event.reason == reason && event.kind == kind && event.field_path == field_path && event.message == message
         };
@@ -92,7 +91,7 @@ impl Recorder {
                 Event { pod: pod.clone(), field_path, kind, reason, message, count: 1, first_seen: now, last_seen: now }
             }
         };
-        if self.series.len() == SERIES {
+        if self.series.len() >= out.config.event_series {
             self.series.pop_front();
         }
         self.series.push_back(event.clone());

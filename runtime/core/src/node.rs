@@ -47,6 +47,8 @@ pub struct NodeConfig {
     /// When the node began, with all its pods at once: what begins to be probed within a probe's period of that doesn't do so
     /// all at the same time, but somewhere in that period (PROBE-14).
     pub spread_probes_after: Option<Instant>,
+    /// How many series of events a pod remembers; the one that was seen the longest ago is forgotten first.
+    pub event_series: usize,
 }
 
 impl Default for NodeConfig {
@@ -58,6 +60,7 @@ impl Default for NodeConfig {
             image_pull: BackoffConfig::standard(None),
             terminated_pod_gc_threshold: 12_500,
             spread_probes_after: None,
+            event_series: 64,
         }
     }
 }
@@ -190,6 +193,11 @@ impl Node {
     /// What has to survive of a pod (see [`crate::record`]); also of one whose object is gone and of which something is left.
     pub fn record(&self, pod: &PodUid) -> Option<PodRecord> {
         Some(PodRecord::new(self.now, self.pods.get(pod)?))
+    }
+
+    /// Writes the [bytes](PodRecord::to_bytes) of that without a heap, and says how many they are; none if they don't fit.
+    pub fn write_record(&self, pod: &PodUid, room: &mut [u8]) -> Option<usize> {
+        PodRecord::write(self.now, self.pods.get(pod)?, room)
     }
 
     /// All pods that exist.

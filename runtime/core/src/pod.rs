@@ -280,7 +280,7 @@ impl Pod {
         message: impl Into<String>,
     ) {
         let field_path = slot.map(|slot| self.slots[slot].field_path()).unwrap_or_default();
-        let event = self.recorder.record(&self.uid, out.now, field_path, kind, reason.into(), message.into());
+        let event = self.recorder.record(&self.uid, out, field_path, kind, reason.into(), message.into());
         out.order(Action::Record { event });
     }
 }

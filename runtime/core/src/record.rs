@@ -93,6 +93,11 @@ impl PodRecord {
         Self { saved_at, pod: pod.to_record() }
     }
 
+    /// What a record would not have of a pod is not serialised.
+    pub(crate) fn write(saved_at: Instant, pod: &Pod, room: &mut [u8]) -> Option<usize> {
+        postcard::to_slice(&(VERSION, saved_at, pod), room).ok().map(|bytes| bytes.len())
+    }
+
     pub(crate) fn into_pod(self) -> Pod {
         self.pod
     }

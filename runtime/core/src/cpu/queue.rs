@@ -1,5 +1,6 @@
 //! Who waits for a turn, and who gets it.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::order::{Competitor, Order};
@@ -39,7 +40,8 @@ pub struct Usage {
 /// Those who want to compute. `T` is how to let one do so.
 #[derive(Clone, Debug)]
 pub struct RunQueue<T> {
-    pods: BTreeMap<u64, Group<T>>,
+    /// In boxes, as containers are: a leaf of a tree has room for eleven, which is much of a microcontroller.
+    pods: BTreeMap<u64, Box<Group<T>>>,
     order: Order<u64>,
     /// Those who have used up what they may, and until when: a pod, or a container of it.
     throttled: BTreeSet<(Instant, u64, Option<u64>)>,
@@ -57,7 +59,7 @@ impl<T> Default for RunQueue<T> {
 struct Group<T> {
     account: Account,
     order: Order<u64>,
-    members: BTreeMap<u64, Container<T>>,
+    members: BTreeMap<u64, Box<Container<T>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -138,7 +140,7 @@ impl<T> RunQueue<T> {
     pub fn add_pod(&mut self, now: Instant, share: CpuShare) -> Pod {
         let pod = self.number();
         let group = Group { account: Account::new(now, share), order: Order::default(), members: BTreeMap::new() };
-        self.pods.insert(pod, group);
+        self.pods.insert(pod, Box::new(group));
         Pod(pod)
     }
 
@@ -146,7 +148,7 @@ impl<T> RunQueue<T> {
     pub fn add(&mut self, now: Instant, pod: Pod, share: CpuShare) -> Option<Member> {
         let number = self.number();
         let container = Container { account: Account::new(now, share), waiting: VecDeque::new() };
-        self.pods.get_mut(&pod.0)?.members.insert(number, container);
+        self.pods.get_mut(&pod.0)?.members.insert(number, Box::new(container));
         Some(Member { pod: pod.0, number })
     }
 
@@ -301,7 +303,7 @@ impl<T> RunQueue<T> {
     }
 
     fn container(&mut self, member: Member) -> Option<&mut Container<T>> {
-        self.pods.get_mut(&member.pod)?.members.get_mut(&member.number)
+        self.pods.get_mut(&member.pod)?.members.get_mut(&member.number).map(Box::as_mut)
     }
 
     fn number(&mut self) -> u64 {

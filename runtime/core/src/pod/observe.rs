@@ -91,7 +91,7 @@ impl Pod {
             return;
         }
         self.sandbox = SandboxState::None { retry_at: Some(out.now + SANDBOX_RETRY) };
-        let event = self.recorder.record(&self.uid, out.now, String::new(), EventKind::Warning, reason, message);
+        let event = self.recorder.record(&self.uid, out, String::new(), EventKind::Warning, reason, message);
         out.order(Action::Record { event });
     }
 

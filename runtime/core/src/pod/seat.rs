@@ -55,14 +55,8 @@ impl Pod {
         let reason = reason.into();
         self.seat = Seat::Refused;
         self.status.start_time = Some(out.now);
-        let event = self.recorder.record(
-            &self.uid,
-            out.now,
-            String::new(),
-            EventKind::Warning,
-            reason.clone(),
-            message.clone(),
-        );
+        let event =
+            self.recorder.record(&self.uid, out, String::new(), EventKind::Warning, reason.clone(), message.clone());
         out.order(Action::Record { event });
         let message = alloc::format!("Pod was rejected: {message}");
         self.end(Cause::Node(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }), out);

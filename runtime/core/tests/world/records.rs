@@ -37,7 +37,13 @@ impl World {
 
     /// A new node, with every pod as its record says: as it is now, or, if nobody could ask any more, as it was persisted.
     pub(super) fn restored(&self, after: Interruption) -> Node {
-        let now = || self.applied.iter().filter_map(|uid| Some(self.node.record(uid)?.to_bytes()));
+        let bytes_of = |uid| {
+            let bytes = self.node.record(uid)?.to_bytes();
+            let mut room = vec![0; bytes.len()];
+            assert_eq!((self.node.write_record(uid, &mut room), &room), (Some(bytes.len()), &bytes), "without a heap");
+            Some(bytes)
+        };
+        let now = || self.applied.iter().filter_map(bytes_of);
         let bytes: Vec<_> = match after {
             Interruption::Handover => now().collect(),
             Interruption::AgentRestart | Interruption::Reboot => self.stored.values().cloned().collect(),
