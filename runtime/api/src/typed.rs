@@ -53,11 +53,11 @@ pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> R
 
 fn read<'de, T: Deserialize<'de>>(json: &'de Value, seen: Seen) -> Result<(T, Vec<String>), Misfit> {
     let seen = RefCell::new(seen);
-    let result = T::deserialize(At { json, place: Place::Object, seen: &seen });
+    let result = T::deserialize(&At { json, place: Place::Object, seen: &seen });
     let Seen { failed, unknown, .. } = seen.into_inner();
     match result {
         Ok(object) => Ok((object, unknown)),
-        Err(Wrong(message)) => Err(Misfit { path: failed.unwrap_or_default(), message }),
+        Err(Wrong(message)) => Err(Misfit { path: failed.unwrap_or_default(), message: *message }),
     }
 }
 
@@ -99,21 +99,34 @@ struct At<'de, 'p> {
 }
 
 impl<'de> At<'de, '_> {
-    /// Gives a value to who wants it, and notes the place if he can't have it.
-    fn give<S: DeserializeSeed<'de>>(&self, json: &'de Value, place: Place<'_>, seed: S) -> Result<S::Value, Wrong> {
-        let given = seed.deserialize(At { json, place, seen: self.seen });
-        if given.is_err() {
-            self.fail_at(place);
-        }
-        given
+    /// Gives it to who wants it, and notes the place if he can't have it.
+    fn give<S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Wrong> {
+        seed.deserialize(self).inspect_err(|_| self.fail())
     }
 
-    fn fail_at(&self, place: Place<'_>) {
-        self.seen.borrow_mut().failed.get_or_insert_with(|| place.to_string());
+    #[inline(never)]
+    fn is_not(&self, expected: &dyn Expected) -> Wrong {
+        let found = match self.json {
+            Value::Null => Unexpected::Unit,
+            Value::Bool(value) => Unexpected::Bool(*value),
+            Value::String(text) => Unexpected::Str(text),
+            Value::Array(_) => Unexpected::Seq,
+            Value::Object(_) => Unexpected::Map,
+            Value::Number(number) => {
+                let whole = number.as_u64().map(Unexpected::Unsigned).or(number.as_i64().map(Unexpected::Signed));
+                whole.unwrap_or(Unexpected::Float(number.as_f64().unwrap_or(f64::NAN)))
+            }
+        };
+        de::Error::invalid_type(found, expected)
+    }
+
+    #[inline(never)]
+    fn fail(&self) {
+        self.seen.borrow_mut().failed.get_or_insert_with(|| self.place.to_string());
     }
 }
 
-impl<'de> Deserializer<'de> for At<'de, '_> {
+impl<'de> Deserializer<'de> for &At<'de, '_> {
     type Error = Wrong;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
@@ -121,13 +134,13 @@ impl<'de> Deserializer<'de> for At<'de, '_> {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(*value),
             Value::String(text) => visitor.visit_borrowed_str(text),
-            Value::Array(items) => visitor.visit_seq(Items { items, next: 0, of: self }),
-            Value::Object(fields) => visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self }),
+            Value::Array(_) => self.deserialize_seq(visitor),
+            Value::Object(_) => self.deserialize_map(visitor),
             Value::Number(number) => match (number.as_u64(), number.as_i64(), number.as_f64()) {
                 (Some(value), ..) => visitor.visit_u64(value),
                 (None, Some(value), _) => visitor.visit_i64(value),
                 (None, None, Some(value)) => visitor.visit_f64(value),
-                (None, None, None) => Err(Wrong(format!("{number} is not a number that can be read"))),
+                (None, None, None) => Err(self.is_not(&visitor)),
             },
         }
     }
@@ -137,6 +150,21 @@ impl<'de> Deserializer<'de> for At<'de, '_> {
             Value::Number(number) if self.seen.borrow().numbers_are_text => visitor.visit_string(number.to_string()),
             _ => self.deserialize_any(visitor),
         }
+    }
+
+    // These three are not left to `deserialize_any`, which would be compiled with all its cases for each type.
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        let Value::Array(items) = self.json else { return Err(self.is_not(&visitor)) };
+        visitor.visit_seq(&mut Items { items, next: 0, of: self })
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+        let Some(fields) = &mut Fields::of(self) else { return Err(self.is_not(&visitor)) };
+        visitor.visit_map(fields)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Wrong> {
+        self.deserialize_map(visitor)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
@@ -161,19 +189,19 @@ impl<'de> Deserializer<'de> for At<'de, '_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Wrong> {
-        self.json.deserialize_enum(name, variants, visitor).map_err(|error| Wrong(error.to_string()))
+        self.json.deserialize_enum(name, variants, visitor).map_err(de::Error::custom)
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct seq tuple tuple_struct
-        map struct identifier
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct tuple tuple_struct
+        identifier
     }
 }
 
 struct Items<'de, 'p> {
     items: &'de [Value],
     next: usize,
-    of: At<'de, 'p>,
+    of: &'p At<'de, 'p>,
 }
 
 impl<'de> SeqAccess<'de> for Items<'de, '_> {
@@ -181,10 +209,8 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Wrong> {
         let Some(item) = self.items.get(self.next) else { return Ok(None) };
-        let place = self.of.place;
-        let given = self.of.give(item, Place::Item(&place, self.next), seed)?;
         self.next += 1;
-        Ok(Some(given))
+        At { json: item, place: Place::Item(&self.of.place, self.next - 1), seen: self.of.seen }.give(seed).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -194,24 +220,35 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
 
 struct Fields<'de, 'p> {
     fields: serde_json::map::Iter<'de>,
-    value: Option<(&'de str, &'de Value)>,
-    of: At<'de, 'p>,
+    of: &'p Place<'p>,
+    /// That of the last key.
+    value: At<'de, 'p>,
 }
 
-impl<'de> MapAccess<'de> for Fields<'de, '_> {
+impl<'de: 'p, 'p> Fields<'de, 'p> {
+    #[inline(never)]
+    fn of(object: &'p At<'de, 'p>) -> Option<Self> {
+        Some(Self { fields: object.json.as_object()?.iter(), of: &object.place, value: *object })
+    }
+
+    #[inline(never)]
+    fn advance(&mut self) -> Option<&'de str> {
+        let (key, value) = self.fields.next()?;
+        (self.value.json, self.value.place) = (value, Place::Field(self.of, key));
+        Some(key)
+    }
+}
+
+impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
     type Error = Wrong;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Wrong> {
-        let Some((key, value)) = self.fields.next() else { return Ok(None) };
-        self.value = Some((key, value));
-        let given = seed.deserialize(de::value::BorrowedStrDeserializer::new(key));
-        given.map(Some).inspect_err(|_| self.of.fail_at(Place::Field(&self.of.place, key)))
+        let Some(key) = self.advance() else { return Ok(None) };
+        seed.deserialize(de::value::BorrowedStrDeserializer::new(key)).map(Some).inspect_err(|_| self.value.fail())
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Wrong> {
-        let Some((key, value)) = self.value.take() else { return Err(de::Error::custom("a value without a key")) };
-        let place = self.of.place;
-        self.of.give(value, Place::Field(&place, key), seed)
+        self.value.give(seed)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -221,7 +258,8 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
 
 /// What is wrong, in words. The place is noted elsewhere.
 #[derive(Debug)]
-struct Wrong(String);
+#[expect(clippy::box_collection, reason = "one word is handed up at thousands of places")]
+struct Wrong(Box<String>);
 
 impl Display for Wrong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -233,14 +271,14 @@ impl std::error::Error for Wrong {}
 
 impl de::Error for Wrong {
     fn custom<T: Display>(message: T) -> Self {
-        Self(message.to_string())
+        Self(message.to_string().into())
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         match found {
             // As it is written in JSON.
-            Unexpected::Unit => Self(format!("invalid type: null, expected {expected}")),
-            found => Self(format!("invalid type: {found}, expected {expected}")),
+            Unexpected::Unit => Self::custom(format_args!("invalid type: null, expected {expected}")),
+            found => Self::custom(format_args!("invalid type: {found}, expected {expected}")),
         }
     }
 }
