@@ -16,6 +16,8 @@ pub(super) struct Rows<'a> {
     is_wide: bool,
     /// Which of the server's columns are shown.
     shown: Vec<usize>,
+    /// Which of them is the name: events begin with a time.
+    name: Option<usize>,
     header: Option<Vec<String>>,
     rows: Vec<Vec<String>>,
     columns: Columns,
@@ -26,7 +28,7 @@ pub(super) struct Rows<'a> {
 impl<'a> Rows<'a> {
     pub(super) fn new(get: &'a Get, resource: &'a Resource, is_wide: bool, shows_kind: bool) -> Self {
         let (shown, header, rows, columns) = Default::default();
-        Self { get, resource, shows_kind, is_wide, shown, header, rows, columns, happened: "" }
+        Self { get, resource, shows_kind, is_wide, shown, name: None, header, rows, columns, happened: "" }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -43,6 +45,7 @@ impl<'a> Rows<'a> {
         if !definitions.is_empty() {
             let is_shown = |column: &Value| self.is_wide || column["priority"].as_i64().unwrap_or_default() == 0;
             self.shown = (0..definitions.len()).filter(|index| is_shown(&definitions[*index])).collect();
+            self.name = definitions.iter().position(|column| column["name"] == "Name");
             // Columns come again with each page, but are shown once.
             if self.header.is_none() {
                 self.header = Some(self.header_of(definitions));
@@ -79,13 +82,13 @@ impl<'a> Rows<'a> {
             cells.push(cell(text(&metadata["namespace"])));
         }
         let values = items(&row["cells"]);
-        for (place, index) in self.shown.iter().enumerate() {
+        for index in &self.shown {
             let shown = match values.get(*index) {
                 Some(Value::String(text)) => cell(text),
                 Some(Value::Null) | None => "<none>".into(),
                 Some(other) => other.to_string(),
             };
-            let is_name = place == 0 && self.shows_kind;
+            let is_name = self.name == Some(*index) && self.shows_kind;
             cells.push(if is_name { format!("{}/{shown}", self.resource.prefix()) } else { shown });
         }
         let labels = metadata["labels"].as_object();
