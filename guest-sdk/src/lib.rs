@@ -17,6 +17,9 @@
 //! imports of the modules `husk:lifecycle` and `husk:devices`, for C in `include/`), and for the host, so that a guest's own tests
 //! run natively; see [`signals::native`] and [`devices::native`].
 //!
+//! For microcontrollers it builds for `wasm32v1-none`, without `std`: see [`entry!`], [`mod@env`], [`time`] and [`mailbox`]. There it brings
+//! an allocator and a handler of panics.
+//!
 //! ```no_run
 //! use std::process::ExitCode;
 //! use std::time::Duration;
@@ -29,17 +32,38 @@
 //! }
 //! ```
 
+#![cfg_attr(target_os = "none", no_std)]
+
+extern crate alloc;
+
 pub mod devices;
+pub mod env;
 mod exit;
 pub mod health;
 pub mod log;
+pub mod mailbox;
 pub mod signals;
 mod sys;
+pub mod time;
 
-use std::time::{Duration, Instant};
+use core::time::Duration;
 
 pub use exit::exit;
 pub use signals::Signal;
+
+/// Makes a function where a guest of a microcontroller begins; elsewhere `main` is that anyway.
+///
+/// Such a guest says `#![cfg_attr(target_os = "none", no_std, no_main)]`, and is linked with `--page-size=1` and a small stack.
+#[macro_export]
+macro_rules! entry {
+    ($main:path) => {
+        #[cfg(target_os = "none")]
+        #[unsafe(no_mangle)]
+        extern "C" fn _start() {
+            $main()
+        }
+    };
+}
 
 /// Calls `work` once per `period` until the pod is stopped, and returns the signal that stopped it.
 ///
@@ -47,9 +71,9 @@ pub use signals::Signal;
 /// `period` it is called again at once.
 pub fn run_until_stopped(period: Duration, mut work: impl FnMut()) -> Signal {
     loop {
-        let begun = Instant::now();
+        let begun = time::now();
         work();
-        let pause = period.saturating_sub(begun.elapsed());
+        let pause = period.saturating_sub(time::now() - begun);
         if let Some(signal) = signals::wait_for_stop(pause) {
             return signal;
         }

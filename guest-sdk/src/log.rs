@@ -1,7 +1,6 @@
 //! Log lines. The node adds time and container to each line, so a line holds only what the program has to say.
 
-use std::fmt;
-use std::io::Write;
+use core::fmt;
 
 /// How much a line matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,9 +25,7 @@ impl Level {
 
 /// Writes one line to stderr, in one write, so that lines of several writers never mix.
 pub fn line(level: Level, message: fmt::Arguments<'_>) {
-    let line = format!("{:<5} {message}\n", level.name());
-    // A program must not fail because nobody takes its log any more.
-    let _ = std::io::stderr().write_all(line.as_bytes());
+    crate::sys::system::log(format_args!("{:<5} {message}\n", level.name()));
 }
 
 /// Logs a line at level info; takes what `format!` takes.

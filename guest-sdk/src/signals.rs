@@ -2,13 +2,13 @@
 //!
 //! Calling any function here makes the module import the lifecycle interface, and so declares that it handles signals.
 
-use std::fmt;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
+use core::fmt;
+use core::sync::atomic::{AtomicU8, Ordering};
+use core::time::Duration;
 
-use crate::sys;
+use crate::{sys, time};
 
-#[cfg(not(target_os = "wasi"))]
+#[cfg(not(target_family = "wasm"))]
 pub use crate::sys::native;
 
 /// A signal, with its Linux number.
@@ -95,12 +95,12 @@ pub fn wait(timeout: Option<Duration>) -> Option<Signal> {
 
 /// Sleeps for `timeout`, or until a stop signal arrives, which it returns. Other signals are passed over.
 pub fn wait_for_stop(timeout: Duration) -> Option<Signal> {
-    let begun = Instant::now();
+    let begun = time::now();
     loop {
         if let Some(signal) = stop_requested() {
             return Some(signal);
         }
-        let left = timeout.saturating_sub(begun.elapsed());
+        let left = timeout.saturating_sub(time::now() - begun);
         if left.is_zero() {
             return None;
         }

@@ -1,6 +1,6 @@
 //! Inputs that measure.
 
-use std::fmt;
+use core::fmt;
 
 use super::OpenError;
 use crate::sys::devices as sys;
@@ -26,7 +26,7 @@ impl fmt::Display for AdcError {
     }
 }
 
-impl std::error::Error for AdcError {}
+impl core::error::Error for AdcError {}
 
 /// An input that measures.
 #[derive(Debug)]

@@ -1,9 +1,10 @@
 //! Time for drivers that wait.
 
-use std::thread;
-use std::time::Duration;
+use core::time::Duration;
 
 use embedded_hal::delay::DelayNs;
+
+use crate::time;
 
 /// Sleeps. It needs no claim.
 #[derive(Clone, Copy, Debug, Default)]
@@ -11,14 +12,14 @@ pub struct Delay;
 
 impl DelayNs for Delay {
     fn delay_ns(&mut self, ns: u32) {
-        thread::sleep(Duration::from_nanos(ns.into()));
+        time::sleep(Duration::from_nanos(ns.into()));
     }
 
     fn delay_us(&mut self, us: u32) {
-        thread::sleep(Duration::from_micros(us.into()));
+        time::sleep(Duration::from_micros(us.into()));
     }
 
     fn delay_ms(&mut self, ms: u32) {
-        thread::sleep(Duration::from_millis(ms.into()));
+        time::sleep(Duration::from_millis(ms.into()));
     }
 }

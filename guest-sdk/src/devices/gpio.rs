@@ -1,7 +1,7 @@
 //! Pins.
 
-use std::fmt;
-use std::time::Duration;
+use core::fmt;
+use core::time::Duration;
 
 use embedded_hal::digital::{Error, ErrorKind, ErrorType, InputPin, OutputPin, PinState, StatefulOutputPin};
 
@@ -40,7 +40,7 @@ impl fmt::Display for PinError {
     }
 }
 
-impl std::error::Error for PinError {}
+impl core::error::Error for PinError {}
 
 impl Error for PinError {
     fn kind(&self) -> ErrorKind {

@@ -1,6 +1,6 @@
 //! Buses of I2C.
 
-use std::fmt;
+use core::fmt;
 
 use embedded_hal::i2c::{Error, ErrorKind, ErrorType, NoAcknowledgeSource, Operation};
 
@@ -33,7 +33,7 @@ impl fmt::Display for I2cError {
     }
 }
 
-impl std::error::Error for I2cError {}
+impl core::error::Error for I2cError {}
 
 impl Error for I2cError {
     fn kind(&self) -> ErrorKind {

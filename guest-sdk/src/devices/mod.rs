@@ -41,7 +41,10 @@ mod pwm;
 mod serial;
 mod spi;
 
-use std::fmt;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
 
 use crate::sys::devices as sys;
 
@@ -52,7 +55,7 @@ pub use self::i2c::{I2c, I2cError};
 pub use self::pwm::{Pwm, PwmError};
 pub use self::serial::{Serial, SerialError};
 pub use self::spi::{Spi, SpiError};
-#[cfg(not(target_os = "wasi"))]
+#[cfg(not(target_family = "wasm"))]
 pub use crate::sys::devices as native;
 
 /// A device can't be opened.
@@ -93,7 +96,7 @@ impl fmt::Display for OpenError {
     }
 }
 
-impl std::error::Error for OpenError {}
+impl core::error::Error for OpenError {}
 
 /// Full names of the devices that this container claims, as in `gpio.husk.dev/relay-1`.
 pub fn names() -> Vec<String> {

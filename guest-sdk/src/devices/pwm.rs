@@ -1,6 +1,6 @@
 //! Outputs that are on for a part of the time.
 
-use std::fmt;
+use core::fmt;
 
 use embedded_hal::pwm::{Error, ErrorKind, ErrorType, SetDutyCycle};
 
@@ -27,7 +27,7 @@ impl fmt::Display for PwmError {
     }
 }
 
-impl std::error::Error for PwmError {}
+impl core::error::Error for PwmError {}
 
 impl Error for PwmError {
     fn kind(&self) -> ErrorKind {

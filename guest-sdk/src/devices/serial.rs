@@ -1,8 +1,9 @@
 //! Serial ports.
 
-use std::fmt;
+use core::fmt;
+use core::time::Duration;
+#[cfg(not(target_os = "none"))]
 use std::io;
-use std::time::Duration;
 
 use super::OpenError;
 use crate::sys::devices as sys;
@@ -27,8 +28,9 @@ impl fmt::Display for SerialError {
     }
 }
 
-impl std::error::Error for SerialError {}
+impl core::error::Error for SerialError {}
 
+#[cfg(not(target_os = "none"))]
 impl From<SerialError> for io::Error {
     fn from(error: SerialError) -> Self {
         match error {
@@ -58,8 +60,17 @@ impl Serial {
     pub fn read_for(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, SerialError> {
         self.0.read(buffer, timeout)
     }
+
+    /// Sends all of them.
+    ///
+    /// # Errors
+    /// Nothing goes out any more.
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), SerialError> {
+        self.0.write(bytes)
+    }
 }
 
+#[cfg(not(target_os = "none"))]
 impl io::Read for Serial {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self.0.read(buffer, None) {
@@ -70,9 +81,10 @@ impl io::Read for Serial {
     }
 }
 
+#[cfg(not(target_os = "none"))]
 impl io::Write for Serial {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes)?;
+        self.send(bytes)?;
         Ok(bytes.len())
     }
 

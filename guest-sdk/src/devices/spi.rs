@@ -1,6 +1,6 @@
 //! Devices on buses of SPI.
 
-use std::fmt;
+use core::fmt;
 
 use embedded_hal::spi::{Error, ErrorKind, ErrorType, Operation, SpiDevice};
 
@@ -27,7 +27,7 @@ impl fmt::Display for SpiError {
     }
 }
 
-impl std::error::Error for SpiError {}
+impl core::error::Error for SpiError {}
 
 impl Error for SpiError {
     fn kind(&self) -> ErrorKind {

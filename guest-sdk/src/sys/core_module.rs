@@ -1,6 +1,6 @@
-//! Core modules (wasm32-wasip1): plain imports, the same that `include/husk.h` declares for C.
+//! Core modules (wasm32-wasip1, wasm32v1-none): plain imports, the same that `include/husk.h` declares for C.
 
-use std::time::Duration;
+use core::time::Duration;
 
 use crate::signals::Signal;
 
@@ -17,9 +17,7 @@ pub(crate) fn next() -> Option<Signal> {
 }
 
 pub(crate) fn wait(timeout: Option<Duration>) -> Option<Signal> {
-    // Rounded up: a wait must not end before its time.
-    let milliseconds = |timeout: Duration| i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX);
-    Signal::from_number(signal_wait(timeout.map_or(-1, milliseconds)))
+    Signal::from_number(signal_wait(crate::time::milliseconds(timeout)))
 }
 
 pub(crate) fn ready(is_ready: bool) {
@@ -27,5 +25,8 @@ pub(crate) fn ready(is_ready: bool) {
 }
 
 pub(crate) fn exit(code: u8) -> ! {
+    #[cfg(target_os = "none")]
+    super::system::proc_exit(i32::from(code));
+    #[cfg(not(target_os = "none"))]
     std::process::exit(i32::from(code))
 }

@@ -1,11 +1,15 @@
 //! Devices of core modules (wasm32-wasip1): plain imports, the same that `include/husk-devices.h` declares for C.
 
-use std::time::Duration;
+use alloc::borrow::ToOwned as _;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as I2cOperation};
 use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 
 use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, Refusal, Sample, SerialError, SpiError};
+use crate::time::milliseconds;
 
 /// The functions of the node, by their names.
 mod node {
@@ -67,11 +71,6 @@ struct Measured {
     raw: i32,
     nothing: u32,
     scaled: f64,
-}
-
-fn milliseconds(timeout: Option<Duration>) -> i64 {
-    // Rounded up: a wait must not end before its time.
-    timeout.map_or(-1, |timeout| i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX))
 }
 
 /// What is not negative is an answer.
@@ -254,7 +253,7 @@ impl Selected {
                 SpiOperation::TransferInPlace(data) => {
                     Step { what: TRANSFER, length: length(data), at: data.as_mut_ptr() }
                 }
-                SpiOperation::DelayNs(ns) => Step { what: DELAY, length: *ns, at: std::ptr::null_mut() },
+                SpiOperation::DelayNs(ns) => Step { what: DELAY, length: *ns, at: core::ptr::null_mut() },
             })
             .collect();
         // SAFETY: the node writes to what is read and transferred and to nothing else, within the call.

@@ -1,0 +1,52 @@
+//! A thermostat for microcontrollers, in two containers. Without arguments it reads an LM75 with its ordinary driver and sends what it
+//! reads to the container `heater`; given degrees Celsius it is that heater, and drives a pin.
+
+#![cfg_attr(target_os = "none", no_std, no_main)]
+
+use core::time::Duration;
+
+use embedded_hal::digital::OutputPin;
+use husk_guest::devices::{I2c, OpenError, Output};
+use husk_guest::{env, error, exit, health, info, mailbox, run_until_stopped, signals};
+use lm75::{Address, Lm75};
+
+husk_guest::entry!(main);
+
+fn main() {
+    let done = match &*env::args() {
+        [_, celsius] => heat(celsius.parse().unwrap_or(20)),
+        _ => sense(),
+    };
+    if let Err(error) = done {
+        error!("{error}");
+        exit(1);
+    }
+}
+
+fn sense() -> Result<(), OpenError> {
+    let mut sensor = Lm75::new(I2c::open("bus0")?, Address::default());
+    run_until_stopped(Duration::from_millis(500), || {
+        let reading = sensor.read_temperature();
+        health::ready(reading.is_ok());
+        if let Ok(celsius) = reading {
+            // A heater that doesn't listen needs none.
+            let _ = mailbox::send("heater", &(celsius as i8).to_le_bytes());
+        }
+    });
+    Ok(())
+}
+
+fn heat(wanted: i32) -> Result<(), OpenError> {
+    let (mut relay, mut is_on, mut room) = (Output::open("led")?, false, [0; _]);
+    while signals::stop_requested().is_none() {
+        let reading = mailbox::receive(&mut room, Some(Duration::from_secs(5))).and_then(<[u8]>::first);
+        // Without a reading it doesn't heat.
+        let is_cold = reading.is_some_and(|celsius| i32::from(celsius.cast_signed()) < wanted + i32::from(is_on));
+        if is_cold != is_on && relay.set_state(is_cold.into()).is_ok() {
+            is_on = is_cold;
+            info!("{} for {wanted} C", if is_on { "on" } else { "off" });
+        }
+    }
+    info!("stopped");
+    Ok(())
+}

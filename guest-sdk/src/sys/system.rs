@@ -1,0 +1,26 @@
+//! Time, output and environment where there is `std`.
+
+use std::fmt;
+use std::io::Write as _;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+pub(crate) use std::thread::sleep;
+
+pub(crate) fn now() -> Duration {
+    static FIRST: OnceLock<Instant> = OnceLock::new();
+    FIRST.get_or_init(Instant::now).elapsed()
+}
+
+pub(crate) fn log(line: fmt::Arguments<'_>) {
+    // A program must not fail because nobody takes its log any more.
+    let _ = std::io::stderr().write_all(line.to_string().as_bytes());
+}
+
+pub(crate) fn args() -> Vec<String> {
+    std::env::args().collect()
+}
+
+pub(crate) fn var(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
