@@ -1,16 +1,18 @@
-//! `cargo xtask boards`: images for boards that run Linux and nothing but Husk.
+//! `cargo xtask boards`: images for boards that run Linux and nothing but Husk, and firmware for [microcontrollers](mcu).
 //!
 //! A board is a folder of `boards/linux`; nothing here knows one by name.
 
 mod board;
 mod card;
 mod cpio;
+mod cross;
 mod data;
 mod disk;
 mod husk;
 mod image;
 mod kernel;
 mod machine;
+pub(crate) mod mcu;
 mod own;
 mod strip;
 
@@ -25,6 +27,7 @@ use pico_args::Arguments;
 use self::board::Board;
 use self::husk::Flavour;
 use self::image::Image;
+use self::mcu::Mcu;
 use crate::run::{build, cargo, run};
 use crate::{Verb, debian, guests, no_more};
 
@@ -52,7 +55,10 @@ test    builds, and boots the board again and again: power cuts, devices, hostil
 --pods       a data partition with this manifest and its images in a signed bundle, and credentials
              for kubectl; the keys are made here, for trying things out
 
-The Rust targets and cross compilers come from rustup or Debian, as with `cargo xtask setup`.",
+For a microcontroller (`mcu` names them all) build writes firmware.bin, and run flashes it with the
+pods of --pods or of the example and has its serial line on 127.0.0.1:14444, for `husk --device`.
+
+The sources of Rust's library come from rustup or Debian, cross compilers and musl from Debian.",
     run: boards,
 };
 
@@ -71,11 +77,19 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         for board in Board::all()? {
             println!("{:<14} {}", board.name, board.summary);
         }
+        for board in Mcu::all()? {
+            println!("{:<14} {}", board.name, board.summary);
+        }
         return Ok(());
     }
     let Some(name) = arguments.subcommand()? else {
         bail!("{what}: name a board; `cargo xtask boards list` shows them");
     };
+    let mut small = Mcu::all()?;
+    small.retain(|board| name == "mcu" || name == board.name);
+    if !small.is_empty() {
+        return mcu::verb(&what, &small, arguments);
+    }
     let board = Board::find(&name)?;
     let flavour = if arguments.contains("--compiler") { Flavour::WithCompiler } else { Flavour::RunOnly };
     match what.as_str() {
@@ -133,32 +147,46 @@ fn tests(board: &Board, image: &Image) -> Result<impl Fn() -> Command + use<>> {
     })
 }
 
+/// How the tests of a board are run.
+pub(crate) type Tests = Box<dyn Fn() -> Command>;
+
+enum Built {
+    Linux(Box<Board>, Image),
+    Mcu(Mcu),
+}
+
 /// The images of the boards that `cargo xtask test` boots, while they are built.
-pub(crate) struct Building(Receiver<Result<(Board, Image)>>);
+pub(crate) struct Building(Receiver<Result<Built>>);
 
 impl Building {
     /// Builds them whenever a processor has nothing else to do: other tests wait for much of their time.
-    pub(crate) fn start() -> Self {
+    pub(crate) fn start() -> Result<Self> {
         let (built, images) = channel();
+        let (small, linux) = (Mcu::all()?, OF_CI.into_iter().map(Board::find).collect::<Result<Vec<_>>>()?);
         thread::spawn(move || {
             // What this thread starts has its priority. Where that can't be lowered they are built all the same.
             if let Ok(this) = fs::read_link("/proc/thread-self") {
                 let _ = Command::new("chrt").args(["--idle", "--pid", "0"]).args(this.file_name()).output();
             }
-            for name in OF_CI {
-                let image = Board::find(name)
-                    .and_then(|board| image::build(&board, Flavour::RunOnly).map(|image| (board, image)));
-                let _ = built.send(image);
+            for board in small {
+                let _ = built.send(board.build().map(|()| Built::Mcu(board)));
+            }
+            for board in linux {
+                let _ =
+                    built.send(image::build(&board, Flavour::RunOnly).map(|image| Built::Linux(board.into(), image)));
             }
         });
-        Self(images)
+        Ok(Self(images))
     }
 
     /// Waits for one after the other: its name, and how its tests are run.
-    pub(crate) fn tests(self) -> impl Iterator<Item = Result<(&'static str, impl Fn() -> Command)>> {
-        OF_CI.into_iter().map(move |name| {
-            let (board, image) = self.0.recv()??;
-            Ok((name, tests(&board, &image)?))
-        })
+    pub(crate) fn tests(self) -> impl Iterator<Item = Result<(String, Tests)>> {
+        let tests_of = |built| -> Result<Option<(String, Tests)>> {
+            Ok(match built {
+                Built::Linux(board, image) => Some((board.name.clone(), Box::new(tests(&board, &image)?))),
+                Built::Mcu(board) => board.tests()?.map(|tests| (board.name, Box::new(tests) as Tests)),
+            })
+        };
+        self.0.into_iter().filter_map(move |built| built.and_then(tests_of).transpose())
     }
 }

@@ -8,7 +8,8 @@
 //! targets = ["wasm32-wasip2", "wasm32-wasip1"]
 //! ```
 //!
-//! Guests in C are the folders of `examples/guests` that have `.c` files and no `Cargo.toml`.
+//! Guests in C are the folders of `examples/guests` that have `.c` files and no `Cargo.toml`; those called `mcu-…` are for
+//! microcontrollers.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -21,7 +22,7 @@ use pico_args::Arguments;
 use serde_json::Value;
 
 use crate::run::{cargo, output, root, run, run_quietly, target_dir, which};
-use crate::toolchain::{Toolchain, WASIP1, WASIP2};
+use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2, rust_lld};
 use crate::{Verb, no_more, setup};
 
 pub(crate) const VERB: Verb = Verb {
@@ -36,7 +37,7 @@ core module for preview 1. Rust guests are the binaries of the workspace example
 are its folders with .c files and no Cargo.toml; they become core modules.",
     run: |arguments: Arguments| {
         no_more(arguments)?;
-        setup::targets(&[WASIP2, WASIP1])?;
+        setup::targets(&[WASIP2, WASIP1, BARE_WASM])?;
         build_all()
     },
 };
@@ -54,7 +55,7 @@ pub(crate) fn sources() -> PathBuf {
 /// Compiles all guests. Says only what it did.
 pub(crate) fn build_all() -> Result<()> {
     let mut modules = build_all_rust()?;
-    setup::clang()?;
+    modules.extend(build_for_mcu()?);
     modules.extend(build_all_c()?);
     // A guest that exists no longer must not make tests pass here that fail elsewhere.
     for entry in dir().read_dir()?.flatten() {
@@ -71,14 +72,29 @@ pub(crate) fn build_all() -> Result<()> {
 pub(crate) fn build_all_rust() -> Result<Vec<String>> {
     fs::create_dir_all(dir())?;
     let mut modules = Vec::new();
-    for (target, guests) in rust_guests()? {
-        modules.extend(build_rust(&target, &guests)?);
+    for (target, guests) in rust_guests()?.iter().filter(|(target, _)| *target != BARE_WASM) {
+        modules.extend(build_rust(target, guests)?);
     }
     Ok(modules)
 }
 
+/// Compiles all guests for microcontrollers, and names their modules.
+pub(crate) fn build_for_mcu() -> Result<Vec<String>> {
+    setup::targets(&[BARE_WASM])?;
+    setup::clang()?;
+    let mut modules = build_rust(BARE_WASM, &rust_guests()?.remove(BARE_WASM).unwrap_or_default())?;
+    for folder in c_folders()?.iter().filter(|folder| is_for_mcu(folder)) {
+        modules.push(build_c(folder)?);
+    }
+    Ok(modules)
+}
+
+fn is_for_mcu(folder: &Path) -> bool {
+    folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with("mcu-"))
+}
+
 fn build_all_c() -> Result<Vec<String>> {
-    c_folders()?.iter().map(|folder| build_c(folder)).collect()
+    c_folders()?.iter().filter(|folder| !is_for_mcu(folder)).map(|folder| build_c(folder)).collect()
 }
 
 /// The name of a guest's module among all modules.
@@ -114,8 +130,11 @@ fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
         for binary in array(&package["targets"]).iter().filter(|target| array(&target["kind"]).contains(&"bin".into()))
         {
             for target in &targets {
-                if ![WASIP1, WASIP2].contains(target) {
-                    bail!("{}: guests can't be built for {target}, only for {WASIP2} and {WASIP1}", package["name"]);
+                if ![WASIP1, WASIP2, BARE_WASM].contains(target) {
+                    bail!(
+                        "{}: guests can't be built for {target}, only for {WASIP2}, {WASIP1} and {BARE_WASM}",
+                        package["name"]
+                    );
                 }
                 let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
                 let binary = Binary { package: text(&package["name"]), name: text(&binary["name"]) };
@@ -165,16 +184,28 @@ fn c_files(folder: &Path) -> Vec<PathBuf> {
 fn build_c(folder: &Path) -> Result<String> {
     let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let built = dir().join("build").join(format!("{name}.c.wasm"));
+    let module = module_name(&name, if is_for_mcu(folder) { BARE_WASM } else { WASIP1 });
     let headers = root().join("guest-sdk/include");
     if !is_older(&built, folder)? && !is_older(&built, &headers)? {
-        return publish(&built, module_name(&name, WASIP1));
+        return publish(&built, module);
     }
     let clang = Clang::find().context("no C compiler for Wasm; `cargo xtask setup` installs one")?;
     fs::create_dir_all(dir().join("build"))?;
     let mut compile = clang.command();
-    compile.args(["-O2", "-Wall", "-Wextra", "-Werror", "-I"]).arg(headers).args(c_files(folder)).arg("-o").arg(&built);
-    run(&mut compile).with_context(|| format!("the guest {name}"))?;
-    publish(&built, module_name(&name, WASIP1))
+    compile.args(["-O2", "-Wall", "-Wextra", "-Werror", "-I"]).arg(headers).args(c_files(folder)).arg("-o");
+    let compiled = if is_for_mcu(folder) {
+        // Rust's linker is new enough to know pages of one byte.
+        let (object, mut link) = (built.with_extension("o"), Command::new(rust_lld()?));
+        link.args(["-flavor", "wasm", "--page-size=1", "-zstack-size=512", "--strip-all"])
+            .arg(&object)
+            .arg("-o")
+            .arg(&built);
+        run(compile.arg(&object).args(["-c", "-Os", "-ffreestanding", "-mbulk-memory"])).and_then(|()| run(&mut link))
+    } else {
+        run(compile.arg(&built))
+    };
+    compiled.with_context(|| format!("the guest {name}"))?;
+    publish(&built, module)
 }
 
 /// Whether a file is missing, or older than anything in a folder.

@@ -11,6 +11,7 @@ mod mutants;
 mod run;
 mod setup;
 mod sim;
+mod small;
 mod sysroot;
 mod test;
 mod tests_run;

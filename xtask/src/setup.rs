@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use crate::guests::Clang;
 use crate::run::{cache_dir, run, which};
 use crate::sysroot::{self, Compiler};
-use crate::toolchain::{BARE_METAL, Cross, Source, Toolchain, WASIP1, WASIP2};
+use crate::toolchain::{BARE_WASM, Source, Toolchain, WASIP1, WASIP2};
 use crate::{Verb, debian, no_more};
 
 pub(crate) const VERB: Verb = Verb {
@@ -20,8 +20,8 @@ Usage: cargo xtask setup
 
 Can be run again at any time; where nothing is missing it only looks.
 
-Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and thumbv7em-none-eabi (proof
-that the core needs no operating system). Rustup is asked first. Where it can't help,
+Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and wasm32v1-none (guests of
+microcontrollers). Rustup is asked first. Where it can't help,
 Debian's packages are taken (rustc-web cargo-web rust-web-src wasi-libc, and a newer
 wasi-libc that is unpacked and not installed), and the standard library is built from
 their sources: once per target and compiler, one to two minutes each, kept in
@@ -47,7 +47,7 @@ const MINOR_VERSION: u32 = 95;
 
 /// What `test` needs.
 pub(crate) fn everything() -> Result<()> {
-    targets(&[WASIP2, WASIP1, BARE_METAL])?;
+    targets(&[WASIP2, WASIP1, BARE_WASM])?;
     clang()?;
     cxx()?;
     registry()
@@ -133,26 +133,8 @@ fn by_debian(targets: &[&str]) -> Result<()> {
                 debian::install(debian::LIBC_PACKAGES)?;
                 sysroot::build(&compiler, target, Some("/usr/lib/wasm32-wasi".as_ref()))?;
             }
-            _ => {
-                if let Some(cross) = Cross::find(target) {
-                    debian::install(cross.packages)?;
-                }
-                sysroot::build(&compiler, target, None)?;
-            }
+            _ => sysroot::build(&compiler, target, None)?,
         }
-    }
-    Ok(())
-}
-
-/// Makes sure that programs for a kind of board can be compiled and linked.
-pub(crate) fn linux(target: &str) -> Result<()> {
-    let cross = Cross::find(target).with_context(|| format!("no board has the target {target}"))?;
-    targets(&[target])?;
-    if which(cross.gcc).is_none() {
-        if !debian::is_debian() {
-            bail!("no {}: install a C compiler of this name for {target}", cross.gcc);
-        }
-        debian::install(cross.packages)?;
     }
     Ok(())
 }

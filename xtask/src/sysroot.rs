@@ -12,8 +12,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-use crate::run::{cache_dir, output, run};
-use crate::toolchain::{Cross, sysroot_in_use};
+use crate::run::{cache_dir, output, root, run};
+use crate::toolchain::sysroot_in_use;
 
 /// Part of the key: grows when the way in which the library is built changes.
 const RECIPE: u32 = 3;
@@ -21,7 +21,7 @@ const RECIPE: u32 = 3;
 /// The distribution's compiler, with the sources of its standard library.
 pub(crate) struct Compiler {
     pub(crate) rustc: PathBuf,
-    pub(crate) cargo: PathBuf,
+    cargo: PathBuf,
     /// `rustc -vV`: names the exact compiler.
     version: String,
 }
@@ -36,6 +36,13 @@ impl Compiler {
         }
         let version = output(Command::new(&rustc).arg("-vV"))?;
         Ok(Some(Self { rustc, cargo, version }))
+    }
+
+    /// Its cargo, still without arguments.
+    pub(crate) fn cargo(&self) -> Command {
+        let mut command = Command::new(&self.cargo);
+        command.current_dir(root()).env("RUSTC", &self.rustc);
+        command
     }
 
     fn field(&self, name: &str) -> Option<&str> {
@@ -94,27 +101,18 @@ fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>
     fs::write(seed.join("Cargo.toml"), "[package]\nname = \"seed\"\nedition = \"2024\"\n[lib]\npath = \"seed.rs\"\n")?;
     fs::write(seed.join("seed.rs"), "#![no_std]\n")?;
 
-    let cross = Cross::find(target);
     let (crates, features) = match libc {
         Some(_) => ("std,panic_abort,proc_macro", "panic-unwind"),
-        // With what rustup's has, so that a program is as big with one as with the other.
-        None if cross.is_some() => ("std,panic_abort", "backtrace"),
         // Without an operating system nobody else brings memcpy.
         None => ("core,alloc", "compiler-builtins-mem"),
     };
-    let mut cargo = Command::new(&compiler.cargo);
+    let mut cargo = compiler.cargo();
     cargo.current_dir(&seed).args(["build", "--release", "--target", target]);
     cargo.arg(format!("-Zbuild-std={crates}")).arg(format!("-Zbuild-std-features={features}"));
     cargo.arg("--target-dir").arg(stage.join("target"));
-    cargo.env("RUSTC", &compiler.rustc).env("RUSTC_BOOTSTRAP", "1").env("CARGO_INCREMENTAL", "0");
+    cargo.env("RUSTC_BOOTSTRAP", "1").env("CARGO_INCREMENTAL", "0");
     for variable in ["CARGO_ENCODED_RUSTFLAGS", "CARGO_BUILD_RUSTFLAGS", "RUSTC_WRAPPER"] {
         cargo.env_remove(variable);
-    }
-    if let Some(cross) = cross {
-        // These targets unwind unless they are told not to, and a `panic_abort` that was compiled so is refused.
-        cargo.env("CARGO_PROFILE_RELEASE_PANIC", "abort");
-        cargo.env(format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_")), cross.gcc);
-        cargo.env(format!("CC_{}", target.replace('-', "_")), cross.gcc);
     }
     // Guests are linked with link-time optimisation, which reads bitcode.
     cargo.env("RUSTFLAGS", "-Cembed-bitcode=yes");

@@ -2,16 +2,17 @@
 
 use std::io::{BufRead, BufReader, IsTerminal};
 use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use pico_args::Arguments;
 
 use crate::conformance::conformance;
-use crate::run::{build, cargo, line, output, root, run, target_dir};
+use crate::run::{build, cargo, line, output, root, run};
 use crate::sim::sim;
 use crate::tests_run::Recorder;
-use crate::toolchain::{BARE_METAL, Toolchain};
 use crate::vectors::vectors;
 use crate::{Verb, boards, fuzz, guests, setup};
 
@@ -24,7 +25,7 @@ Usage: cargo xtask test [STEP...]
 Steps, in this order (all of them if none is named):
   setup       what is needed is installed
   format      rustfmt would change nothing
-  no-std      husk-core compiles for a microcontroller without an operating system
+  no-std      husk-core and the firmware round it have no warnings for microcontrollers
   guests      the example guests compile to WebAssembly
   images      images for the step boards begin to be built, whenever a processor is free
   clippy      no warnings
@@ -55,7 +56,7 @@ struct Step {
 const STEPS: &[Step] = &[
     Step { name: "setup", needed: true, run: |_| setup::everything() },
     Step { name: "format", needed: false, run: |_| format() },
-    Step { name: "no-std", needed: false, run: |_| no_std() },
+    Step { name: "no-std", needed: false, run: |_| boards::mcu::clippy() },
     Step { name: "guests", needed: true, run: |_| guests::build_all() },
     Step { name: "images", needed: false, run: begin_images },
     Step { name: "clippy", needed: false, run: |_| clippy() },
@@ -72,6 +73,9 @@ const STEPS: &[Step] = &[
 
 /// One failure must not hide the others.
 const FINISH: &str = "--no-fail-fast";
+
+/// No test says nothing for so long unless it hangs.
+const SILENCE: Duration = Duration::from_secs(600);
 
 /// What steps leave to later ones: the sum over all test runs, and what is being built.
 #[derive(Default)]
@@ -138,18 +142,11 @@ fn report(outcomes: &[(&str, Duration, Result<()>)], progress: &Progress) -> Res
 fn format() -> Result<()> {
     run(cargo().args(["fmt", "--all", "--check"]))?;
     run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz::manifest()))?;
+    run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(boards::mcu::manifest()))?;
     match guests_manifest() {
         Some(manifest) => run(cargo().args(["fmt", "--all", "--check", "--manifest-path", &manifest])),
         None => Ok(()),
     }
-}
-
-fn no_std() -> Result<()> {
-    let mut build = Toolchain::require(BARE_METAL)?.cargo(BARE_METAL);
-    build.args(["build", "--package", "husk-core", "--lib", "--target", BARE_METAL]);
-    // A folder of its own, since the compiler may be another one. Nothing of it will run: don't optimise serde's macros.
-    build.args(["--config", "profile.dev.package.'*'.opt-level=0", "--target-dir"]);
-    run(build.arg(target_dir().join("bare-metal")))
 }
 
 fn clippy() -> Result<()> {
@@ -177,14 +174,14 @@ fn guest_tests(progress: &mut Progress) -> Result<()> {
 }
 
 fn begin_images(progress: &mut Progress) -> Result<()> {
-    progress.building = Some(boards::Building::start());
+    progress.building = Some(boards::Building::start()?);
     Ok(())
 }
 
 fn boards(progress: &mut Progress) -> Result<()> {
-    let building = progress.building.take().unwrap_or_else(boards::Building::start);
+    let building = progress.building.take().map_or_else(boards::Building::start, Ok)?;
     let outcomes: Vec<_> =
-        building.tests().map(|built| built.and_then(|(board, tests)| count_tests(board, tests, progress))).collect();
+        building.tests().map(|built| built.and_then(|(board, tests)| count_tests(&board, tests, progress))).collect();
     outcomes.into_iter().collect()
 }
 
@@ -225,8 +222,19 @@ fn count_tests(set: &str, command: impl Fn() -> Command, progress: &mut Progress
     let line = line(&command);
     // The command holds the pipe open for writing.
     drop(command);
-    for text in BufReader::new(reader).split(b'\n') {
-        let text = text?;
+    let (heard, lines) = mpsc::channel();
+    thread::spawn(move || BufReader::new(reader).split(b'\n').try_for_each(|text| heard.send(text)));
+    loop {
+        let text = match lines.recv_timeout(SILENCE) {
+            Ok(text) => text?,
+            Err(RecvTimeoutError::Disconnected) => break,
+            // Cargo goes on with the next binary, and fails in the end.
+            Err(RecvTimeoutError::Timeout) => {
+                println!("==== a test hangs, and its binary is ended");
+                run(Command::new("pkill").args(["-KILL", "-P", &child.id().to_string()]))?;
+                continue;
+            }
+        };
         let text = String::from_utf8_lossy(&text);
         println!("{text}");
         recorder.hear(&text);

@@ -11,50 +11,15 @@ use std::sync::OnceLock;
 
 use anyhow::{Result, bail};
 
-use crate::run::{cargo, output, root};
+use crate::run::{cargo, output};
 use crate::sysroot::{self, Compiler};
 
 /// Guests that are WASI components.
 pub(crate) const WASIP2: &str = "wasm32-wasip2";
 /// Guests that are core modules.
 pub(crate) const WASIP1: &str = "wasm32-wasip1";
-/// A microcontroller: nothing but `core` and `alloc` exists there.
-pub(crate) const BARE_METAL: &str = "thumbv7em-none-eabi";
-
-/// A Linux machine of another kind than this one.
-pub(crate) struct Cross {
-    /// Rust's name for it.
-    pub(crate) target: &'static str,
-    /// Debian's C compiler for it, which links as well.
-    pub(crate) gcc: &'static str,
-    /// Debian's packages of that compiler and its library.
-    pub(crate) packages: &'static [&'static str],
-}
-
-/// The boards that Linux runs on.
-pub(crate) const CROSS: &[Cross] = &[
-    Cross {
-        target: "aarch64-unknown-linux-gnu",
-        gcc: "aarch64-linux-gnu-gcc",
-        packages: &["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
-    },
-    Cross {
-        target: "riscv64gc-unknown-linux-gnu",
-        gcc: "riscv64-linux-gnu-gcc",
-        packages: &["gcc-riscv64-linux-gnu", "libc6-dev-riscv64-cross"],
-    },
-    Cross {
-        target: "armv7-unknown-linux-gnueabihf",
-        gcc: "arm-linux-gnueabihf-gcc",
-        packages: &["gcc-arm-linux-gnueabihf", "libc6-dev-armhf-cross"],
-    },
-];
-
-impl Cross {
-    pub(crate) fn find(target: &str) -> Option<&'static Self> {
-        CROSS.iter().find(|cross| cross.target == target)
-    }
-}
+/// Guests of microcontrollers: nothing but `core` and `alloc` exists there.
+pub(crate) const BARE_WASM: &str = "wasm32v1-none";
 
 /// Where the targets may come from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,34 +76,13 @@ impl Toolchain {
 
     /// A cargo command, still without arguments, whose `--target TARGET` works.
     pub(crate) fn cargo(&self, target: &str) -> Command {
-        let for_target = |what: &str| format!("CARGO_TARGET_{}_{what}", target.to_uppercase().replace('-', "_"));
-        let mut flags = OsString::new();
-        let mut command = match self {
-            Self::InUse => cargo(),
-            Self::Distribution { compiler, sysroot } => {
-                flags.push("--sysroot=");
-                flags.push(sysroot);
-                let mut command = Command::new(&compiler.cargo);
-                command.current_dir(root()).env("RUSTC", &compiler.rustc);
-                command
-            }
-        };
-        if let Some(cross) = Cross::find(target) {
-            // A board has no libraries but what is brought there, and nobody unwinds: a panic ends the program.
-            flags.push(" -Ctarget-feature=+crt-static -Crelocation-model=static -Cforce-unwind-tables=no");
-            // The same bytes wherever the sources of crates are kept.
-            let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cargo")));
-            for registry in home.into_iter().flat_map(|home| home.join("registry/src").read_dir()).flatten().flatten() {
-                flags.push(format!(" --remap-path-prefix={}=", registry.path().display()));
-            }
-            // Names that say which types a function was made for, for who looks at what takes the room.
-            flags.push(" -Csymbol-mangling-version=v0");
-            command.env(for_target("LINKER"), cross.gcc).env(format!("CC_{}", target.replace('-', "_")), cross.gcc);
-        }
-        if !flags.is_empty() {
-            // The flags are for the target alone: build scripts keep the compiler's own library.
-            command.env(for_target("RUSTFLAGS"), flags).env_remove("RUSTFLAGS");
-        }
+        let Self::Distribution { compiler, sysroot } = self else { return cargo() };
+        let mut flags = OsString::from("--sysroot=");
+        flags.push(sysroot);
+        // The flags are for the target alone: build scripts keep the compiler's own library.
+        let variable = format!("CARGO_TARGET_{}_RUSTFLAGS", target.to_uppercase().replace('-', "_"));
+        let mut command = compiler.cargo();
+        command.env(variable, flags).env_remove("RUSTFLAGS");
         command
     }
 
@@ -162,6 +106,11 @@ pub(crate) fn sysroot_in_use() -> Result<PathBuf> {
     let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let sysroot = PathBuf::from(output(Command::new(rustc).args(["--print", "sysroot"]))?);
     Ok(FOUND.get_or_init(|| sysroot).clone())
+}
+
+/// The linker that comes with it.
+pub(crate) fn rust_lld() -> Result<PathBuf> {
+    Ok(Path::new(&output(Command::new("rustc").args(["--print", "target-libdir"]))?).join("../bin/rust-lld"))
 }
 
 /// Whether there is a standard library for the target.

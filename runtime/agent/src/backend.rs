@@ -71,7 +71,7 @@ impl Backend for Containers {
         let next = lines.last().map_or(instance.first, |line| line.seq + 1);
         let more = (follow && end.is_none()).then(|| {
             let (sender, receiver) = mpsc::channel(LINES);
-            tokio::spawn(pass_on(output, instance, next, sender));
+            crate::task::spawn(pass_on(output, instance, next, sender));
             receiver
         });
         Ok(LogSource { lines: lines.into_iter().map(log_line).collect(), more })

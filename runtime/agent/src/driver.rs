@@ -388,7 +388,7 @@ impl Driver {
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::of).unwrap_or_default();
         let answer = self.answer.clone();
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let outcome = container.wait().await;
             let message = instance::last_words(&container, outcome, policy);
             let _ = answer.send(Answer::Fact(Input::Exited { instance, outcome, message }));
@@ -475,7 +475,7 @@ impl Driver {
 
     fn answer_async(&self, work: impl Future<Output = Answer> + Send + 'static) -> AbortHandle {
         let answer = self.answer.clone();
-        let task = tokio::spawn(async move {
+        let task = crate::task::spawn(async move {
             let _ = answer.send(work.await);
         });
         task.abort_handle()
@@ -483,7 +483,7 @@ impl Driver {
 
     fn answer_blocking(&self, work: impl FnOnce() -> Answer + Send + 'static) {
         let answer = self.answer.clone();
-        tokio::task::spawn_blocking(move || {
+        crate::task::detach(move || {
             let _ = answer.send(work());
         });
     }

@@ -32,10 +32,11 @@ mod process;
 mod references;
 mod sandbox;
 mod security;
-mod shares;
+pub mod shares;
 mod start;
 mod static_pods;
 mod target_view;
+mod task;
 mod upkeep;
 mod users;
 mod view;
@@ -48,7 +49,7 @@ pub use config::{
     SerialPort, Span, SpiChip, UserNamespaces,
 };
 pub use device::{Device, DeviceConfig, DeviceError, Reconfiguration};
-pub use devices::Devices;
+pub use devices::{Devices, serial_port};
 pub use images::{
     CAN_PULL, Collected, Digest, ImageSource, ImageStore, ImageTable, ImagesConfig, Imported, InvalidName, Keyring,
     NoDigest, Progress, Pull, PullFailure, Puller, Reference, Registries, RegistryConfig, StoreError, StoredImage,
@@ -60,6 +61,7 @@ pub use notice::Notice;
 pub use open_files::check_open_files;
 pub use paths::{default_data_dir, default_socket};
 pub use preflight::Trouble;
+pub use process::Process;
 pub use references::{MemoryReferences, References};
 pub use shares::MemoryQos;
 pub use static_pods::{ManifestProblem, PodName, StaticPods, StaticPodsConfig};

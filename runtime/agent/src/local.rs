@@ -268,7 +268,7 @@ impl LocalNode {
         if let Some(before) = continuation {
             driver.go_on(before);
         }
-        let driver = tokio::spawn(driver.run(orders));
+        let driver = crate::task::spawn(driver.run(orders));
         Ok(Self {
             commands,
             notices: watched,

@@ -12,18 +12,18 @@ use crate::volumes::Volumes;
 
 /// The process of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Process {
+pub struct Process {
     /// `command`, expanded; empty if the image decides.
-    pub(crate) command: Vec<String>,
+    pub command: Vec<String>,
     /// `args`, expanded.
-    pub(crate) args: Vec<String>,
+    pub args: Vec<String>,
     /// `env`, expanded, in order; a name stands once.
-    pub(crate) env: Vec<(String, String)>,
+    pub env: Vec<(String, String)>,
 }
 
 impl Process {
     /// Of a container of a pod whose address is in its status. The error is for a person.
-    pub(crate) fn of(pod: &Pod, container: &Container, sources: &Sources<'_>) -> Result<Self, String> {
+    pub fn of(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, String> {
         let env = container_env(pod, container, sources).map_err(|error| error.to_string())?;
         let value = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
         let mut room = Room::default();

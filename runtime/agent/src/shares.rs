@@ -8,13 +8,13 @@ use husk_core::resources::{pod_limits, pod_requests};
 use husk_core::spec::{PodSpec, ResourceList, Resources};
 
 /// What a container may use of the processors (RES-02, RES-03).
-pub(crate) fn of_container(resources: &Resources) -> CpuShare {
+pub fn of_container(resources: &Resources) -> CpuShare {
     CpuShare { request: millis(&resources.requests), limit: Some(millis(&resources.limits)).filter(|limit| *limit > 0) }
 }
 
 /// What a pod's containers may use together of the processors (RES-12): what they request competes with other pods, and there is a limit
 /// if the pod has one or each of them has.
-pub(crate) fn of_pod(spec: &PodSpec) -> CpuShare {
+pub fn of_pod(spec: &PodSpec) -> CpuShare {
     let limits = |resources: &Resources| millis(&resources.limits) > 0;
     let of_pod = spec.resources.as_ref().is_some_and(limits);
     let mut containers = spec.containers.iter().chain(&spec.init_containers);
@@ -32,7 +32,7 @@ pub(crate) fn memory_of_pod(spec: &PodSpec) -> Option<u64> {
 }
 
 /// Bytes of memory that a container may have. As everywhere in Kubernetes, 0 is no limit.
-pub(crate) fn memory_limit(resources: &Resources) -> Option<u64> {
+pub fn memory_limit(resources: &Resources) -> Option<u64> {
     bytes(&resources.limits)
 }
 
@@ -59,7 +59,7 @@ impl MemoryQos {
 }
 
 /// Fuel that each instance of a container may burn in its life (RES-05).
-pub(crate) fn fuel_budget(resources: &Resources) -> Option<u64> {
+pub fn fuel_budget(resources: &Resources) -> Option<u64> {
     u64::try_from(resources.limits.get(FUEL)?.value()).ok()
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn overflow(limits: Limits, sandbox: Weak<Sandbox>) -> Option<S
         tokio::time::sleep(pause).await;
         let (sandbox, limits) = (sandbox.upgrade()?, limits.clone());
         let are_of_memory = limits.are_of_memory();
-        let measured = tokio::task::spawn_blocking(move || {
+        let measured = crate::task::spawn_blocking(move || {
             let began = Instant::now();
             (limits.exceeded(&sandbox.volumes), began.elapsed())
         });

@@ -40,6 +40,16 @@ pub enum Involved<'a> {
     Node,
 }
 
+impl Involved<'_> {
+    /// Its kind, and what names it.
+    fn named(self, node: &str) -> (&'static str, Value) {
+        match self {
+            Self::Pod(pod) => ("Pod", pod.clone()),
+            Self::Node => ("Node", json!({"metadata": {"name": node, "uid": node}})),
+        }
+    }
+}
+
 impl Objects {
     /// Records an event about a pod, which the node has counted: a new one, or the next of a series.
     pub async fn record_event(
@@ -84,10 +94,7 @@ impl Objects {
         node: &str,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let (kind, involved) = match about {
-            Involved::Pod(pod) => ("Pod", pod.clone()),
-            Involved::Node => ("Node", json!({"metadata": {"name": node, "uid": node}})),
-        };
+        let (kind, involved) = about.named(node);
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
         let (uid, what) = (text("uid"), [event.kind.as_str(), &*event.reason]);
         let compared = Compared { object: &[component(event), kind, uid], what, message: &event.message };
@@ -104,15 +111,39 @@ impl Objects {
                 (hash([uid, what[0], what[1]]), Event { message, count: 1, ..event.clone() }, None)
             }
         };
-        let name = format!("{}.{series:016x}", text("name"));
+        self.write_event((about, node), series, &event, times, count).await
+    }
+
+    /// Shows a series as another node has it, however often that is said.
+    pub async fn copy_event(
+        &self,
+        about: Involved<'_>,
+        event: &Event,
+        times: EventTimes,
+        node: &str,
+    ) -> Result<(), StorageError> {
+        let series = hash([&*event.pod.0, &event.field_path, &event.reason, &event.message]);
+        self.write_event((about, node), series, event, times, Some(event.count)).await
+    }
+
+    async fn write_event(
+        &self,
+        (about, node): (Involved<'_>, &str),
+        series: u64,
+        event: &Event,
+        times: EventTimes,
+        count: Option<u32>,
+    ) -> Result<(), StorageError> {
+        let (kind, involved) = about.named(node);
+        let name = format!("{}.{series:016x}", involved["metadata"]["name"].as_str().unwrap_or_default());
         let namespace = involved["metadata"]["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
         let key = EVENTS.key(namespace, &name);
         let counted = self.update(&key, |object| {
-            let before = object["count"].as_i64().unwrap_or(0);
+            let (known, before) = (object.clone(), object["count"].as_i64().unwrap_or(0));
             object["count"] = count.map_or(before + 1, i64::from).into();
             object["message"] = event.message.as_str().into();
             object["lastTimestamp"] = times.last.to_string().into();
-            true
+            *object != known
         });
         if counted.await?.is_some() {
             return Ok(());
@@ -123,7 +154,7 @@ impl Objects {
                 return Ok(());
             }
         }
-        self.begin_series(&key, object(kind, &involved, &event, times, node, &name)).await
+        self.begin_series(&key, object(kind, &involved, event, times, node, &name)).await
     }
 
     async fn begin_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {

@@ -70,8 +70,15 @@ impl Objects {
 }
 
 fn labels(facts: &NodeFacts) -> BTreeMap<String, String> {
-    let pairs = [("os", "linux"), ("arch", architecture()), ("hostname", facts.name.as_str())];
+    let (os, arch) = platform(facts);
+    let pairs = [("os", os), ("arch", arch), ("hostname", facts.name.as_str())];
     pairs.into_iter().map(|(label, value)| (format!("kubernetes.io/{label}"), value.to_owned())).collect()
+}
+
+/// Operating system and architecture: those of this machine, unless the facts are of another.
+fn platform(facts: &NodeFacts) -> (&str, &str) {
+    let said = |field| facts.info.get(field).map(String::as_str);
+    (said("operatingSystem").unwrap_or("linux"), said("architecture").unwrap_or(architecture()))
 }
 
 /// As Go calls it.
@@ -89,7 +96,8 @@ fn status(facts: &NodeFacts, before: &Value) -> Value {
     if let Some(address) = &facts.address {
         addresses.insert(0, json!({"type": "InternalIP", "address": address}));
     }
-    let mut info = json!({"operatingSystem": "linux", "architecture": architecture()});
+    let (os, arch) = platform(facts);
+    let mut info = json!({"operatingSystem": os, "architecture": arch});
     let fields = [
         "osImage",
         "kernelVersion",

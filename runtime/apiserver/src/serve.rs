@@ -135,6 +135,11 @@ pub async fn serve(api: Api, listeners: Vec<Listener>) -> Result<(), StorageErro
     Ok(())
 }
 
+/// Answers one connection of this process's own.
+pub async fn serve_one(api: Api, stream: tokio::net::UnixStream) {
+    connection(api, Box::new(stream), Peer::ThisUser).await;
+}
+
 async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     let mut connections = JoinSet::new();
     // Each connection holds what is here for its address.

@@ -5,6 +5,8 @@
 
 mod agent;
 mod alias;
+#[cfg(feature = "mcu")]
+mod board;
 mod bundle;
 mod cells;
 mod check;
@@ -42,6 +44,10 @@ const INTERNAL: u8 = 125;
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
+    /// A microcontroller in place of an agent: serial:/dev/ttyUSB0 or tcp:HOST:PORT
+    #[cfg(feature = "mcu")]
+    #[arg(long, value_name = "ADDRESS")]
+    device: Option<husk_mcu_host::Address>,
 }
 
 const HELP: &str = "\
@@ -81,6 +87,10 @@ enum Verb {
     /// Pods with their images in one file, for devices without a network: build, sign, verify, import
     #[command(after_help = BUNDLE_HELP)]
     Bundle(bundle::Bundle),
+    /// Microcontrollers: an image of the flash, another bundle, status, reset
+    #[command(after_help = board::HELP)]
+    #[cfg(feature = "mcu")]
+    Board(board::Board),
     /// The images of this device: list, import, pull, inspect, remove
     #[command(after_help = IMAGE_HELP)]
     #[cfg(feature = "tools")]
@@ -206,8 +216,23 @@ Examples:
   husk completions fish > ~/.config/fish/completions/husk.fish";
 
 fn main() -> ExitCode {
-    let verb = if init::is_called() { Verb::Init(init::Init::of_kernel()) } else { Cli::parse().verb };
-    let done = match verb {
+    let done = if init::is_called() { init::Init::of_kernel().run() } else { run(Cli::parse()) };
+    done.unwrap_or_else(|error| {
+        out::err(format_args!("{}: {error:#}", style::red("error")));
+        ExitCode::from(BAD_INPUT)
+    })
+}
+
+fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+    match cli.verb {
+        #[cfg(feature = "mcu")]
+        Verb::Board(board) => board.run(cli.device.as_ref()),
+        #[cfg(feature = "mcu")]
+        Verb::Client(verb) if let Some(device) = &cli.device => Ok(verb.run_on(device)),
+        #[cfg(feature = "mcu")]
+        _ if cli.device.is_some() => {
+            anyhow::bail!("--device: this verb asks no board; `husk board --help` says which do")
+        }
         #[cfg(feature = "tools")]
         Verb::Run(run) => run.run(),
         Verb::Agent(agent) => agent.run(),
@@ -237,9 +262,5 @@ fn main() -> ExitCode {
             out::out(String::from_utf8_lossy(&script).trim_end());
             Ok(ExitCode::SUCCESS)
         }
-    };
-    done.unwrap_or_else(|error| {
-        out::err(format_args!("{}: {error:#}", style::red("error")));
-        ExitCode::from(BAD_INPUT)
-    })
+    }
 }

@@ -369,6 +369,15 @@ impl Image {
         self.modules().map(|module| (&*module.path, module.digest))
     }
 
+    /// The module, as binary, and the `argv` that a container with this `command` and `args` would start.
+    ///
+    /// # Errors
+    /// Its file can't be read, or has changed.
+    pub fn program(&self, command: &[String], args: &[String]) -> Result<(Vec<u8>, Vec<String>), ImageError> {
+        let (module, argv) = self.resolve(command, args, DEFAULT_PATH);
+        Ok((module.read()?, argv))
+    }
+
     /// All modules, the entry first.
     pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleFile> {
         let entry = &self.0.entry.module;

@@ -4,6 +4,7 @@
 //! (`-timeout`), memory without bound (`-rss_limit_mb`, `-malloc_limit_mb`).
 
 mod answer;
+mod frames;
 mod life;
 mod manifest;
 mod mutate;
@@ -14,6 +15,7 @@ mod scenario;
 mod shape;
 mod words;
 
+pub use frames::frames;
 pub use life::Life;
 pub use manifest::manifest;
 pub use mutate::{crossed, mutated};

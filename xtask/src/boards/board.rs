@@ -118,10 +118,8 @@ impl Board {
     }
 
     pub(super) fn find(name: &str) -> Result<Self> {
-        let all = Self::all()?;
-        let names: Vec<_> = all.iter().map(|board| board.name.clone()).collect();
-        let found = all.into_iter().find(|board| board.name == name);
-        found.with_context(|| format!("there is no board {name:?}; there are {}", names.join(", ")))
+        let found = Self::all()?.into_iter().find(|board| board.name == name);
+        found.with_context(|| format!("there is no board {name:?}; `cargo xtask boards list` shows them"))
     }
 
     /// Where what is made for it goes.
@@ -135,7 +133,7 @@ impl Board {
     }
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = fs::read_to_string(path).with_context(|| format!("{}", path.display()))?;
     toml::from_str(&text).with_context(|| format!("{}", path.display()))
 }

@@ -20,12 +20,7 @@ pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     for name in ["bundles", "trust.d", "pods"] {
         fs::create_dir_all(data.join(name)).with_context(|| format!("{}", data.display()))?;
     }
-    // One key for all boards that are built here: it is for trying things out, and goes with the build folder.
-    let key = target_dir().join("boards/key");
-    let (private, public) = (key.with_extension("pem"), key.with_extension("pub.pem"));
-    if !private.is_file() {
-        run(Command::new(&husk).args(["bundle", "keygen"]).arg(&key))?;
-    }
+    let (private, public) = keys(&husk)?;
     fs::copy(&public, data.join("trust.d/key.pub.pem")).with_context(|| format!("{}", public.display()))?;
     let mut kubeconfig = Command::new(&husk);
     kubeconfig.args(["kubeconfig", "--server", &format!("https://{}", machine::API), "--credentials"]);
@@ -40,4 +35,14 @@ pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     husk(&["build", "--target", &board.code, "-o", &out], &files)?;
     husk(&["sign", "--key", &private.display().to_string()], &[&bundle])?;
     Ok(data)
+}
+
+/// One pair, private and public, for all boards that are built here: it is for trying things out, and goes with the build folder.
+pub(super) fn keys(husk: &Path) -> Result<(PathBuf, PathBuf)> {
+    let key = target_dir().join("boards/key");
+    let (private, public) = (key.with_extension("pem"), key.with_extension("pub.pem"));
+    if !private.is_file() {
+        run(Command::new(husk).args(["bundle", "keygen"]).arg(&key))?;
+    }
+    Ok((private, public))
 }

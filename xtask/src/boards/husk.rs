@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
 use super::Board;
+use super::cross::Cross;
 use super::strip::strip;
-use crate::run::{output, run_quietly, target_dir};
-use crate::toolchain::Toolchain;
+use crate::run::{run_quietly, target_dir};
+use crate::small;
 
 /// The profile of the workspace that it is compiled with.
 const PROFILE: &str = "board";
@@ -30,29 +30,19 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
         Flavour::WithCompiler => ("terse,compile,pull", board.budget.with_compiler),
     };
     let builds = target_dir().join("boards/build");
-    let mut build = Toolchain::require(&board.target)?.cargo(&board.target);
-    build.args([
-        "rustc",
-        "--bin",
-        "husk",
-        "--profile",
-        PROFILE,
-        "--package",
-        "husk",
-        "--no-default-features",
-        "--features",
-        features,
-    ]);
-    build.args(["--target", &board.target, "--target-dir"]).arg(&builds);
+    let cross = Cross::find(&board.target)?;
+    let musl = cross.musl()?.display().to_string();
+    let libraries = format!("-Lnative={musl}/lib");
+    // A board has no libraries but what is brought there.
+    let alone = ["-Ctarget-feature=+crt-static", "-Crelocation-model=static", "-Clink-self-contained=yes", &libraries];
+    let mut build = small::cargo_for("rustc", &board.target, "std,panic_abort", &[&alone, cross.flags].concat())?;
+    build.env("TARGET_CC", cross.gcc);
+    build.env("TARGET_CFLAGS", format!("-isystem {musl}/include -fno-asynchronous-unwind-tables"));
+    build.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features]);
+    build.args(["--profile", PROFILE, "--target-dir"]).arg(&builds);
     // It is stripped below: the one with names stays for who wants to look into it.
-    build.args(["--", "-Cstrip=none"]);
-    // What repeats itself in the machine code is looked for more than once.
-    build.arg("-Cllvm-args=-machine-outliner-reruns=2");
-    // Rust's own linker makes one of functions that are the same.
-    let linkers = output(Command::new("rustc").args(["--print", "target-libdir"]))?;
-    for word in [&format!("-B{linkers}/../bin/gcc-ld"), "-fuse-ld=lld", "-Wl,--icf=all,-O2,--build-id=none"] {
-        build.arg(format!("-Clink-arg={word}"));
-    }
+    build.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
+    build.args(small::AT_THE_END).args(cross.at_the_end);
     run_quietly(&mut build).with_context(|| format!("husk for {}", board.target))?;
     let program = board.output().join("husk");
     let built = builds.join(&board.target).join(PROFILE).join("husk");

@@ -11,7 +11,6 @@ use super::husk::Flavour;
 use super::kernel::Unpacked;
 use super::strip::strip;
 use super::{Board, TIME, card, disk, husk, kernel, own};
-use crate::setup;
 
 /// Modules that init needs on every board. ext4 asks for its checksums only when it is mounted.
 const OF_ALL: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
@@ -47,7 +46,6 @@ pub(super) struct Image {
 
 /// Builds it.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
-    setup::linux(&board.target)?;
     let kernel = kernel::fetch(board)?;
     let boot = board.output().join("boot");
     let _ = fs::remove_dir_all(&boot);

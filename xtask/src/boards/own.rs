@@ -8,11 +8,11 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use super::board::{Board, folder};
+use super::cross::Cross;
 use super::disk::tree;
 use super::kernel::Unpacked;
 use crate::debian::{self, Apt};
 use crate::run::{cache_dir, output};
-use crate::toolchain::Cross;
 
 /// Compiles what the board has of them, in this order.
 pub(super) fn build(board: &Board, kernel: &Unpacked) -> Result<Vec<(String, Vec<u8>)>> {
@@ -31,7 +31,7 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
         let file = file?;
         fs::copy(file.path(), place.join(file.file_name()))?;
     }
-    let gcc = Cross::find(&board.target).with_context(|| format!("no compiler for {}", board.target))?.gcc;
+    let gcc = Cross::find(&board.target)?.gcc;
     let prefix = gcc.trim_end_matches("gcc");
     let mut make = Command::new("make");
     make.arg("-C").arg(headers).arg(format!("M={}", place.display())).arg("modules");

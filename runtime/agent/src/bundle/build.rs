@@ -20,7 +20,7 @@ use crate::images::layout::{MAX_DOCUMENT, is_tar};
 use crate::images::oci::{
     CODE_LAYER, Descriptor, EMPTY_CONFIG, INDEX, Index, MANIFEST, Manifest, PODS, REF_NAME, TITLE, YAML_LAYER,
 };
-use crate::images::{Digest, ImageStore, ImageTable, Place, Reference, StoreError, files};
+use crate::images::{Digest, ImageStore, ImageTable, Reference, StoreError, files};
 
 /// Compiles a module for a machine.
 pub type CompileFor<'a> = dyn Fn(Target, Metering, &[u8]) -> Result<Vec<u8>, String> + 'a;
@@ -121,18 +121,9 @@ impl Plan<'_> {
 
     fn find(&self, wanted: &Wanted, base: &Path) -> Result<(Reference, PathBuf), Problem> {
         let image = &wanted.image;
-        let missing = || {
-            let name = image.rsplit('/').next().unwrap_or(image).split([':', '@']).next().unwrap_or(image);
-            wanted.problem(format!("no image `{image}`: say what it is, with --image {name}=PATH"))
-        };
         let reference: Reference =
             image.parse().map_err(|error: crate::InvalidName| wanted.problem(error.to_string()))?;
-        let path = match self.images.place(image, base) {
-            Place::File(path) => path,
-            Place::Nowhere(message) => return Err(wanted.problem(message)),
-            Place::Name(_) => self.images.guest(image, base).map_err(|_| missing())?,
-            Place::NoName { invalid, .. } => return Err(wanted.problem(invalid)),
-        };
+        let path = self.images.file(image, base).map_err(|message| wanted.problem(message))?;
         if reference.digest().is_some() && !self.targets.is_empty() {
             let message =
                 "it is named by its digest, which code for a target changes: leave the digest out, or --target";

@@ -127,7 +127,7 @@ impl Inbox {
     pub(crate) async fn keep<T: Future<Output = ()>>(mut self, mut tell: impl FnMut(Vec<News>) -> T) {
         loop {
             self.hints.renew();
-            let looked = tokio::task::spawn_blocking(move || {
+            let looked = crate::task::spawn_blocking(move || {
                 let (news, has_settled) = self.look_into(Instant::now(), SystemTime::now());
                 (self, news, has_settled)
             });

@@ -61,6 +61,11 @@ impl PublicKey {
         self.id
     }
 
+    /// As Ed25519 has it.
+    pub fn as_bytes(&self) -> &[u8; 32] {
+        self.key.as_bytes()
+    }
+
     /// Whether a signature is this key's, of these bytes.
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8; 64]) -> bool {
         // Strictly: no key and no signature is taken that would fit several messages.
@@ -97,7 +102,8 @@ impl PrivateKey {
         PublicKey::new(key).unwrap_or_else(|_| PublicKey { key, id: Digest::of(key.as_bytes()) })
     }
 
-    pub(crate) fn sign(&self, message: &[u8]) -> [u8; 64] {
+    /// The signature of a message.
+    pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.0.sign(message).to_bytes()
     }
 

@@ -68,6 +68,11 @@ impl Trust {
         Self { signed_only, ..self }
     }
 
+    /// The keys.
+    pub fn keys(&self) -> impl Iterator<Item = &PublicKey> {
+        self.keys.values()
+    }
+
     pub(super) fn knows(&self, key: Digest) -> bool {
         self.keys.contains_key(&key)
     }

@@ -18,7 +18,7 @@ pub(super) async fn begin(
     objects: &Objects,
 ) -> (Reminder, impl Future<Output = ()> + use<>) {
     let (folder, data, signed_only) = (config.folder.clone(), data_dir.to_owned(), config.signed_only);
-    let in_order = tokio::task::spawn_blocking(move || put_in_order(&folder, &data, signed_only)).await;
+    let in_order = crate::task::spawn_blocking(move || put_in_order(&folder, &data, signed_only)).await;
     for trouble in in_order.unwrap_or_default() {
         tracing::warn!("bundles: {trouble}");
     }

@@ -127,7 +127,7 @@ impl Health {
         let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= PAUSE) else { return Err(reason) };
         let now = clock.now();
         let batch = Batch::new().fact(TRY, now.as_nanos().to_le_bytes().to_vec());
-        let tried = tokio::task::spawn_blocking(move || store.commit(now, batch)).await;
+        let tried = crate::task::spawn_blocking(move || store.commit(now, batch)).await;
         let reason = match tried {
             Ok(Ok(_)) => None,
             Ok(Err(error)) => Some(error.to_string()),

@@ -354,7 +354,7 @@ impl Device {
         drop(records);
         // Somebody who still reads keeps it open: nothing is lost by that.
         if let Some(store) = Arc::into_inner(store) {
-            let closed = tokio::task::spawn_blocking(move || store.close(clock.now())).await;
+            let closed = crate::task::spawn_blocking(move || store.close(clock.now())).await;
             match closed {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::warn!(%error, "the state can't be closed in good order"),
@@ -370,15 +370,20 @@ fn grace(all: Duration, critical: Duration) -> (Duration, Duration) {
     (all, critical.min(all))
 }
 
-async fn named(name: &'static str, work: impl Future<Output = ()>) -> &'static str {
-    work.await;
-    name
+fn named(
+    name: &'static str,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> husk_apiserver::BoxFuture<&'static str> {
+    Box::pin(async move {
+        work.await;
+        name
+    })
 }
 
 /// Opens the state; the folder is this user's alone.
 async fn open(data_dir: &Path, told: watch::Sender<u64>) -> Result<Opened, DeviceError> {
     let path = data_dir.to_owned();
-    let opening = tokio::task::spawn_blocking(move || {
+    let opening = crate::task::spawn_blocking(move || {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
         made.map_err(|error| DeviceError::Data { path: path.clone(), error })?;
         let options = Options {

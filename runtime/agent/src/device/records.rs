@@ -82,7 +82,7 @@ impl Records {
 
     async fn blocking(&self, work: impl FnOnce(&Store, Instant) -> Result<(), husk_store::DiskError> + Send + 'static) {
         let (store, now) = (self.store.clone(), self.clock.now());
-        match tokio::task::spawn_blocking(move || work(&store, now)).await {
+        match crate::task::spawn_blocking(move || work(&store, now)).await {
             Ok(Ok(())) => {}
             // The store says when it is tried again.
             Ok(Err(error)) => {

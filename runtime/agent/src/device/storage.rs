@@ -34,7 +34,7 @@ impl StoreStorage {
 
     async fn commit(&self, batch: Batch) -> Result<Committed, StorageError> {
         let (store, now) = (self.store.clone(), self.clock.now());
-        let written = tokio::task::spawn_blocking(move || store.commit(now, batch)).await;
+        let written = crate::task::spawn_blocking(move || store.commit(now, batch)).await;
         written.map_err(|error| StorageError::Failed(error.to_string()))?.map_err(|error| match error {
             CommitError::Conflict(_) => StorageError::Conflict,
             CommitError::Disk(refusal) => {

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub(crate) use self::linux::device;
+pub use self::linux::serial::serial_port;
 
 /// How often it is looked whether they are there.
 const LOOK: Duration = Duration::from_secs(10);

@@ -119,13 +119,13 @@ impl Driver {
         self.instances.insert(instance.clone(), Slot::Starting { kill: false });
         self.answer_async(async move {
             let version = ground.version();
-            let config = tokio::task::spawn_blocking(move || start.config(&ground)).await;
+            let config = crate::task::spawn_blocking(move || start.config(&ground)).await;
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
                 Ok(Prepared { config, view, user }) => engine.create(config, log).await.map(|container| {
                     if let Some(view) = view {
-                        tokio::spawn(shown_while(container.clone(), view));
+                        crate::task::spawn(shown_while(container.clone(), view));
                     }
                     (container, user)
                 }),

@@ -52,7 +52,7 @@ impl Driver {
                 continue;
             }
             let (disks, answer) = (self.disks.clone(), self.answer.clone());
-            tokio::task::spawn_blocking(move || {
+            crate::task::detach(move || {
                 let failing =
                     |(pod, sandbox): (PodUid, Weak<Sandbox>)| Some((pod, sandbox.upgrade()?.volumes.failed_on(disk)?));
                 for (pod, message) in disks.end(disk, pods.into_iter().filter_map(failing).collect()) {

@@ -90,8 +90,8 @@ impl Driver {
             }
             began.elapsed()
         };
-        tokio::spawn(async move {
-            let took = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
+        crate::task::spawn(async move {
+            let took = crate::task::spawn_blocking(measure).await.unwrap_or_default();
             tokio::time::sleep(took * SHARE).await;
             drop(measuring);
         });

@@ -45,7 +45,7 @@ impl Driver {
                 let address = || reserved.map_or_else(|| addresses.take(), Ok);
                 Sandbox::make(&object, images, &ground, address, &folder)
             };
-            let result = tokio::task::spawn_blocking(make).await;
+            let result = crate::task::spawn_blocking(make).await;
             let result = result.unwrap_or_else(|error| Err(("FailedCreatePodSandBox", error.to_string())));
             Answer::SetUp { pod, attempt, version, result }
         });
@@ -122,7 +122,7 @@ impl Driver {
             }
             let (overflow, answer, pod) =
                 (upkeep::overflow(limits, Arc::downgrade(sandbox)), self.answer.clone(), pod.clone());
-            tokio::spawn(async move {
+            crate::task::spawn(async move {
                 if let Some(message) = overflow.await {
                     let _ = answer.send(Answer::Fact(Input::LimitExceeded { pod, message }));
                 }

@@ -30,7 +30,6 @@ pub use error::StoreError;
 pub use gc::Collected;
 pub use import::Imported;
 pub use names::ImageTable;
-pub(crate) use names::Place;
 pub(crate) use pull::{Asker, Found, Images, News, NoImage};
 pub use reference::{InvalidName, Reference};
 pub use registry::{

@@ -74,6 +74,16 @@ impl ImageTable {
         }
     }
 
+    /// The file or folder that a name means where there is no store. The error is for people.
+    pub fn file(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
+        let missing = |_| format!("no image `{image}`: say what it is, with --image {}=PATH", short_name(image));
+        match self.place(image, base) {
+            Place::File(path) => Ok(path),
+            Place::Name(_) => self.guest(image, base).map_err(missing),
+            Place::Nowhere(message) | Place::NoName { invalid: message, .. } => Err(message),
+        }
+    }
+
     /// The guest of a well-known name, or a file beside the manifest. The error is for people.
     pub(crate) fn guest(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
         self.guest_of_node(image).or_else(|message| beside(image, base).ok_or(message))

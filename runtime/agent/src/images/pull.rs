@@ -235,6 +235,10 @@ impl Images {
         known: &Known,
         asker: &Asker,
     ) -> Result<Found, PullFailure> {
+        // Said so plainly that the rest is not in a program that can't.
+        if !super::CAN_PULL {
+            return Err(PullFailure::new(WhyNot::Node, "this husk was built without the feature `pull`"));
+        }
         let host = reference.registry();
         let (store, named, of, keys) =
             (self.0.store.clone(), reference.clone(), registries.clone(), asker.keys.clone());
@@ -268,7 +272,7 @@ impl Images {
         }
         self.reserved().entry(pod.clone()).or_default();
         let (images, pod) = (self.clone(), pod.clone());
-        tokio::task::spawn_blocking(move || match images.0.store.reserve(&names) {
+        crate::task::detach(move || match images.0.store.reserve(&names) {
             Ok(leases) => {
                 // It may be gone by now. What it needed before may still run.
                 if let Some(reserved) = images.reserved().get_mut(&pod) {
@@ -296,7 +300,7 @@ impl Images {
     pub(crate) async fn collect(&self, wanted: BTreeSet<String>) -> Result<Collected, StoreError> {
         let images = self.clone();
         let collect = move || images.0.store.collect(&images.settings().config, &wanted);
-        match tokio::task::spawn_blocking(collect).await {
+        match crate::task::spawn_blocking(collect).await {
             Ok(collected) => collected,
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
         }
@@ -450,7 +454,7 @@ fn parallel(config: &ImagesConfig) -> Option<NonZeroU32> {
 async fn blocking<T: Send + 'static, E: From<JoinError> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, E> {
-    tokio::task::spawn_blocking(work).await?
+    crate::task::spawn_blocking(work).await?
 }
 
 impl From<JoinError> for NoImage {

@@ -100,7 +100,7 @@ async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError>
     }
     // Never closed.
     let turn = LOOKUPS.acquire().await;
-    let found = tokio::task::spawn_blocking(move || {
+    let found = crate::task::spawn_blocking(move || {
         let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
         drop(turn);
         found

@@ -138,7 +138,7 @@ impl StaticPods {
             leaving: HashSet::new(),
             leftovers,
         };
-        Self { task: tokio::spawn(keeper.keep()), look, problems }
+        Self { task: crate::task::spawn(keeper.keep()), look, problems }
     }
 
     /// Looks at the folder now, as after a hint.
@@ -220,7 +220,7 @@ impl Keeper {
         self.hints.iter_mut().for_each(Hints::renew);
         let Some(mut folder) = self.folder.take() else { return Instant::now() + self.config.check };
         let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
-        let listed = tokio::task::spawn_blocking(move || {
+        let listed = crate::task::spawn_blocking(move || {
             let settled = folder.list(std::time::Instant::now(), SystemTime::now());
             let problems = folder.choose(&running);
             (folder, settled, problems)
@@ -247,7 +247,7 @@ impl Keeper {
         let named: HashSet<&OsStr> = folder.wanted().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
         leftovers.retain(|left| left.file_name().is_none_or(|name| !named.contains(name)));
         // Should it break off, the next start does the rest.
-        let _ = tokio::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
+        let _ = crate::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
     }
 
     fn tell(&self, problems: Vec<ManifestProblem>) {

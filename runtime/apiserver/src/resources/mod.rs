@@ -31,7 +31,7 @@ pub use config::{CONFIG_MAPS, SECRETS};
 pub(crate) use events::EVENTS;
 pub(crate) use leases::LEASES;
 pub use metrics::{NODE_METRICS, POD_METRICS};
-pub(crate) use namespaces::NAMESPACES;
+pub use namespaces::NAMESPACES;
 pub use nodes::NODES;
 pub use pods::PODS;
 

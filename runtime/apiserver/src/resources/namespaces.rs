@@ -9,7 +9,8 @@ use crate::resource::{Column, Door, ListMerge, Removal, Resource, Strategy, Subr
 /// The label that each namespace has, so that selectors can name it.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-pub(crate) static NAMESPACES: Resource = Resource {
+/// Namespaces.
+pub static NAMESPACES: Resource = Resource {
     group: "",
     version: "v1",
     kind: "Namespace",

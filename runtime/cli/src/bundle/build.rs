@@ -1,6 +1,6 @@
 //! `husk bundle build`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -31,9 +31,13 @@ pub(crate) struct Build {
     /// What the bundle is called, and what it replaces on a device; without it as its file
     #[arg(short, long, value_name = "NAME")]
     name: Option<String>,
-    /// Machines to compile for, so that they need not: x86_64, aarch64, riscv64, pulley32 (armv7 and other 32-bit machines), pulley64
+    /// Machines to compile for, so that they need not: x86_64, aarch64, riscv64, pulley32 (armv7 and other 32-bit machines), pulley64;
+    /// or one microcontroller: mcu:netduinoplus2, mcu:mps2-an500, mcu:virt-riscv32
     #[arg(short, long, value_name = "TARGET", value_delimiter = ',')]
-    target: Vec<Target>,
+    target: Vec<String>,
+    /// For a microcontroller: also with pods that it has no room for, and will reject
+    #[arg(long)]
+    force: bool,
     /// How guests are stopped on these machines (husk.metering of their configuration)
     #[arg(long, value_enum, value_name = "METERING", default_value = "fuel")]
     metering: Meter,
@@ -41,9 +45,7 @@ pub(crate) struct Build {
 
 impl Build {
     /// Makes it.
-    pub(crate) fn run(mut self) -> Result<ExitCode> {
-        self.target.sort_unstable();
-        self.target.dedup();
+    pub(crate) fn run(self) -> Result<ExitCode> {
         let name = match &self.name {
             Some(name) => name.clone(),
             None => named_after(&self.output)?,
@@ -54,12 +56,23 @@ impl Build {
         if !problems.is_empty() {
             return Ok(refuse(&problems));
         }
+        #[cfg(feature = "mcu")]
+        if let Some(board) = self.target.iter().find_map(|target| target.strip_prefix("mcu:")) {
+            let files = pods
+                .into_iter()
+                .zip(&self.files)
+                .map(|((file, _), path)| PodFile { name: path.display().to_string(), ..file });
+            return self.for_mcu(board, &name, &files.collect::<Vec<_>>());
+        }
+        let targets: BTreeSet<Target> =
+            self.target.iter().map(|target| target.parse()).collect::<Result<_, _>>().context("--target")?;
+        let targets = Vec::from_iter(targets);
         let warnings = pods.iter().zip(&self.files).flat_map(|((file, _), path)| {
             husk_api::check_for_agent(&file.text, &path.display().to_string(), &Gates::default()).warnings
         });
         let warnings: Vec<Problem> = warnings.collect();
         let (images, metering) = (ImageTable::new(self.images.clone()), Metering::from(self.metering));
-        let plan = Plan { name: &name, pods, images: &images, targets: &self.target, metering, compile: &compile };
+        let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
         let bundle = match bundle::build(plan, &self.output) {
             Ok(bundle) => bundle,
             Err(BundleError::Pods(mut problems)) => {
@@ -73,9 +86,34 @@ impl Build {
             Err(error) => return Err(error.into()),
         };
         check::problems(&warnings, &[]);
-        out(format_args!("{}: {}", self.output.display(), text::line(&bundle.summary(&Trust::default())?)));
+        Ok(self.made(&text::line(&bundle.summary(&Trust::default())?)))
+    }
+
+    #[cfg(feature = "mcu")]
+    fn for_mcu(&self, board: &str, name: &str, files: &[PodFile]) -> Result<ExitCode> {
+        let known: Vec<_> = husk_mcu_wire::BOARDS.iter().map(|board| format!("mcu:{}", board.name)).collect();
+        let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
+        let board =
+            board.with_context(|| format!("--target: such a bundle is for exactly one of {}", known.join(", ")))?;
+        anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");
+        anyhow::ensure!(
+            Metering::from(self.metering) == Metering::Fuel,
+            "--metering: a microcontroller has nothing but fuel"
+        );
+        let mut built = husk_mcu_host::build(board, name, files, &ImageTable::new(self.images.clone()))?;
+        if self.force { &mut built.warnings } else { &mut built.errors }.append(&mut built.rejected);
+        if !built.errors.is_empty() {
+            return Ok(refuse(&built.errors));
+        }
+        check::problems(&built.warnings, &[]);
+        super::mcu::write(&self.output, &built.bundle)?;
+        Ok(self.made(&husk_mcu_host::describe(&built.bundle)?.0))
+    }
+
+    fn made(&self, what: &str) -> ExitCode {
+        out(format_args!("{}: {what}", self.output.display()));
         out(format_args!("not signed yet: husk bundle sign --key KEY.pem {}", self.output.display()));
-        Ok(ExitCode::SUCCESS)
+        ExitCode::SUCCESS
     }
 
     /// The files, each with its folder, and what can't be read.
@@ -104,7 +142,7 @@ fn refuse(problems: &[Problem]) -> ExitCode {
     ExitCode::from(BAD_INPUT)
 }
 
-fn folder_of(path: &Path) -> PathBuf {
+pub(super) fn folder_of(path: &Path) -> PathBuf {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_path_buf()
 }
 
@@ -112,7 +150,7 @@ fn folder_of(path: &Path) -> PathBuf {
 fn named_after(output: &Path) -> Result<String> {
     let name =
         output.file_name().and_then(|name| name.to_str()).context("--output: no name that a bundle could have")?;
-    let name = name.strip_suffix(".tar").unwrap_or(name).to_lowercase();
+    let name = name.strip_suffix(".tar").or(name.strip_suffix(".husk")).unwrap_or(name).to_lowercase();
     if !bundle::is_bundle_name(&name) {
         bail!("`{}` can't be the name of a bundle: give it another with --name", name.escape_debug());
     }

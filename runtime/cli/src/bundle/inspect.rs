@@ -40,14 +40,18 @@ impl Inspect {
     /// Shows them.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let trust = self.device.settings()?.trust_or(&self.keys)?;
-        let summaries = self.bundles.iter().map(|path| Ok(Bundle::open(path)?.summary(&trust)?));
-        let summaries: Vec<Summary> = summaries.collect::<Result<_>>()?;
-        match self.output {
-            Output::Text => out(summaries.iter().map(text::whole).collect::<Vec<_>>().join("\n\n")),
-            Output::Json => {
-                let all: Vec<_> = summaries.iter().map(text::json).collect();
-                out(serde_json::to_string_pretty(&all)?);
+        let shown = self.bundles.iter().map(|path| {
+            #[cfg(feature = "mcu")]
+            if let Some(bytes) = super::mcu::bundle_at(path) {
+                return husk_mcu_host::describe(&bytes).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()));
             }
+            let summary: Summary = Bundle::open(path)?.summary(&trust)?;
+            Ok((text::whole(&summary), text::json(&summary)))
+        });
+        let (texts, objects): (Vec<_>, Vec<_>) = shown.collect::<Result<_>>()?;
+        match self.output {
+            Output::Text => out(texts.join("\n\n")),
+            Output::Json => out(serde_json::to_string_pretty(&objects)?),
         }
         Ok(ExitCode::SUCCESS)
     }

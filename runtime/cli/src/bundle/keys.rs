@@ -47,7 +47,11 @@ impl Sign {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let key = PrivateKey::read(&self.key)?;
         for path in &self.bundles {
-            let id = sign(path, &key)?;
+            let id = match path {
+                #[cfg(feature = "mcu")]
+                _ if let Some(bytes) = super::mcu::bundle_at(path) => super::mcu::sign(path, bytes, &key)?,
+                _ => sign(path, &key)?,
+            };
             out(format_args!("{}: signed by key {id}", path.display()));
         }
         Ok(ExitCode::SUCCESS)

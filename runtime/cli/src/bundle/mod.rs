@@ -5,6 +5,8 @@ mod device;
 mod import;
 mod inspect;
 mod keys;
+#[cfg(feature = "mcu")]
+pub(crate) mod mcu;
 mod text;
 mod verify;
 
@@ -62,7 +64,8 @@ The same input gives the same bytes.
 
 Examples:
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm -o edge.tar
-  husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target aarch64,riscv64 -o edge.tar   (and code for these machines)";
+  husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target aarch64,riscv64 -o edge.tar   (and code for these machines)
+  husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target mcu:netduinoplus2 -o edge.husk   (see `husk board --help`)";
 
 const VERIFY_HELP: &str = "\
 The keys are those of --key, or those that the device trusts. Exit code: 0 whole and signed, 2 not.

@@ -32,6 +32,13 @@ impl Verify {
         }
         let trust = trust.signed_only(true);
         for path in &self.bundles {
+            #[cfg(feature = "mcu")]
+            if let Some(bytes) = super::mcu::bundle_at(path) {
+                let (name, key) =
+                    super::mcu::verify(&bytes, &trust).or_else(|error| bail!("{}: {error}", path.display()))?;
+                out(format_args!("{}: bundle {name} is whole and signed by key {key}", path.display()));
+                continue;
+            }
             let (bundle, signed) = Bundle::open_trusted(path, &trust)?;
             let (name, digest) = (bundle.name(), bundle.digest());
             let Signed::By(key) = signed else { bail!("{}: not signed by a key that is trusted", path.display()) };

@@ -20,6 +20,15 @@ use crate::out::{err, printable};
 
 const JSON: &str = "application/json";
 
+/// Who answers in place of any agent, with `--device`.
+#[cfg(feature = "mcu")]
+pub(super) static BOARD: std::sync::OnceLock<husk_mcu_host::Proxy> = std::sync::OnceLock::new();
+
+#[cfg(feature = "mcu")]
+pub(super) fn of_board(error: anyhow::Error) -> Failure {
+    Failure::Other(format!("{error:#}"))
+}
+
 /// Where the agent is.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Connection {
@@ -100,8 +109,24 @@ impl Agent {
 
     /// Sends a request and gives what comes back, whatever it is.
     pub(crate) async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failure> {
+        #[cfg(feature = "mcu")]
+        if let Some(board) = BOARD.get() {
+            let (method, uri) = (request.method().clone(), request.uri().clone());
+            return board
+                .request(method.as_str(), uri.path(), |stream| self.send_over(stream, request))
+                .await
+                .map_err(of_board)?;
+        }
         let stream = UnixStream::connect(&self.socket).await;
         let stream = stream.map_err(|error| Failure::NoAgent { socket: self.socket.clone(), error })?;
+        self.send_over(stream, request).await
+    }
+
+    async fn send_over(
+        &self,
+        stream: UnixStream,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, Failure> {
         let lost = |error| Failure::Other(format!("the agent ended the connection: {error}"));
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(lost)?;
         tokio::spawn(connection.with_upgrades());

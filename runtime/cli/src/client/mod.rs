@@ -40,6 +40,8 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+#[cfg(feature = "mcu")]
+pub(crate) use self::duration::Span;
 use self::failure::Failure;
 
 /// What can be asked of an agent.
@@ -98,9 +100,26 @@ pub(crate) enum Verb {
 impl Verb {
     /// Does it; what goes wrong is told.
     pub(crate) fn run(self) -> ExitCode {
+        Self::finish(self.done())
+    }
+
+    /// The same with a microcontroller in place of the agent.
+    #[cfg(feature = "mcu")]
+    pub(crate) fn run_on(self, device: &husk_mcu_host::Address) -> ExitCode {
+        Self::finish(async {
+            let proxy = husk_mcu_host::Proxy::open(device).await.map_err(connection::of_board)?;
+            let proxy = connection::BOARD.get_or_init(|| proxy);
+            tokio::select! {
+                done = self.done() => done,
+                error = proxy.follow() => Err(connection::of_board(error)),
+            }
+        })
+    }
+
+    fn finish(work: impl Future<Output = Result<(), Failure>>) -> ExitCode {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let done = match runtime {
-            Ok(runtime) => runtime.block_on(self.done()),
+            Ok(runtime) => runtime.block_on(work),
             Err(error) => Err(Failure::from(error)),
         };
         let Err(failure) = done else { return ExitCode::SUCCESS };

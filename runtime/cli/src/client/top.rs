@@ -153,7 +153,12 @@ fn usage<'a>(usages: impl IntoIterator<Item = &'a Value>) -> [String; 2] {
         cpu += milli(&usage["cpu"]);
         memory += milli(&usage["memory"]);
     }
-    [format!("{cpu}m"), format!("{}Mi", memory / 1000 / MEBI)]
+    // All that a microcontroller has would be 0Mi.
+    let memory = match memory / 1000 {
+        bytes @ 1..MEBI => format!("{}Ki", (bytes + 1023) / 1024),
+        bytes => format!("{}Mi", bytes / MEBI),
+    };
+    [format!("{cpu}m"), memory]
 }
 
 fn share(used: &Value, of: &Value) -> String {

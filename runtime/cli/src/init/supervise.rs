@@ -127,8 +127,6 @@ impl<'a> Agent<'a> {
 
     fn start(&mut self) {
         let mut command = child::of_device(&["agent"], self.config);
-        // glibc would keep memory for each thread apart, which is speed for many processors and waste for few.
-        command.env("MALLOC_ARENA_MAX", "1");
         command.env("NOTIFY_SOCKET", NOTIFY).env("WATCHDOG_USEC", PATIENCE.as_micros().to_string());
         (self.started, self.heard) = (Instant::now(), Instant::now());
         match command.stderr(Stdio::piped()).spawn() {

@@ -4,7 +4,7 @@ mod adc;
 mod gpio;
 mod i2c;
 mod pwm;
-mod serial;
+pub(super) mod serial;
 mod spi;
 mod sysfs;
 

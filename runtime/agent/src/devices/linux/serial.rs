@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -20,15 +21,24 @@ struct Terminal(AsyncFd<OwnedFd>);
 
 pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
     let failed = about(&configuration.path);
+    let file = serial_port(&configuration.path, configuration.baud_rate).map_err(&failed)?;
+    Ok(Hardware::serial(Terminal(registered(file.into()).map_err(failed)?)))
+}
+
+/// Opens a serial port, which never blocks.
+///
+/// # Errors
+/// It is none, or can't have that speed.
+pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
     // A modem's lines are not waited for, and it doesn't become the agent's own terminal.
     let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
     let flags = i32::try_from(flags.bits()).unwrap_or_default();
-    let file = File::options().read(true).write(true).custom_flags(flags).open(&configuration.path).map_err(&failed)?;
-    set(&file, configuration.baud_rate).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidInput => failed(io::Error::other(format!("{} baud: {error}", configuration.baud_rate))),
-        _ => failed(error),
+    let file = File::options().read(true).write(true).custom_flags(flags).open(path)?;
+    set(&file, baud_rate).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => io::Error::other(format!("{baud_rate} baud: {error}")),
+        _ => error,
     })?;
-    Ok(Hardware::serial(Terminal(registered(file.into()).map_err(failed)?)))
+    Ok(file)
 }
 
 /// Eight bits, no parity, one stop bit, and nothing is made of what goes through.

@@ -104,7 +104,7 @@ impl Pull {
         let nobody_needs_it = async {
             let _ = unwanted.await;
         };
-        let done = tokio::task::spawn_blocking(move || self.run_until(nobody_needs_it, &mut |_| {})).await;
+        let done = crate::task::spawn_blocking(move || self.run_until(nobody_needs_it, &mut |_| {})).await;
         drop(wanted);
         done?
     }

@@ -1,0 +1,273 @@
+//! The start, and the loop.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use heapless::VecView;
+use husk_core::cpu::RunQueue;
+use husk_core::record::Interruption;
+use husk_core::spec::{PodMeta, PodSpec};
+use husk_core::{Input, Instant, Node, NodeConfig};
+use husk_mcu_wire::admission::Admission;
+use husk_mcu_wire::bundle::Bundle;
+use husk_mcu_wire::frame::Reader;
+use husk_mcu_wire::manifest::{self, MAX_PODS, Manifest};
+use husk_mcu_wire::message::{NodeEvent, Subject};
+use husk_mcu_wire::{Board, Ring};
+
+use crate::Hardware;
+use crate::engine::{self, Programs};
+use crate::heap::Heap;
+use crate::pods::{Container, Pod, Process, share};
+use crate::slots::{Course, Slots};
+use crate::state::Wear;
+
+/// Milliseconds for which it sleeps at most: the watchdog wants to be fed, and nothing else is in a hurry that has no timer.
+const NAP: u64 = 1000;
+
+/// The capacities of a board.
+pub struct Tables<const PODS: usize, const CONTAINERS: usize, const PROCESSES: usize, const BYTES: usize> {
+    pods: heapless::Vec<Pod, PODS>,
+    containers: heapless::Vec<Container, CONTAINERS>,
+    processes: heapless::Vec<Process, PROCESSES>,
+    bytes: [u8; BYTES],
+}
+
+impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C, R, B> {
+    /// Before the start.
+    pub const EMPTY: Self = Self {
+        pods: heapless::Vec::new(),
+        containers: heapless::Vec::new(),
+        processes: heapless::Vec::new(),
+        bytes: [0; B],
+    };
+
+    /// See [`run!`](crate::run).
+    pub fn run(
+        &'static mut self,
+        board: &'static Board,
+        hardware: Hardware<'_>,
+        heap: &'static mut [u8],
+        pool: &'static mut [u8],
+    ) -> ! {
+        let (scratch, events) = self.bytes.split_at_mut(board.record);
+        let Range { start, end } = heap.as_mut_ptr_range();
+        // SAFETY: it was given for ever.
+        let heap = unsafe { Heap::at(start as usize..end as usize) };
+        heap.within(|| {
+            let mut agent = Agent {
+                board,
+                hardware,
+                heap,
+                pool: pool.as_mut_ptr() as usize,
+                pods: &mut self.pods,
+                containers: &mut self.containers,
+                processes: &mut self.processes,
+                events: Ring::new(events),
+                scratch,
+                shown: None,
+                node: Node::new(NodeConfig {
+                    node_name: board.name.into(),
+                    event_series: board.events,
+                    ..NodeConfig::default()
+                }),
+                queue: RunQueue::default(),
+                manifest: None,
+                programs: Ok(&[]),
+                engine_heap: 0,
+                probe_room: 0,
+                fuel_per_second: 0,
+                slots: Slots::default(),
+                course: Course::Settled,
+                upload: None,
+                wear: Wear::default(),
+                booted: 0,
+                slept: 0,
+            };
+            agent.boot();
+            agent.work()
+        })
+    }
+}
+
+pub(crate) struct Agent<'a> {
+    pub(crate) board: &'static Board,
+    pub(crate) hardware: Hardware<'a>,
+    pub(crate) heap: &'static Heap,
+    /// Its address.
+    pool: usize,
+    pub(crate) pods: &'static mut VecView<Pod>,
+    pub(crate) containers: &'static mut VecView<Container>,
+    /// In the order in which they were asked for.
+    pub(crate) processes: &'static mut VecView<Process>,
+    pub(crate) events: Ring<'static>,
+    /// For a record on its way to or from the flash, and for an answer on its way over the line.
+    pub(crate) scratch: &'static mut [u8],
+    /// The answer that is there, and its length.
+    pub(crate) shown: Option<(Subject, usize)>,
+    pub(crate) node: Node,
+    /// Of containers, by their places, with a ticket.
+    pub(crate) queue: RunQueue<(u8, u8)>,
+    pub(crate) manifest: Option<Manifest<'static>>,
+    pub(crate) programs: Programs,
+    /// Bytes at the beginning of the pool that those have.
+    pub(crate) engine_heap: u32,
+    /// Its address.
+    pub(crate) probe_room: usize,
+    pub(crate) fuel_per_second: u32,
+    pub(crate) slots: Slots,
+    pub(crate) course: Course,
+    /// Bytes that were written of a bundle.
+    pub(crate) upload: Option<usize>,
+    pub(crate) wear: Wear,
+    /// The node's time when the clock began, in milliseconds.
+    pub(crate) booted: u64,
+    /// Milliseconds.
+    pub(crate) slept: u64,
+}
+
+impl Agent<'_> {
+    // What is done once, or has a big frame, is not inlined: the loop would keep its stack for ever.
+    #[inline(never)]
+    fn boot(&mut self) {
+        self.note(NodeEvent::Started(self.hardware.cause));
+        self.release_devices(u32::MAX);
+        let Some(bundle) = self.choose_bundle() else { return };
+        self.manifest = Some(bundle.manifest);
+        self.load(&bundle);
+        self.admit(&bundle.manifest);
+        self.restore(&bundle.manifest);
+    }
+
+    #[inline(never)]
+    fn load(&mut self, bundle: &Bundle<'static>) {
+        let end = self.pool + self.board.pool;
+        // SAFETY: the signature was verified. Nothing is allocated there afterwards, and admission gives away only what was not.
+        unsafe {
+            let heap = Heap::at(self.pool..end);
+            self.programs = engine::load(self.board, bundle, self.hardware.processor, heap);
+            self.engine_heap = heap.peak.get() as u32;
+        }
+        self.calibrate(
+            &bundle.manifest.calibration,
+            self.pool + Admission::new(self.board, self.engine_heap).end()..end,
+        );
+    }
+
+    #[inline(never)]
+    fn admit(&mut self, manifest: &Manifest<'static>) {
+        let (mut admission, pool) = (Admission::new(self.board, self.engine_heap), self.pool);
+        // SAFETY: admission gives each part of the pool once.
+        let ring =
+            |at: Range<usize>| Ring::new(unsafe { core::slice::from_raw_parts_mut((pool + at.start) as _, at.len()) });
+        // Admission has counted what is pushed here.
+        for (number, wanted) in manifest.pods.iter().take(MAX_PODS).enumerate() {
+            let (pod, first) = (self.pods.len(), self.containers.len());
+            let admitted = admission.admit(&wanted, &mut |spec, places| {
+                let (number, rooms) = ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
+                let (log, mailbox) = (ring(places.log), ring(places.mailbox));
+                let _ = self.containers.push(Container { pod, number, spec, rooms, log, mailbox, live: None });
+            });
+            if admitted.is_ok() {
+                let uid = manifest::uid(self.slots.generation, number).as_str().into();
+                let share = self.queue.add_pod(self.now(), share(wanted.cpu));
+                let _ = self.pods.push(Pod { number: number as u8, uid, share, revision: 0, is_unsaved: false });
+            }
+        }
+        self.probe_room = pool + admission.end();
+    }
+
+    /// Hands the pods to the core: by their records, and then those that have none (TERM-11).
+    #[inline(never)]
+    fn restore(&mut self, manifest: &Manifest<'_>) {
+        let mut pods: Vec<usize> = (0..self.pods.len()).collect();
+        pods.retain(|pod| !self.slots.is_deleted(self.pods[*pod].number));
+        let records: Vec<_> = pods.iter().filter_map(|pod| self.read_record(*pod)).collect();
+        // Time goes on from the last that is known (RESTART-12).
+        self.booted = records.iter().map(|record| millis(record.saved_at())).max().unwrap_or(0);
+        for record in records {
+            self.tell(Input::Restored { record, after: Interruption::Reboot });
+        }
+        for pod in pods {
+            self.carry_out();
+            self.create(pod, manifest);
+        }
+    }
+
+    #[inline(never)]
+    fn create(&mut self, pod: usize, manifest: &Manifest<'_>) {
+        let Pod { number, uid, .. } = &self.pods[pod];
+        let is_new = self.node.status(uid).is_none() && !self.slots.is_deleted(*number);
+        let wanted = manifest.pods.iter().nth((*number).into()).filter(|_| is_new);
+        if let Some(Ok((meta, spec))) = wanted.map(|pod| postcard::from_bytes::<(PodMeta, Box<PodSpec>)>(pod.spec)) {
+            self.tell(Input::Applied { meta: PodMeta { uid: (*uid.0).into(), ..meta }, spec });
+        }
+    }
+
+    #[inline(never)]
+    fn work(&mut self) -> ! {
+        let (mut reader, mut deaf_until) = (Reader::default(), 0);
+        loop {
+            self.hardware.watchdog.feed();
+            if self.hardware.clock.now() >= deaf_until {
+                // Guests get as much time as an answer has taken, if they want it.
+                deaf_until = self.listen(&mut reader) + self.hardware.clock.now();
+            }
+            let now = self.now();
+            if self.node.next_wake().is_some_and(|due| due <= now) {
+                self.node.advance(now);
+            }
+            let waited_for = self.tend_processes();
+            let has_ordered = self.carry_out();
+            self.save_records();
+            self.steer();
+            if !self.give_turn() && !has_ordered {
+                deaf_until = 0;
+                self.sleep([waited_for, self.node.next_wake(), self.queue.next_wake()].into_iter().flatten().min());
+            }
+        }
+    }
+
+    fn sleep(&mut self, until: Option<Instant>) {
+        let clock = &mut self.hardware.clock;
+        let before = clock.now();
+        clock.sleep_until(until.map_or(u64::MAX, millis).saturating_sub(self.booted).min(before + NAP));
+        self.slept += clock.now() - before;
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        Instant::from_millis(self.booted + self.hardware.clock.now())
+    }
+
+    #[inline(never)]
+    pub(crate) fn tell(&mut self, input: Input) {
+        // None of these is ever told. That it is said here, at the only call, lets the compiler leave out what the core does about them.
+        use Input::*;
+        let now = self.now();
+        match input {
+            ResourcesUpdated { .. }
+            | ResourcesFailed { .. }
+            | Evict { .. }
+            | LimitExceeded { .. }
+            | NodeChanged { .. }
+            | Pressure { .. }
+            | Shutdown { .. }
+            | GroupApplied { .. }
+            | GroupRemoved { .. } => core::mem::forget(input),
+            _ => self.node.handle(now, input),
+        }
+    }
+
+    /// With the time since the start.
+    pub(crate) fn note(&mut self, event: NodeEvent) {
+        if let Ok(bytes) = postcard::to_slice(&(self.hardware.clock.now(), event), &mut [0; 32]) {
+            self.events.push(bytes);
+        }
+    }
+}
+
+/// Rounded up: a sleep must not end before its time.
+pub(crate) fn millis(instant: Instant) -> u64 {
+    instant.as_nanos().div_ceil(1_000_000)
+}

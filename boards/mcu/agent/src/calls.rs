@@ -1,0 +1,167 @@
+//! What guests ask of the node. None of it blocks: a call that has to wait is looked at again at every round of the loop.
+
+use alloc::string::String;
+use core::time::Duration;
+
+use husk_core::Instant;
+use husk_core::io::{Outcome, Trap};
+use husk_mcu_wire::call::Call;
+use husk_mcu_wire::message::Line;
+
+use crate::agent::{Agent, millis};
+use crate::devices;
+use crate::instance::{Asked, Ended};
+use crate::memory::{BadAddress, Memory};
+use crate::pods::Role;
+
+/// Most bytes of output that are taken at a time.
+const PIECE: usize = 96;
+/// Most bytes of a message.
+const MESSAGE: u32 = 64;
+
+/// Errors of WASI.
+const BADF: i32 = 8;
+const NOTSUP: i32 = 58;
+/// Errors of `husk:mailbox`.
+const EMPTY: i32 = -1;
+const NOBODY: i32 = -2;
+const FULL: i32 = -3;
+const TOO_LONG: i32 = -4;
+
+/// What has become of a call.
+pub(crate) enum Served {
+    Answered(i32),
+    /// Until then at most.
+    Waits(Option<Instant>),
+    Ended(Ended),
+}
+
+impl Agent<'_> {
+    /// The call that a process waits for.
+    pub(crate) fn serve(&mut self, process: usize) -> Served {
+        self.try_to_serve(process).unwrap_or_else(|BadAddress| {
+            Served::Ended((Outcome::Trap(Trap::Fault), "it gave the node an address outside its memory".into()))
+        })
+    }
+
+    fn try_to_serve(&mut self, process: usize) -> Result<Served, BadAddress> {
+        let now = self.now();
+        let process = &mut self.processes[process];
+        let container = &mut self.containers[process.container];
+        let asked = process.instance.as_ref().and_then(|instance| instance.shared.asked);
+        let (Some(instance), Some(live), Some(asked)) = (&mut process.instance, &mut container.live, asked) else {
+            return Ok(Served::Waits(None));
+        };
+        let Asked { call, arguments: [a, b, c, d], wide } = asked;
+        let (mut memory, is_main) = (instance.memory(), process.role == Role::Main);
+        let or_in_time =
+            |answer| match u64::try_from(wide).ok().map(|ms| after(process.paused, Duration::from_millis(ms))) {
+                Some(due) if due <= now => Served::Answered(answer),
+                until => Served::Waits(until),
+            };
+        Ok(Served::Answered(match call {
+            Call::ArgsSizes => sizes(&mut memory, process.command.arguments, a, b)?,
+            Call::Args => strings(&mut memory, process.command.arguments, a, b)?,
+            Call::EnvironSizes => sizes(&mut memory, container.spec.env, a, b)?,
+            Call::Environ => strings(&mut memory, container.spec.env, a, b)?,
+            Call::Time => memory.put(c, &now.as_nanos().to_le_bytes()).map(|()| 0)?,
+            Call::Write if !matches!(a, 1 | 2) => BADF,
+            Call::Write => {
+                let text = piece(&mut memory, b, c)?;
+                let line = Line { time: millis(now), attempt: live.instance.attempt, text: &text };
+                if let (true, Ok(bytes)) =
+                    (is_main && !text.is_empty(), postcard::to_slice(&line, &mut [0; PIECE + 16]))
+                {
+                    container.log.push(bytes);
+                }
+                memory.put(d, &(text.len() as u32).to_le_bytes()).map(|()| 0)?
+            }
+            Call::Poll => return sleep(&mut memory, asked.arguments, process.paused, now),
+            Call::Yield => 0,
+            Call::Exit => return Ok(Served::Ended((Outcome::Code(a.cast_signed()), String::new()))),
+            Call::SignalNext | Call::SignalWait => match live.signal.take_if(|_| is_main) {
+                Some(signal) => signal,
+                None => return Ok(or_in_time(0)),
+            },
+            Call::Ready => {
+                live.is_ready = a != 0;
+                0
+            }
+            Call::Send if d > MESSAGE => TOO_LONG,
+            Call::Send => {
+                let (pod, name) = (container.pod, &*memory.bytes(a, b)?);
+                let mut readers = self.containers.iter_mut().filter(|other| other.pod == pod && other.spec.has_mailbox);
+                let Some(to) = readers.find(|other| other.spec.name.as_bytes() == name) else {
+                    return Ok(Served::Answered(NOBODY));
+                };
+                if to.mailbox.offer(memory.bytes(c, d)?) { 0 } else { FULL }
+            }
+            Call::Receive => match container.mailbox.first() {
+                None if is_main && live.signal.is_some() => EMPTY,
+                None => return Ok(or_in_time(EMPTY)),
+                Some(message) if message.len() > b as usize => TOO_LONG,
+                Some(message) => {
+                    let length = memory.put(a, message).map(|()| message.len() as i32)?;
+                    container.mailbox.pop();
+                    length
+                }
+            },
+            Call::Device(call) => {
+                let (share, claims) = (live.share, container.spec.devices);
+                let all = self.board.devices.iter().copied().zip(&mut *self.hardware.devices).enumerate();
+                let claimed = all.filter(|(at, _)| claims >> at & 1 == 1).map(|(_, device)| device);
+                let answer = devices::serve(claimed, call, asked.arguments, &mut memory)?;
+                // The processor waits for a bus.
+                self.queue.spend(self.now(), share, self.now() - now);
+                answer
+            }
+        }))
+    }
+}
+
+/// The clock counts milliseconds, of which the present one may be nearly over: a wait must not end before its time.
+fn after(begun: Instant, wait: Duration) -> Instant {
+    if wait.is_zero() { begun } else { begun + wait + Duration::from_millis(1) }
+}
+
+fn sizes(memory: &mut Memory<'_>, strings: &[u8], count: u32, size: u32) -> Result<i32, BadAddress> {
+    memory.put(count, &(strings.iter().filter(|byte| **byte == 0).count() as u32).to_le_bytes())?;
+    memory.put(size, &(strings.len() as u32).to_le_bytes()).map(|()| 0)
+}
+
+fn strings(memory: &mut Memory<'_>, strings: &[u8], mut pointer: u32, mut at: u32) -> Result<i32, BadAddress> {
+    for string in strings.split_inclusive(|byte| *byte == 0) {
+        memory.put(at, string)?;
+        memory.put(pointer, &at.to_le_bytes())?;
+        (pointer, at) = (pointer + 4, at + string.len() as u32);
+    }
+    Ok(0)
+}
+
+/// What is taken of a write: no more than a line, and the guest comes again with the rest.
+fn piece(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::Vec<u8, PIECE>, BadAddress> {
+    let mut text = heapless::Vec::new();
+    for index in 0..count.min(16) {
+        let [at, length] = memory.record(buffers, index)?;
+        if memory.bytes(at, length)?.iter().any(|byte| text.push(*byte).is_err() || *byte == b'\n') {
+            break;
+        }
+    }
+    Ok(text)
+}
+
+/// `poll_oneoff` for one clock, which is all that there is to wait for.
+fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], begun: Instant, now: Instant) -> Result<Served, BadAddress> {
+    let [subscription, event, count, done] = arguments;
+    let [data_low, data_high, tag, _, _, _, low, high, _, _, flags, _] = memory.record(subscription, 0)?;
+    if count != 1 || tag as u8 != 0 {
+        return Ok(Served::Answered(NOTSUP));
+    }
+    let nanos = u64::from(high) << 32 | u64::from(low);
+    let due = if flags & 1 == 1 { Instant::from_nanos(nanos) } else { after(begun, Duration::from_nanos(nanos)) };
+    if now < due {
+        return Ok(Served::Waits(Some(due)));
+    }
+    memory.put(event, [data_low, data_high, 0, 0, 0, 0, 0, 0].map(u32::to_le_bytes).as_flattened())?;
+    memory.put(done, &1_u32.to_le_bytes()).map(|()| Served::Answered(0))
+}

@@ -1,0 +1,133 @@
+//! Pins and buses: `husk:devices` as `husk-devices.h` has it, over embedded-hal (RES-14).
+
+use core::convert::Infallible;
+
+use embedded_hal::digital::{InputPin, StatefulOutputPin};
+use embedded_hal::i2c::{Error as _, ErrorKind, I2c, NoAcknowledgeSource, Operation};
+use husk_mcu_wire::call::DeviceCall;
+
+use crate::agent::Agent;
+use crate::memory::{BadAddress, Memory};
+
+/// Most steps and bytes of a transaction: nobody else runs meanwhile, for 12 ms at 100 kHz.
+const STEPS: usize = 4;
+const BYTES: usize = 128;
+
+const NOT_CLAIMED: i32 = -1;
+const WRONG_DIRECTION: i32 = -2;
+const INVALID: i32 = -3;
+const NO_EDGES: i32 = -4;
+const TOO_LONG: i32 = -7;
+
+/// What a container can claim.
+pub enum Device<'a> {
+    /// A pin that is driven, and low while nobody has it.
+    Output(&'a mut dyn StatefulOutputPin<Error = Infallible>),
+    /// A pin that is looked at.
+    Input(&'a mut dyn InputPin<Error = Infallible>),
+    /// A bus.
+    I2c(&'a mut dyn Bus),
+}
+
+/// Any [`I2c`], whatever its errors are.
+pub trait Bus {
+    /// As [`I2c::transaction`].
+    fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind>;
+}
+
+impl<T: I2c> Bus for T {
+    fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind> {
+        self.transaction(address, operations).map_err(|error| error.kind())
+    }
+}
+
+impl Agent<'_> {
+    /// Brings those whose bits are set into their safe state.
+    pub(crate) fn release_devices(&mut self, claims: u32) {
+        for (at, device) in self.hardware.devices.iter_mut().enumerate() {
+            if let (1, Device::Output(pin)) = (claims >> at & 1, device) {
+                let Ok(()) = pin.set_low();
+            }
+        }
+    }
+}
+
+/// A call of a container that claims these devices. A handle is a place among them.
+pub(crate) fn serve<'a, 'b: 'a>(
+    mut claimed: impl Iterator<Item = (&'static str, &'a mut Device<'b>)>,
+    call: DeviceCall,
+    [a, b, c, d]: [u32; 4],
+    memory: &mut Memory<'_>,
+) -> Result<i32, BadAddress> {
+    let level = |Ok(is_high): Result<bool, Infallible>| i32::from(is_high);
+    Ok(match call {
+        DeviceCall::Names => {
+            let mut room = memory.bytes(a, b)?.iter_mut();
+            let text = claimed.flat_map(|(name, _)| name.bytes().chain(*b"\n"));
+            text.inspect(|byte| room.next().into_iter().for_each(|place| *place = *byte)).count() as i32
+        }
+        DeviceCall::Open => {
+            let wanted = &*memory.bytes(b, c)?;
+            let is_wanted = |name: &str| name.as_bytes().strip_suffix(wanted).is_some_and(|rest| rest.ends_with(b"/"));
+            match (a, claimed.enumerate().find_map(|(at, (name, device))| is_wanted(name).then_some((at, device)))) {
+                (0, Some((at, Device::Output(_))))
+                | (1, Some((at, Device::Input(_))))
+                | (2, Some((at, Device::I2c(_)))) => at as i32,
+                (0, Some((_, Device::Input(_)))) | (1, Some((_, Device::Output(_)))) => WRONG_DIRECTION,
+                _ => NOT_CLAIMED,
+            }
+        }
+        _ => match (call, claimed.nth(a as usize).map(|(_, device)| device)) {
+            (DeviceCall::Close, Some(_)) => 0,
+            (DeviceCall::GpioGet, Some(Device::Output(pin))) => level(pin.is_set_high()),
+            (DeviceCall::GpioGet, Some(Device::Input(pin))) => level(pin.is_high()),
+            (DeviceCall::GpioSet, Some(Device::Output(pin))) => level(pin.set_state((b != 0).into()).map(|()| false)),
+            (DeviceCall::GpioEdge, Some(Device::Input(_))) => NO_EDGES,
+            (DeviceCall::I2cTransaction, Some(Device::I2c(bus))) if b < 128 => transact(*bus, b as u8, c, d, memory)?,
+            _ => INVALID,
+        },
+    })
+}
+
+/// Through a buffer, for a guest's steps may overlap.
+fn transact(
+    bus: &mut dyn Bus,
+    address: u8,
+    steps: u32,
+    count: u32,
+    memory: &mut Memory<'_>,
+) -> Result<i32, BadAddress> {
+    let mut rest = &mut [0; BYTES][..];
+    let (mut operations, mut places) = (heapless::Vec::<_, STEPS>::new(), [0; STEPS]);
+    for index in 0..count {
+        let [what, at, length] = memory.record(steps, index)?;
+        let Some(bytes) = rest.split_off_mut(..length as usize) else { return Ok(TOO_LONG) };
+        bytes.copy_from_slice(memory.bytes(at, length)?);
+        let operation = match (what, length) {
+            (0, 1..) => Operation::Read(bytes),
+            (1, _) => Operation::Write(bytes),
+            _ => return Ok(INVALID),
+        };
+        if operations.push(operation).is_err() {
+            return Ok(TOO_LONG);
+        }
+        places[index as usize] = at;
+    }
+    if let Err(error) = bus.transact(address, &mut operations) {
+        return Ok(match error {
+            ErrorKind::Bus => -10,
+            ErrorKind::ArbitrationLoss => -11,
+            ErrorKind::NoAcknowledge(NoAcknowledgeSource::Address) => -12,
+            ErrorKind::NoAcknowledge(NoAcknowledgeSource::Data) => -13,
+            ErrorKind::NoAcknowledge(NoAcknowledgeSource::Unknown) => -14,
+            ErrorKind::Overrun => -15,
+            _ => -19,
+        });
+    }
+    for (operation, at) in operations.iter().zip(places) {
+        if let Operation::Read(bytes) = operation {
+            memory.put(at, bytes)?;
+        }
+    }
+    Ok(0)
+}

@@ -1,0 +1,75 @@
+//! wasmtime, and the modules of a bundle: loaded once, where they are in flash, and kept until the board is reset.
+
+use alloc::boxed::Box;
+use alloc::string::ToString as _;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use husk_mcu_wire::Board;
+use husk_mcu_wire::bundle::Bundle;
+use husk_mcu_wire::call::Call;
+use wasmtime::{Config, Engine, ExternType, InstancePre, Linker, Module, WasmFeatures};
+
+use crate::Processor;
+use crate::heap::Heap;
+use crate::instance::{self, InRoom};
+
+/// A module with its imports.
+pub(crate) type Program = InstancePre<InRoom>;
+
+/// Those of a bundle, or why there are none.
+pub(crate) type Programs = Result<&'static [Program], &'static str>;
+
+/// Loads them.
+///
+/// # Safety
+/// The bundle is trusted, for its code is not checked.
+pub(crate) unsafe fn load(
+    board: &Board,
+    bundle: &Bundle<'static>,
+    processor: &dyn Processor,
+    heap: &'static Heap,
+) -> Programs {
+    let mut loaded = Err("the engine has too little memory for the modules of the bundle");
+    // SAFETY: the caller's; and nothing leads into the heap unless all was done.
+    let _ = unsafe {
+        let mut work = || loaded = programs(board, bundle).map_err(|error| &*error.root_cause().to_string().leak());
+        heap.within(|| processor.attempt(None, &mut work))
+    };
+    loaded
+}
+
+unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<&'static [Program]> {
+    let engine = engine(board)?;
+    let mut programs = Vec::with_capacity(bundle.manifest.modules.iter().count());
+    for module in bundle.manifest.modules.iter() {
+        // SAFETY: the caller's.
+        let module = unsafe { Module::deserialize_raw(&engine, bundle.code(module).unwrap_or_default().into())? };
+        // One for each, so that the next module has the room that it leaves.
+        let mut linker = Linker::new(&engine);
+        linker.allow_shadowing(true);
+        for import in module.imports() {
+            let Some((call, _)) = Call::named(import.module(), import.name()) else { continue };
+            if let ExternType::Func(ty) = import.ty() {
+                linker.func_new_async(import.module(), import.name(), ty, move |caller, arguments, results| {
+                    Box::new(instance::ask(call, caller, arguments, results))
+                })?;
+            }
+        }
+        programs.push(linker.instantiate_pre(&module)?);
+    }
+    Ok(programs.leak())
+}
+
+/// As `husk-mcu-host` compiles for it; code that was compiled otherwise is refused.
+#[inline(never)]
+fn engine(board: &Board) -> wasmtime::Result<Engine> {
+    let mut config = Config::new();
+    config.consume_fuel(true).wasm_custom_page_sizes(true);
+    config.wasm_features(WasmFeatures::SIMD | WasmFeatures::RELAXED_SIMD, false);
+    config.signals_based_traps(false).memory_init_cow(false);
+    config.memory_reservation(0).memory_guard_size(0).memory_reservation_for_growth(0);
+    config.debug_symbols(false).wasm_backtrace_max_frames(None).max_wasm_stack(board.wasm_stack);
+    config.with_host_memory(Arc::new(InRoom)).with_host_stack(Arc::new(InRoom));
+    Engine::new(&config)
+}

@@ -1,0 +1,301 @@
+//! An instance of a module, on a fiber, in its room.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use core::mem::ManuallyDrop;
+use core::ops::Range;
+use core::pin::Pin;
+use core::ptr::null_mut;
+use core::sync::atomic::{AtomicPtr, Ordering::Relaxed};
+use core::task::{Context, Poll, Waker};
+
+use husk_core::io::{Outcome, Trap};
+use husk_mcu_wire::admission::{GUARD, Room};
+use husk_mcu_wire::call::Call;
+use husk_mcu_wire::message::Cause;
+use wasmtime::{
+    Caller, LinearMemory, MemoryCreator, MemoryType, ResourceLimiter, StackCreator, StackMemory, Store, Val,
+};
+
+use crate::Processor;
+use crate::engine::Program;
+use crate::heap::Heap;
+use crate::memory::Memory;
+
+/// What the guard is filled with, for processors that can't forbid it.
+const CANARY: u32 = 0x6875_736b;
+
+/// How an instance has ended, and in words if it wasn't by itself.
+pub(crate) type Ended = (Outcome, String);
+
+/// What a guest asks of the node.
+#[derive(Clone, Copy)]
+pub(crate) struct Asked {
+    pub(crate) call: Call,
+    pub(crate) arguments: [u32; 4],
+    /// The one among them that has 64 bits.
+    pub(crate) wide: i64,
+}
+
+/// All that both the agent and what runs in the room can reach.
+#[derive(Default)]
+pub(crate) struct Shared {
+    room: Room,
+    /// Bytes of the linear memory.
+    pub(crate) size: usize,
+    /// What that was not allowed to grow to.
+    refused: Option<usize>,
+    /// What it waits for.
+    pub(crate) asked: Option<Asked>,
+    /// What it gets when it goes on.
+    pub(crate) answer: i32,
+    /// What it had left when it last asked for something.
+    fuel: u64,
+}
+
+/// The exit code, or the trap; no trap where the engine says something else.
+type Life = Pin<Box<dyn Future<Output = Result<i32, Option<wasmtime::Trap>>>>>;
+
+/// An instance. It has to be [ended](Self::end).
+pub(crate) struct Instance {
+    pub(crate) shared: Shared,
+    heap: &'static Heap,
+    /// None once it was given up.
+    life: Option<ManuallyDrop<Life>>,
+    /// What it has left, as far as it was charged.
+    fuel: u64,
+    slice: u32,
+}
+
+impl Instance {
+    /// One that will call a function, with so much fuel in slices of so much. Nothing runs yet.
+    ///
+    /// # Safety
+    /// The room is nobody else's until it is ended.
+    pub(crate) unsafe fn new(
+        processor: &dyn Processor,
+        (program, function): (&'static Program, &'static str),
+        room: Room,
+        (fuel, slice): (u64, u32),
+    ) -> Self {
+        // SAFETY: the caller's. Nothing is left of who had the memory before.
+        let heap = unsafe {
+            (room.memory.start as *mut u8).write_bytes(0, room.memory.len());
+            guard(&room).write([CANARY; _]);
+            Heap::at(room.heap.clone())
+        };
+        let mut instance = Self { shared: Shared { room, ..Shared::default() }, heap, life: None, fuel, slice };
+        // If it fails there is no life, which the first slice finds.
+        let _ = instance.enter(processor, &mut |life| {
+            *life = Some(ManuallyDrop::new(Box::pin(async move {
+                live(program, function, fuel, slice).await.map_err(|error| error.downcast_ref().copied())
+            })));
+        });
+        instance
+    }
+
+    /// Lets it run until it asks for something or a slice is over, and says how much fuel that took.
+    pub(crate) fn run(&mut self, processor: &dyn Processor) -> Result<u64, Ended> {
+        let mut polled = Poll::Ready(Err(None));
+        let entered = self.enter(processor, &mut |life| {
+            if let Some(life) = life {
+                polled = life.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            }
+        });
+        let limit = self.shared.room.memory.len();
+        let (trap, words) = match (entered, polled, self.shared.refused) {
+            (Ok(()), Poll::Pending, _) => return Ok(self.burnt()),
+            (Ok(()), Poll::Ready(Ok(code)), _) => return Err((Outcome::Code(code), String::new())),
+            (Err(Cause::StackOverflow), ..) => (Trap::Fault, "the stack of its fiber has overflowed".into()),
+            (.., Some(wanted)) => {
+                (Trap::OutOfMemory, format!("it wants {wanted} bytes of memory and may have {limit}"))
+            }
+            _ if self.heap.ran_out.get() => (Trap::OutOfMemory, "the engine has no more memory for it".into()),
+            (Err(cause), ..) => (Trap::Fault, cause.to_string()),
+            (_, Poll::Ready(Err(Some(trap))), _) => (kind_of(trap), trap.to_string()),
+            _ => (Trap::Unreachable, "the engine can't run it".into()),
+        };
+        Err((Outcome::Trap(trap), words))
+    }
+
+    /// Since this was last asked. The store tells only when the guest calls; a guest that was stopped is taken to have burnt a
+    /// slice, and the difference is made up for at its next call.
+    fn burnt(&mut self) -> u64 {
+        let left = match self.shared.asked {
+            Some(_) => self.shared.fuel.min(self.fuel),
+            None => self.fuel.saturating_sub(self.slice.into()),
+        };
+        core::mem::replace(&mut self.fuel, left) - left
+    }
+
+    /// Ends it wherever it is.
+    pub(crate) fn end(mut self, processor: &dyn Processor) {
+        let _ = self.enter(processor, &mut |life| drop(life.take().map(ManuallyDrop::into_inner)));
+    }
+
+    pub(crate) fn memory(&mut self) -> Memory<'_> {
+        // SAFETY: it is in its room, and the guest doesn't run while this is borrowed.
+        Memory(unsafe { core::slice::from_raw_parts_mut(self.shared.room.memory.start as *mut u8, self.shared.size) })
+    }
+
+    fn enter(
+        &mut self,
+        processor: &dyn Processor,
+        work: &mut dyn FnMut(&mut Option<ManuallyDrop<Life>>),
+    ) -> Result<(), Cause> {
+        let guard = guard(&self.shared.room);
+        RUNNING.store(&raw mut self.shared, Relaxed);
+        // SAFETY: all that it touches is in the room, and `life`, the only way there, is forgotten after an error.
+        let done =
+            self.heap.within(|| unsafe { processor.attempt(Some(guard as usize), &mut || work(&mut self.life)) });
+        // SAFETY: it is in its room.
+        let is_whole = unsafe { &*guard }.iter().all(|word| *word == CANARY);
+        let done = if is_whole { done } else { Err(Cause::StackOverflow) };
+        if done.is_err() {
+            self.life = None;
+            TLS.iter().for_each(|slot| slot.store(null_mut(), Relaxed));
+        }
+        done
+    }
+}
+
+fn guard(room: &Room) -> *mut [u32; GUARD / 4] {
+    room.heap.end as *mut _
+}
+
+/// As on gateways (STATE-07).
+fn kind_of(trap: wasmtime::Trap) -> Trap {
+    use wasmtime::Trap::*;
+    match trap {
+        IntegerOverflow | IntegerDivisionByZero | BadConversionToInteger => Trap::Arithmetic,
+        StackOverflow | MemoryOutOfBounds | TableOutOfBounds | IndirectCallToNull | BadSignature => Trap::Fault,
+        OutOfFuel => Trap::OutOfFuel,
+        _ => Trap::Unreachable,
+    }
+}
+
+// What follows runs in the room.
+
+async fn live(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmtime::Result<i32> {
+    let mut store = Store::try_new(program.module().engine(), InRoom)?;
+    store.limiter(|limiter| limiter);
+    store.set_fuel(fuel)?;
+    store.fuel_async_yield_interval(Some(slice.into()))?;
+    let instance = program.instantiate_async(&mut store).await?;
+    let function = instance.get_func(&mut store, function).ok_or(wasmtime::Trap::BadSignature)?;
+    let (mut code, results) = ([Val::I32(0)], function.ty(&store).results().len());
+    function.call_async(&mut store, &[], &mut code[..results]).await?;
+    Ok(code[0].i32().unwrap_or_default())
+}
+
+/// Every import.
+pub(crate) async fn ask(
+    call: Call,
+    caller: Caller<'_, InRoom>,
+    given: &[Val],
+    results: &mut [Val],
+) -> wasmtime::Result<()> {
+    let arguments = core::array::from_fn(|at| given.get(at).and_then(Val::i32).unwrap_or_default().cast_unsigned());
+    let (wide, fuel) = (given.iter().find_map(Val::i64).unwrap_or_default(), caller.get_fuel()?);
+    shared(|shared| (shared.asked, shared.fuel) = (Some(Asked { call, arguments, wide }), fuel));
+    embassy_futures::yield_now().await;
+    results.fill(Val::I32(shared(|shared| shared.answer)));
+    Ok(())
+}
+
+static RUNNING: AtomicPtr<Shared> = AtomicPtr::new(null_mut());
+
+fn shared<T>(look: impl FnOnce(&mut Shared) -> T) -> T {
+    // SAFETY: this is called only within `enter`, which has set it and leaves it alone.
+    look(unsafe { &mut *RUNNING.load(Relaxed) })
+}
+
+/// Memory and stack of whoever runs, as wasmtime asks for them. An instance has one memory, and one fiber at a time.
+pub(crate) struct InRoom;
+
+impl ResourceLimiter for InRoom {
+    fn memory_growing(&mut self, _: usize, wanted: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
+        // Beyond what the module itself allows it is told so, as WebAssembly has it.
+        let is_allowed = maximum.is_none_or(|maximum| wanted <= maximum);
+        if is_allowed && wanted > self.byte_capacity() {
+            shared(|shared| shared.refused = Some(wanted));
+            return Err(wasmtime::Trap::AllocationTooLarge.into());
+        }
+        Ok(is_allowed)
+    }
+
+    fn table_growing(&mut self, _: usize, _: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        Ok(true)
+    }
+}
+
+// SAFETY: the room's memory is zeroed and never moves, and the limiter is asked before each size.
+unsafe impl MemoryCreator for InRoom {
+    fn new_memory(
+        &self,
+        _: MemoryType,
+        size: usize,
+        _: Option<usize>,
+        _: Option<usize>,
+        _: usize,
+    ) -> Result<Box<dyn LinearMemory>, String> {
+        shared(|shared| shared.size = size);
+        Ok(Box::new(Self))
+    }
+}
+
+// SAFETY: the same.
+unsafe impl LinearMemory for InRoom {
+    fn byte_size(&self) -> usize {
+        shared(|shared| shared.size)
+    }
+
+    fn byte_capacity(&self) -> usize {
+        shared(|shared| shared.room.memory.len())
+    }
+
+    fn grow_to(&mut self, size: usize) -> wasmtime::Result<()> {
+        shared(|shared| shared.size = size);
+        Ok(())
+    }
+
+    fn as_ptr(&self) -> *mut u8 {
+        shared(|shared| shared.room.memory.start as *mut u8)
+    }
+}
+
+// SAFETY: the room's stack is aligned, and used by nobody else.
+unsafe impl StackCreator for InRoom {
+    fn new_stack(&self, _: usize, _: bool) -> wasmtime::Result<Box<dyn StackMemory>> {
+        Ok(Box::new(Self))
+    }
+}
+
+// SAFETY: the same.
+unsafe impl StackMemory for InRoom {
+    fn top(&self) -> *mut u8 {
+        self.range().end as *mut u8
+    }
+
+    fn range(&self) -> Range<usize> {
+        shared(|shared| shared.room.stack.clone())
+    }
+
+    fn guard_range(&self) -> Range<*mut u8> {
+        shared(|shared| guard(&shared.room).cast()..shared.room.stack.start as *mut u8)
+    }
+}
+
+/// What wasmtime has for each thread.
+static TLS: [AtomicPtr<u8>; 2] = [const { AtomicPtr::new(null_mut()) }; 2];
+
+#[unsafe(no_mangle)]
+extern "C" fn wasmtime_tls_get(slot: usize) -> *mut u8 {
+    TLS[slot].load(Relaxed)
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn wasmtime_tls_set(slot: usize, value: *mut u8) {
+    TLS[slot].store(value, Relaxed);
+}

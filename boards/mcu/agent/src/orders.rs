@@ -1,0 +1,163 @@
+//! What the core orders, carried out; and what it is told of the end of processes.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use husk_core::io::{InstanceRef, Outcome, ProbeOutcome, Urgency};
+use husk_core::{Action, Input, signal};
+use husk_mcu_wire::admission::Room;
+use husk_mcu_wire::manifest::Command;
+use husk_mcu_wire::message::NodeEvent;
+
+use crate::agent::Agent;
+use crate::instance::Ended;
+use crate::pods::{Live, Process, Role, share};
+
+const KILL: i32 = 9;
+const TERM: i32 = 15;
+/// Those that `husk:lifecycle` has a name for; others arrive as TERM.
+const NAMED: [i32; 6] = [1, 2, 3, 10, 12, 28];
+
+impl Agent<'_> {
+    /// All that is ordered; says whether there was anything.
+    #[inline(never)]
+    pub(crate) fn carry_out(&mut self) -> bool {
+        let mut any = false;
+        while let Some(action) = self.node.poll_action() {
+            any = true;
+            self.obey(action);
+        }
+        any
+    }
+
+    /// None if it is about somebody who is no more.
+    fn obey(&mut self, action: Action) -> Option<()> {
+        let pod = self.pods.iter_mut().find(|pod| pod.uid == *action.pod())?;
+        match action {
+            Action::StatusChanged { .. } | Action::Record { .. } | Action::Gone { .. } => {
+                pod.revision = pod.revision.wrapping_add(1);
+            }
+            // What is calm is found out again, and worth no wear.
+            Action::Persist { urgency, .. } => pod.is_unsaved |= urgency == Urgency::Soon,
+            Action::Forget { .. } => {
+                let number = pod.number;
+                self.forget(number);
+            }
+            // Its rooms and its code are there since its admission.
+            Action::SetUp { pod, attempt } => self.tell(Input::SandboxReady { pod, attempt, ips: Vec::new() }),
+            Action::Teardown { pod, attempt } => self.tell(Input::TornDown { pod, attempt }),
+            Action::PullImage { instance } => {
+                self.tell(Input::ImageReady { instance, image_id: String::new(), pulled: None })
+            }
+            // The core knows of no resources here.
+            Action::UpdateResources { .. } => {}
+            Action::Start { instance } => self.start(instance)?,
+            Action::Signal { instance, signal } => self.signal(self.running(&instance)?, signal::number(&signal)?)?,
+            Action::Kill { instance } => self.signal(self.running(&instance)?, KILL)?,
+            Action::RunProbe { instance, kind, run, timeout } => {
+                let (at, role) = (self.running(&instance)?, Role::Probe { kind, run, timeout });
+                let container = &self.containers[at];
+                match container.spec.probes.iter().find(|probe| probe.0 == kind as u8)?.1 {
+                    Some(command) => self.spawn(at, role, command, self.probe_room),
+                    None if container.live.as_ref()?.is_ready => self.report(at, role, Ok(())),
+                    None => self.report(at, role, Err("it doesn't say that it is ready")),
+                }
+            }
+            Action::RunHook { instance, hook } => {
+                let at = self.running(&instance)?;
+                let (_, command) = self.containers[at].spec.hooks.iter().find(|known| known.0 == hook as u8)?;
+                self.spawn(at, Role::Hook(hook), command, self.containers[at].rooms.1);
+            }
+            Action::CancelHook { instance, hook } => {
+                let wanted = (self.running(&instance)?, Role::Hook(hook));
+                self.remove(self.processes.iter().position(|process| (process.container, process.role) == wanted)?);
+            }
+        }
+        Some(())
+    }
+
+    fn running(&self, instance: &InstanceRef) -> Option<usize> {
+        self.containers
+            .iter()
+            .position(|container| container.live.as_ref().is_some_and(|live| live.instance == *instance))
+    }
+
+    fn start(&mut self, instance: InstanceRef) -> Option<()> {
+        if let Err(why) = self.programs {
+            self.tell(Input::StartFailed { instance, reason: "CreateContainerError".into(), message: why.into() });
+            return None;
+        }
+        let now = self.now();
+        let (at, container) = (self.containers.iter_mut().enumerate())
+            .find(|(_, known)| self.pods[known.pod].uid == instance.pod && known.spec.name == &*instance.container)?;
+        let share = self.queue.add(now, self.pods[container.pod].share, share(container.spec.cpu))?;
+        container.live = Some(Live { instance: instance.clone(), share, signal: None, is_ready: false, queued: 0 });
+        let (command, room) = (container.spec.command, container.rooms.0);
+        self.tell(Input::Started { id: format!("husk://{}", instance.attempt), instance });
+        self.spawn(at, Role::Main, command, room);
+        Some(())
+    }
+
+    fn spawn(&mut self, container: usize, role: Role, command: Command<'static>, room: usize) {
+        let (room, paused) = (Room::new(self.board, &command, room), self.now());
+        let process = Process { container, role, command, room, instance: None, paused, deadline: None };
+        if self.processes.push(process).is_err() {
+            self.ended(container, role, (Outcome::Signal(KILL), "too many processes".into()));
+        }
+    }
+
+    fn signal(&mut self, at: usize, signal: i32) -> Option<()> {
+        let container = &mut self.containers[at];
+        if signal != KILL && container.spec.handles_signals {
+            container.live.as_mut()?.signal = Some(if NAMED.contains(&signal) { signal } else { TERM });
+        } else if signal::ends_by_default(signal) {
+            self.ended(at, Role::Main, (Outcome::Signal(signal), String::new()));
+        }
+        Some(())
+    }
+
+    /// Ends a process without a word, and says whose it was.
+    pub(crate) fn remove(&mut self, process: usize) -> (usize, Role) {
+        let Process { container, role, instance, .. } = self.processes.remove(process);
+        if let Some(instance) = instance {
+            instance.end(self.hardware.processor);
+        }
+        (container, role)
+    }
+
+    /// A process of a container has ended; all others end with its own.
+    pub(crate) fn ended(&mut self, at: usize, role: Role, (outcome, message): Ended) {
+        if role != Role::Main {
+            return self.report(at, role, if outcome == Outcome::Code(0) { Ok(()) } else { Err("its command failed") });
+        }
+        while let Some(process) = self.processes.iter().position(|process| process.container == at) {
+            self.remove(process);
+        }
+        self.release_devices(self.containers[at].spec.devices);
+        let container = &mut self.containers[at];
+        let Some(Live { instance, share, .. }) = container.live.take() else { return };
+        self.queue.remove(share);
+        // Its status is gone before anybody can ask for it.
+        if self.node.deletion(&instance.pod).is_some() {
+            let stopped = NodeEvent::Stopped(self.pods[container.pod].number, container.number, outcome.exit_code());
+            self.note(stopped);
+        }
+        self.unsettle();
+        self.tell(Input::Exited { instance, outcome, message });
+    }
+
+    /// Of a probe or a hook. The words are never a guest's: each other one is another event in the agent's heap.
+    pub(crate) fn report(&mut self, at: usize, role: Role, result: Result<(), &'static str>) {
+        let Some(instance) = self.containers[at].live.as_ref().map(|live| live.instance.clone()) else { return };
+        match role {
+            Role::Main => {}
+            Role::Hook(hook) => self.tell(Input::HookDone { instance, hook, result: result.map_err(String::from) }),
+            Role::Probe { kind, run, .. } => {
+                let message = result.err().unwrap_or_default().into();
+                let result = if result.is_ok() { ProbeOutcome::Success } else { ProbeOutcome::Failure };
+                self.tell(Input::ProbeResult { instance, kind, run, result, message });
+            }
+        }
+    }
+}

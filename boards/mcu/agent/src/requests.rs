@@ -1,0 +1,150 @@
+//! What is asked over the serial line. Who has the cable may look, delete and reset; what runs has to be signed.
+
+use husk_core::Input;
+use husk_mcu_wire::Ring;
+use husk_mcu_wire::admission::Admission;
+use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
+use husk_mcu_wire::manifest::{MAX_PODS, Manifest};
+use husk_mcu_wire::message::{Cause, Refusal, Request, Response, Running, Standing, Subject, Summary, Usage};
+
+use crate::agent::{Agent, millis};
+use crate::pods::{Pod, Role};
+use crate::slots::Course;
+use crate::state::write;
+
+impl Agent<'_> {
+    /// Takes a frame's worth of bytes at most: noise must not keep guests from running. Says for how many milliseconds it has sent.
+    pub(crate) fn listen(&mut self, reader: &mut Reader) -> u64 {
+        for _ in 0..MAX_FRAME {
+            let Some(byte) = self.hardware.console.read() else { break };
+            if let Some(frame) = reader.feed(byte) {
+                return self.answer(frame.sequence, frame.read());
+            }
+        }
+        0
+    }
+
+    #[inline(never)]
+    fn answer(&mut self, sequence: u16, request: Option<Request<'_>>) -> u64 {
+        let response = request.ok_or(Refusal::NotUnderstood).and_then(|request| self.respond(request));
+        let mut line = [0; MAX_FRAME];
+        let bytes = frame::write(sequence, &response.unwrap_or_else(Response::Refused), &mut line);
+        let begun = self.hardware.clock.now();
+        for byte in bytes.unwrap_or_default() {
+            self.hardware.console.write(*byte);
+        }
+        if let Some(Request::Reset) = request {
+            self.reset(Cause::Requested);
+        }
+        self.hardware.clock.now() - begun
+    }
+
+    fn respond(&mut self, request: Request<'_>) -> Result<Response<'_>, Refusal> {
+        match request {
+            Request::Read { subject, offset } => {
+                let whole = self.read(subject, offset == 0)?;
+                let rest = whole.get(offset as usize..).unwrap_or_default();
+                let (total, checksum) = (whole.len() as u32, frame::checksum(whole));
+                return Ok(Response::Part { total, checksum, bytes: &rest[..rest.len().min(MAX_PART)] });
+            }
+            Request::Delete { generation, .. } if generation != self.slots.generation => return Err(Refusal::NotFound),
+            Request::Delete { pod, grace_seconds, .. } => self.delete(pod, grace_seconds)?,
+            Request::Begin(length) => self.begin_upload(length as usize)?,
+            Request::Write { offset, bytes } => self.upload(offset as usize, bytes)?,
+            Request::Apply { ready_within } => self.apply(ready_within)?,
+            Request::Reset => {}
+        }
+        Ok(Response::Done)
+    }
+
+    /// It is on record before it is answered.
+    #[inline(never)]
+    fn delete(&mut self, number: u8, grace_seconds: Option<u32>) -> Result<(), Refusal> {
+        self.object(number)?;
+        match self.pod(number).map(|pod| pod.uid.clone()) {
+            Ok(pod) => self.tell(Input::DeleteRequested { pod, grace_seconds: grace_seconds.map(i64::from) }),
+            Err(_) if self.slots.is_deleted(number) => {}
+            Err(_) => self.forget(number),
+        }
+        self.carry_out();
+        self.save_records();
+        Ok(())
+    }
+
+    fn pod(&self, number: u8) -> Result<&Pod, Refusal> {
+        self.pods.iter().find(|pod| pod.number == number).ok_or(Refusal::NotFound)
+    }
+
+    fn object(&self, number: u8) -> Result<&'static [u8], Refusal> {
+        let pod = self.manifest.and_then(|manifest| manifest.pods.iter().take(MAX_PODS).nth(number.into()));
+        pod.map(|pod| pod.object).ok_or(Refusal::NotFound)
+    }
+
+    #[inline(never)]
+    fn read(&mut self, subject: Subject, anew: bool) -> Result<&[u8], Refusal> {
+        let tail = |ring: &Ring<'_>, room| write(&(ring.gone(), ring.bytes()), room);
+        let written = match (subject, self.shown.take()) {
+            (Subject::Object(pod), _) => return self.object(pod),
+            (_, shown) if !anew => Some(shown.filter(|shown| shown.0 == subject).ok_or(Refusal::Interrupted)?.1),
+            (Subject::Summary, _) => write(&self.summary(), self.scratch),
+            (Subject::Record(pod), _) => {
+                let uid = self.pod(pod)?.uid.clone();
+                self.node.status(&uid).ok_or(Refusal::NotFound)?;
+                self.node.write_record(&uid, self.scratch)
+            }
+            (Subject::Log(pod, number), _) => {
+                let container =
+                    self.containers.iter().find(|it| (self.pods[it.pod].number, it.number) == (pod, number));
+                tail(&container.ok_or(Refusal::NotFound)?.log, self.scratch)
+            }
+            (Subject::Events, _) => tail(&self.events, self.scratch),
+        };
+        let length = written.ok_or(Refusal::TooBig)?;
+        self.shown = Some((subject, length));
+        Ok(&self.scratch[..length])
+    }
+
+    fn summary(&self) -> Summary {
+        Summary {
+            board: self.board.name.into(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            now: millis(self.now()),
+            booted: self.booted,
+            slept: self.slept,
+            heap_peak: self.heap.peak.get() as u32,
+            stack_peak: self.hardware.processor.stack_peak() as u32,
+            written: self.wear.written,
+            bundle: self.manifest.as_ref().map(|manifest| self.summary_of(manifest)),
+        }
+    }
+
+    fn summary_of(&self, manifest: &Manifest<'_>) -> Running {
+        let mut admission = Admission::new(self.board, self.engine_heap);
+        let pods = (0..MAX_PODS as u8).zip(manifest.pods.iter()).map(|(number, wanted)| {
+            match (admission.admit(&wanted, &mut |_, _| {}), self.pod(number)) {
+                (Err(rejection), _) if !self.slots.is_deleted(number) => Standing::Rejected(rejection),
+                (_, Ok(pod)) if self.node.status(&pod.uid).is_some() => Standing::Admitted(pod.revision),
+                _ => Standing::Gone,
+            }
+        });
+        let usage = self.processes.iter().filter(|process| process.role == Role::Main).filter_map(|process| {
+            let container = &self.containers[process.container];
+            Some(Usage {
+                pod: self.pods[container.pod].number,
+                container: container.number,
+                cpu: self.queue.usage(container.live.as_ref()?.share)?.cpu.as_micros() as u64,
+                memory: process.instance.as_ref()?.shared.size as u32,
+            })
+        });
+        Running {
+            name: manifest.name.into(),
+            slot: self.slots.active,
+            generation: self.slots.generation,
+            is_settled: self.course == Course::Settled,
+            fuel_per_second: self.fuel_per_second,
+            pods: pods.collect(),
+            usage: usage.collect(),
+            memory: admission.memory() as u32,
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Two slots for bundles: a new one is tried, and the old one comes back unless its pods become Ready.
+//!
+//! A change is one write to the log, then the graceful end of all pods, then a reset. A bundle that is tried gets one start: whatever ends
+//! that before it is accepted, its own pods or a power cut, the next start is one of the bundle before.
+
+use husk_core::status::{ConditionStatus, Phase};
+use husk_core::{Input, reasons};
+use husk_mcu_wire::bundle::{Bundle, BundleError};
+use husk_mcu_wire::message::{Cause, NodeEvent, Refusal};
+use husk_mcu_wire::{SECTOR, Slot};
+use serde::{Deserialize, Serialize};
+
+use crate::FlashError;
+use crate::agent::Agent;
+
+/// Milliseconds for which pods have to stay Ready: one without probes is so for the moment before it crashes.
+const STEADY: u64 = 3000;
+
+/// Which bundle runs.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Slots {
+    pub(crate) active: Slot,
+    pub(crate) generation: u32,
+    trial: Trial,
+    /// Of each slot, a bit for each pod.
+    deleted: [u32; 2],
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Trial {
+    #[default]
+    None,
+    /// At the next start, for so many seconds.
+    Due(u32),
+    Begun,
+}
+
+/// What the agent is about, with times of its clock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Course {
+    Settled,
+    Trying { until: u64, ready_since: Option<u64> },
+    Leaving,
+}
+
+impl Slots {
+    pub(crate) fn is_deleted(&self, pod: u8) -> bool {
+        self.deleted[self.active as usize] >> pod & 1 == 1
+    }
+
+    fn switched(self, trial: Trial) -> Self {
+        Self { active: self.active.other(), generation: self.generation.wrapping_add(1), trial, ..self }
+    }
+}
+
+impl From<FlashError> for Refusal {
+    fn from(FlashError: FlashError) -> Self {
+        Self::Flash
+    }
+}
+
+impl Agent<'_> {
+    /// The bundle of this start.
+    #[inline(never)]
+    pub(crate) fn choose_bundle(&mut self) -> Option<Bundle<'static>> {
+        let before = self.read_slots().unwrap_or_default();
+        self.slots = before;
+        let mut seconds = 0;
+        match before.trial {
+            Trial::None => {}
+            // Unless that is on record it would be tried for ever.
+            Trial::Due(given) if self.save_slots(Slots { trial: Trial::Begun, ..before }).is_ok() => {
+                (self.slots.trial, seconds) = (Trial::Begun, given);
+            }
+            Trial::Due(_) | Trial::Begun => {
+                self.slots = before.switched(Trial::None);
+                self.note(NodeEvent::RolledBack);
+            }
+        }
+        // In place of one that is damaged, the other is better than none.
+        let bundle;
+        (self.slots, bundle) = [self.slots, self.slots.switched(Trial::None)].into_iter().find_map(|slots| {
+            let verified = self.verify(slots.active);
+            if let Some(error) = verified.err().filter(|error| *error != BundleError::NoBundle) {
+                self.note(NodeEvent::BundleRefused(slots.active, error));
+            }
+            Some((slots, verified.ok()?))
+        })?;
+        if self.slots.trial == Trial::Begun {
+            self.course =
+                Course::Trying { until: self.hardware.clock.now() + u64::from(seconds) * 1000, ready_since: None };
+        } else if self.slots != before {
+            let _ = self.save_slots(self.slots);
+        }
+        Some(bundle)
+    }
+
+    #[inline(never)]
+    fn verify(&mut self, slot: Slot) -> Result<Bundle<'static>, BundleError> {
+        self.hardware.watchdog.feed();
+        // SAFETY: the key and the active slot are never written, and nothing is kept of the other.
+        let [bytes, key] = [self.board.slot(slot), self.board.key()].map(|at| unsafe { self.hardware.flash.bytes(at) });
+        let bundle = Bundle::verify(bytes, key)?;
+        if bundle.manifest.board == self.board.name { Ok(bundle) } else { Err(BundleError::OtherBoard) }
+    }
+
+    pub(crate) fn begin_upload(&mut self, length: usize) -> Result<(), Refusal> {
+        let slot = self.board.slot(self.slots.active.other());
+        if self.course != Course::Settled {
+            return Err(Refusal::Busy);
+        } else if length > slot.len() {
+            return Err(Refusal::TooBig);
+        }
+        // Erasing takes long enough for who asked to ask again.
+        if self.upload != Some(0) {
+            self.upload = None;
+            for at in slot.step_by(SECTOR) {
+                self.hardware.watchdog.feed();
+                self.hardware.flash.erase(at)?;
+            }
+        }
+        self.upload = Some(0);
+        Ok(())
+    }
+
+    pub(crate) fn upload(&mut self, offset: usize, bytes: &[u8]) -> Result<(), Refusal> {
+        let (slot, end) = (self.board.slot(self.slots.active.other()), offset.saturating_add(bytes.len()));
+        match self.upload {
+            _ if end > slot.len() => Err(Refusal::TooBig),
+            Some(written) if written == end => Ok(()),
+            Some(written) if written == offset => {
+                self.upload = Some(end);
+                Ok(self.hardware.flash.write(slot.start + offset, bytes)?)
+            }
+            _ => Err(Refusal::Interrupted),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, ready_within: u32) -> Result<(), Refusal> {
+        self.upload.ok_or(Refusal::Interrupted)?;
+        self.verify(self.slots.active.other()).map_err(Refusal::Bundle)?;
+        let is_tried = ready_within > 0 && self.manifest.is_some();
+        let mut next = self.slots.switched(if is_tried { Trial::Due(ready_within) } else { Trial::None });
+        next.deleted[next.active as usize] = 0;
+        for pod in self.pods.iter().filter(|pod| self.node.deletion(&pod.uid).is_some()) {
+            next.deleted[self.slots.active as usize] |= 1 << pod.number;
+        }
+        self.save_slots(next)?;
+        self.leave();
+        Ok(())
+    }
+
+    /// A pod is gone, and stays so.
+    pub(crate) fn forget(&mut self, pod: u8) {
+        if self.course != Course::Leaving {
+            self.slots.deleted[self.slots.active as usize] |= 1 << pod;
+            let _ = self.save_slots(self.slots);
+        }
+    }
+
+    /// Goes on with a trial or a change.
+    pub(crate) fn steer(&mut self) {
+        match self.course {
+            Course::Leaving if self.node.pods().next().is_none() => self.reset(Cause::Update),
+            Course::Settled | Course::Leaving => {}
+            Course::Trying { until, ready_since } => {
+                let now = self.hardware.clock.now();
+                match self.is_ready().then(|| ready_since.unwrap_or(now)) {
+                    None if now >= until => self.leave(),
+                    Some(since) if now >= since + STEADY => {
+                        (self.slots.trial, self.course) = (Trial::None, Course::Settled);
+                        match self.save_slots(self.slots) {
+                            Ok(()) => self.note(NodeEvent::BundleAccepted),
+                            Err(FlashError) => self.leave(),
+                        }
+                    }
+                    ready_since => self.course = Course::Trying { until, ready_since },
+                }
+            }
+        }
+    }
+
+    /// A container has ended: the pods have not stayed Ready, also if it is started again before anybody looks.
+    pub(crate) fn unsettle(&mut self) {
+        if let Course::Trying { ready_since, .. } = &mut self.course {
+            *ready_since = None;
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        let ready = self.pods.iter().filter_map(|pod| self.node.status(&pod.uid)).filter(|status| {
+            status.phase == Phase::Succeeded
+                || status.conditions.iter().any(|it| it.kind == reasons::READY && it.status == ConditionStatus::True)
+        });
+        let deleted = self.slots.deleted[self.slots.active as usize].count_ones() as usize;
+        self.manifest.is_some_and(|manifest| ready.count() + deleted == manifest.pods.iter().count())
+    }
+
+    fn leave(&mut self) {
+        (self.course, self.upload) = (Course::Leaving, None);
+        for at in 0..self.pods.len() {
+            self.tell(Input::DeleteRequested { pod: self.pods[at].uid.clone(), grace_seconds: None });
+            self.carry_out();
+        }
+    }
+
+    pub(crate) fn reset(&mut self, cause: Cause) -> ! {
+        // What was answered has left the line when more has been taken, and zeros mean nothing.
+        (0..32).for_each(|_| self.hardware.console.write(0));
+        self.release_devices(u32::MAX);
+        self.hardware.processor.reset(cause)
+    }
+}

@@ -1,0 +1,197 @@
+//! What outlives a power cut, in a log in flash: the record of each pod, and which bundle runs (TERM-11).
+
+use alloc::boxed::Box;
+
+use embassy_futures::block_on;
+use embedded_storage_async::nor_flash::{ErrorType, NorFlash, NorFlashErrorKind, ReadNorFlash};
+use husk_core::{Node, PodRecord};
+use husk_mcu_wire::SECTOR;
+use husk_mcu_wire::manifest::MAX_PODS;
+use husk_mcu_wire::message::NodeEvent;
+use sequential_storage::Error;
+use sequential_storage::cache::key_pointers::ArrayKeyPointers;
+use sequential_storage::cache::{Cache, Uncached};
+use sequential_storage::map::{MapConfig, MapStorage, SerializationError, Value};
+
+use crate::agent::Agent;
+use crate::pods::Pod;
+use crate::slots::{Course, Slots};
+use crate::{Flash, FlashError, Watchdog};
+
+/// The key of [`Slots`]; that of a record is the pod's place among those that were admitted.
+const SLOTS: u8 = u8::MAX;
+
+/// Bytes of records in a second, in the long run: two sectors that can be erased 10,000 times each last for ten years.
+const RATE: u64 = 8;
+/// Bytes that may be written at once.
+const BURST: u64 = 64 << 10;
+
+/// How much is written.
+#[derive(Default)]
+pub(crate) struct Wear {
+    /// Bytes since the start.
+    pub(crate) written: u64,
+    /// When all of them would have been written at [`RATE`], in milliseconds.
+    paid_at: u64,
+    /// The pod that is looked at first: one that fails all the time must not take all that is allowed.
+    next: usize,
+}
+
+impl Wear {
+    fn allows(&self, now: u64) -> bool {
+        self.paid_at < now + BURST * 1000 / RATE
+    }
+
+    fn add(&mut self, now: u64, bytes: u64) {
+        self.written += bytes;
+        self.paid_at = self.paid_at.max(now) + bytes * 1000 / RATE;
+    }
+}
+
+/// Writes something in the postcard format, and says how many bytes that is; none if they don't fit.
+pub(crate) fn write(value: &impl serde::Serialize, room: &mut [u8]) -> Option<usize> {
+    postcard::to_slice(value, room).ok().map(|bytes| bytes.len())
+}
+
+impl Agent<'_> {
+    /// Those that have changed. What happens once in a pod's life is never put off.
+    pub(crate) fn save_records(&mut self) {
+        for at in (self.wear.next..self.pods.len()).chain(0..self.wear.next) {
+            let pod = &self.pods[at];
+            let is_final = || {
+                self.node.deletion(&pod.uid).is_some()
+                    || self.node.status(&pod.uid).is_some_and(|now| now.phase.is_terminal())
+            };
+            if pod.is_unsaved
+                && self.course != Course::Leaving
+                && (self.wear.allows(self.hardware.clock.now()) || is_final())
+            {
+                self.save_record(at);
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn save_record(&mut self, pod: usize) {
+        (self.pods[pod].is_unsaved, self.wear.next) = (false, pod + 1);
+        let Pod { uid, number, .. } = &self.pods[pod];
+        if !self.slots.is_deleted(*number) {
+            let uid = uid.clone();
+            let _ = self.store(pod as u8, &|node, room| node.write_record(&uid, room));
+        }
+    }
+
+    #[inline(never)]
+    pub(crate) fn read_record(&mut self, pod: usize) -> Option<Box<PodRecord>> {
+        let record = PodRecord::from_bytes(self.fetch(pod as u8)?).ok().map(Box::new)?;
+        // That of a bundle before is nobody's.
+        (*record.uid() == self.pods[pod].uid).then_some(record)
+    }
+
+    pub(crate) fn save_slots(&mut self, slots: Slots) -> Result<(), FlashError> {
+        self.store(SLOTS, &|_, room| write(&slots, room))
+    }
+
+    pub(crate) fn read_slots(&mut self) -> Option<Slots> {
+        postcard::from_bytes(self.fetch(SLOTS)?).ok()
+    }
+
+    #[inline(never)]
+    fn fetch(&mut self, key: u8) -> Option<&[u8]> {
+        let (mut log, scratch, _) = self.log();
+        block_on(log.fetch_item(scratch, &key)).ok()?
+    }
+
+    /// A log that is beyond repair is begun anew, with all that there is to know.
+    fn store(&mut self, key: u8, value: Write<'_>) -> Result<(), FlashError> {
+        let Err(error) = self.append(key, value) else { return Ok(()) };
+        self.note(NodeEvent::StateFailed);
+        if !matches!(error, Error::Corrupted { .. } | Error::FullStorage) {
+            return Err(FlashError);
+        }
+        let slots = self.slots;
+        block_on(self.log().0.erase_all())
+            .and_then(|()| self.append(SLOTS, &|_, room| write(&slots, room)))
+            .and_then(|()| self.append(key, value))
+            .map(|()| self.pods.iter_mut().for_each(|pod| pod.is_unsaved = true))
+            .map_err(|_| FlashError)
+    }
+
+    #[inline(never)]
+    fn append(&mut self, key: u8, value: Write<'_>) -> Result<(), Error<NorFlashErrorKind>> {
+        let (mut log, scratch, node) = self.log();
+        let stored = block_on(log.store_item(scratch, &key, &Written(value, node)));
+        let bytes = log.flash().written;
+        self.wear.add(self.hardware.clock.now(), bytes);
+        stored
+    }
+
+    fn log(&mut self) -> (Log<'_>, &mut [u8], &Node) {
+        self.shown = None;
+        let place = self.board.state();
+        // Without it, emptying a full sector reads all of that for each record in it.
+        let cache = Cache::new(Uncached, Uncached, ArrayKeyPointers::new());
+        let sectors =
+            Sectors { flash: self.hardware.flash, watchdog: self.hardware.watchdog, start: place.start, written: 0 };
+        (MapStorage::new(sectors, const { MapConfig::new(0..2 * SECTOR as u32) }, cache), self.scratch, &self.node)
+    }
+}
+
+type Log<'a> = MapStorage<u8, Sectors<'a>, Cache<Uncached, Uncached, ArrayKeyPointers<u8, { MAX_PODS + 1 }>, u8>>;
+type Write<'a> = &'a dyn Fn(&Node, &mut [u8]) -> Option<usize>;
+
+/// A value that is written straight into the log's buffer.
+struct Written<'a>(Write<'a>, &'a Node);
+
+impl Value<'_> for Written<'_> {
+    fn serialize_into(&self, buffer: &mut [u8]) -> Result<usize, SerializationError> {
+        self.0(self.1, buffer).ok_or(SerializationError::BufferTooSmall)
+    }
+
+    fn deserialize_from(_: &[u8]) -> Result<(Self, usize), SerializationError> {
+        Err(SerializationError::InvalidFormat)
+    }
+}
+
+/// The log's part of the flash.
+struct Sectors<'a> {
+    flash: &'a mut dyn Flash,
+    watchdog: &'a mut dyn Watchdog,
+    start: usize,
+    written: u64,
+}
+
+impl ErrorType for Sectors<'_> {
+    type Error = NorFlashErrorKind;
+}
+
+impl ReadNorFlash for Sectors<'_> {
+    const READ_SIZE: usize = 1;
+
+    async fn read(&mut self, at: u32, bytes: &mut [u8]) -> Result<(), NorFlashErrorKind> {
+        self.watchdog.feed();
+        // SAFETY: it is within the flash, and copied at once.
+        let all = unsafe { self.flash.bytes(self.start..self.start + self.capacity()) };
+        bytes.copy_from_slice(all.get(at as usize..at as usize + bytes.len()).ok_or(NorFlashErrorKind::OutOfBounds)?);
+        Ok(())
+    }
+
+    fn capacity(&self) -> usize {
+        2 * SECTOR
+    }
+}
+
+impl NorFlash for Sectors<'_> {
+    const WRITE_SIZE: usize = 4;
+    const ERASE_SIZE: usize = SECTOR;
+
+    async fn erase(&mut self, from: u32, to: u32) -> Result<(), NorFlashErrorKind> {
+        let erased = (from..to).step_by(SECTOR).try_for_each(|at| self.flash.erase(self.start + at as usize));
+        erased.map_err(|FlashError| NorFlashErrorKind::Other)
+    }
+
+    async fn write(&mut self, at: u32, bytes: &[u8]) -> Result<(), NorFlashErrorKind> {
+        self.written += bytes.len() as u64;
+        self.flash.write(self.start + at as usize, bytes).map_err(|FlashError| NorFlashErrorKind::Other)
+    }
+}

@@ -1,0 +1,137 @@
+//! Who computes, and what that costs him (RES-02, RES-03, RES-05).
+//!
+//! The core's run queue counts time. Fuel is turned into that by what the processor burns in a second, which is measured at each start.
+
+use core::ops::Range;
+use core::time::Duration;
+
+use husk_core::Instant;
+use husk_core::cpu::Turn;
+use husk_mcu_wire::admission::Room;
+use husk_mcu_wire::manifest::Command;
+
+use crate::agent::Agent;
+use crate::calls::Served;
+use crate::instance::Instance;
+use crate::pods::{Process, Role};
+
+/// Fuel between two looks of the agent: a millisecond or two of a Cortex-M4.
+const SLICE: u32 = 5000;
+/// What it costs to stop a guest and let it go on, in fuel.
+const SWITCH: u64 = 200;
+/// Milliseconds for which the processor is measured.
+const CALIBRATION: u64 = 50;
+
+impl Agent<'_> {
+    /// Finds out how much fuel a second is, in memory that nobody has yet.
+    pub(crate) fn calibrate(&mut self, command: &Command<'static>, free: Range<usize>) {
+        let room = Some(Room::new(self.board, command, free.start)).filter(|room| room.stack.end <= free.end);
+        // SAFETY: nobody has it.
+        let Some(mut instance) = room.and_then(|room| unsafe { self.instantiate(command, room, None) }) else { return };
+        let (processor, clock) = (self.hardware.processor, &self.hardware.clock);
+        // The first slice makes the instance.
+        let mut slices = core::iter::from_fn(|| instance.run(processor).ok()).fuse();
+        slices.next();
+        let (begun, mut fuel) = (clock.now(), 0);
+        while clock.now() < begun + CALIBRATION
+            && let Some(burnt) = slices.next()
+        {
+            fuel += burnt + SWITCH;
+        }
+        self.fuel_per_second = (fuel * 1000 / (clock.now() - begun).max(1)) as u32;
+        instance.end(processor);
+    }
+
+    /// # Safety
+    /// The room is nobody else's.
+    unsafe fn instantiate(&self, command: &Command<'static>, room: Room, fuel: Option<u64>) -> Option<Instance> {
+        let entry = (self.programs.ok()?.get(usize::from(command.module))?, command.function);
+        // SAFETY: the caller's.
+        Some(unsafe { Instance::new(self.hardware.processor, entry, room, (fuel.unwrap_or(u64::MAX), SLICE)) })
+    }
+
+    /// Lets those go on who can, and says when the next of the others does.
+    #[inline(never)]
+    pub(crate) fn tend_processes(&mut self) -> Option<Instant> {
+        let (now, mut due) = (self.now(), None);
+        for at in 0..self.processes.len() {
+            let deadline = self.processes[at].deadline;
+            let served = match &self.processes[at].instance {
+                _ if deadline.is_some_and(|deadline| deadline <= now) => {
+                    let (container, role) = self.remove(at);
+                    self.report(container, role, Err("its command timed out"));
+                    return Some(now);
+                }
+                None => self.begin(at),
+                Some(instance) if instance.shared.asked.is_some() => self.serve(at),
+                Some(_) => Served::Waits(None),
+            };
+            match served {
+                Served::Answered(answer) => self.line_up(at, answer),
+                Served::Waits(until) => due = [due, until, deadline].into_iter().flatten().min(),
+                Served::Ended(ended) => {
+                    let (container, role) = self.remove(at);
+                    self.ended(container, role, ended);
+                    return Some(now);
+                }
+            }
+        }
+        due
+    }
+
+    /// Gives a process its instance, unless one that was asked for earlier has its room or waits for it.
+    fn begin(&mut self, at: usize) -> Served {
+        let Process { container, command, room, role, .. } = &self.processes[at];
+        if self.processes[..at].iter().any(|earlier| earlier.room.overlaps(room)) {
+            return Served::Waits(None);
+        }
+        // SAFETY: no earlier one has it, and later ones wait.
+        let instance = unsafe { self.instantiate(command, room.clone(), self.containers[*container].spec.fuel) };
+        let deadline = if let Role::Probe { timeout, .. } = role { Some(self.now() + *timeout) } else { None };
+        let process = &mut self.processes[at];
+        (process.instance, process.deadline) = (instance, deadline);
+        Served::Answered(0)
+    }
+
+    fn line_up(&mut self, at: usize, answer: i32) {
+        let now = self.now();
+        let process = &mut self.processes[at];
+        if let (Some(instance), Some(live)) = (&mut process.instance, &mut self.containers[process.container].live) {
+            (instance.shared.asked, instance.shared.answer) = (None, answer);
+            let ticket = process.role.ticket();
+            if live.queued & ticket == 0 {
+                live.queued |= ticket;
+                self.queue.wait(now, live.share, (process.container as u8, ticket));
+            }
+        }
+    }
+
+    /// Lets somebody compute for a slice; false if nobody may.
+    #[inline(never)]
+    pub(crate) fn give_turn(&mut self) -> bool {
+        let begun = self.now();
+        let Some(Turn { member, task: (container, ticket) }) = self.queue.next(begun) else { return false };
+        self.containers[usize::from(container)].live.iter_mut().for_each(|live| live.queued &= !ticket);
+        let is_it = |process: &Process| (process.container, process.role.ticket()) == (container.into(), ticket);
+        let Some(at) = self.processes.iter().position(is_it) else { return true };
+        let Some(instance) = &mut self.processes[at].instance else { return true };
+        let (burnt, asks) = (instance.run(self.hardware.processor), instance.shared.asked.is_some());
+        let now = self.now();
+        self.processes[at].paused = now;
+        // The last slice counts as a whole one: making and ending the instance is paid with it.
+        let fuel = burnt.as_ref().map_or(SLICE.into(), |burnt| *burnt) + SWITCH;
+        let used =
+            Duration::from_nanos(fuel.saturating_mul(1_000_000_000) / u64::from(self.fuel_per_second.max(SLICE)));
+        // Some fuel burns slowly, as that of floating point does. The clock may be a millisecond off.
+        self.queue.spend(now, member, used.max((now - begun).saturating_sub(Duration::from_millis(1))));
+        match burnt {
+            Ok(_) if asks => {}
+            Ok(_) => self.line_up(at, 0),
+            Err(ended) => {
+                let (container, role) = self.remove(at);
+                self.ended(container, role, ended);
+            }
+        }
+        true
+    }
+}

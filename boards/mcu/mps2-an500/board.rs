@@ -1,0 +1,21 @@
+// Cortex-M7, with 2 MB of its memory as flash and 1 MB as SRAM, as an STM32H7 has them.
+Board {
+    name: "mps2-an500",
+    architecture: "arm",
+    firmware_sectors: 6,
+    slot_sectors: 4,
+    pods: 8,
+    containers: 16,
+    probes: 24,
+    specs: 1536,
+    record: 48 << 10,
+    events: 32,
+    event_ring: 1024,
+    log_ring: 2048,
+    mailbox: 512,
+    heap: 168 << 10,
+    pool: 704 << 10,
+    wasm_stack: 4096,
+    fiber_stack: 3072,
+    devices: &["gpio.husk.dev/led", "gpio.husk.dev/button", "i2c.husk.dev/bus0"],
+}

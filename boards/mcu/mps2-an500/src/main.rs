@@ -1,0 +1,51 @@
+//! QEMU's MPS2 with a Cortex-M7.
+
+#![no_std]
+#![no_main]
+
+use cortex_m_rt::{entry, exception};
+use husk_mcu::Console;
+use husk_mcu::wire::MPS2_AN500;
+use husk_mcu_rt::{Register, arch, run_emulated};
+
+const HERTZ: u32 = 25_000_000;
+
+// SAFETY: they are those of UART0.
+const DATA: Register<u32> = unsafe { Register::at(0x4000_4000) };
+const STATE: Register<u32> = unsafe { Register::at(0x4000_4004) };
+const CONTROL: Register<u32> = unsafe { Register::at(0x4000_4008) };
+const INTERRUPTS: Register<u32> = unsafe { Register::at(0x4000_400c) };
+const DIVIDER: Register<u32> = unsafe { Register::at(0x4000_4010) };
+const UART0_RECEIVED: usize = 0;
+const SENDING: u32 = 1;
+const RECEIVED: u32 = 2;
+
+struct Uart;
+
+impl Console for Uart {
+    fn read(&mut self) -> Option<u8> {
+        arch::received()
+    }
+
+    fn write(&mut self, byte: u8) {
+        while STATE.read() & SENDING != 0 {}
+        DATA.write(byte.into());
+    }
+}
+
+#[exception]
+unsafe fn DefaultHandler(_: i16) {
+    INTERRUPTS.write(RECEIVED);
+    while STATE.read() & RECEIVED != 0 {
+        arch::receive(DATA.read() as u8);
+    }
+}
+
+#[entry]
+fn main() -> ! {
+    arch::start(HERTZ, UART0_RECEIVED);
+    DIVIDER.write(HERTZ / 115_200);
+    // Both directions, with an interrupt for what is received.
+    CONTROL.write(0b1011);
+    run_emulated!(MPS2_AN500, 0, Uart, arch::Ticks)
+}

@@ -1,0 +1,21 @@
+// STM32F405: 1 MB of flash, 128 KB of SRAM.
+Board {
+    name: "netduinoplus2",
+    architecture: "arm",
+    firmware_sectors: 4,
+    slot_sectors: 1,
+    pods: 2,
+    containers: 4,
+    probes: 4,
+    specs: 256,
+    record: 7 << 10,
+    events: 8,
+    event_ring: 128,
+    log_ring: 320,
+    mailbox: 128,
+    heap: 26 << 10,
+    pool: 78 << 10,
+    wasm_stack: 1280,
+    fiber_stack: 1536,
+    devices: &["gpio.husk.dev/led", "gpio.husk.dev/button", "i2c.husk.dev/bus0"],
+}

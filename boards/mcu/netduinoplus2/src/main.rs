@@ -1,0 +1,43 @@
+//! QEMU's STM32F405, which has a core, memory and serial ports. `stm32f405` is the same for the real chip.
+
+#![no_std]
+#![no_main]
+
+use cortex_m_rt::{entry, exception};
+use husk_mcu::Console;
+use husk_mcu::wire::NETDUINOPLUS2;
+use husk_mcu_rt::{Register, arch, run_emulated};
+
+// SAFETY: they are those of USART1.
+const STATUS: Register<u32> = unsafe { Register::at(0x4001_1000) };
+const DATA: Register<u32> = unsafe { Register::at(0x4001_1004) };
+const CONTROL: Register<u32> = unsafe { Register::at(0x4001_100c) };
+const USART1: usize = 37;
+
+struct Usart;
+
+impl Console for Usart {
+    fn read(&mut self) -> Option<u8> {
+        arch::received()
+    }
+
+    fn write(&mut self, byte: u8) {
+        while STATUS.read() & 1 << 7 == 0 {}
+        DATA.write(byte.into());
+    }
+}
+
+#[exception]
+unsafe fn DefaultHandler(_: i16) {
+    while STATUS.read() & 1 << 5 != 0 {
+        arch::receive(DATA.read() as u8);
+    }
+}
+
+#[entry]
+fn main() -> ! {
+    arch::start(168_000_000, USART1);
+    // On, with an interrupt for what is received, in both directions.
+    CONTROL.write(1 << 13 | 1 << 5 | 1 << 3 | 1 << 2);
+    run_emulated!(NETDUINOPLUS2, 0x0800_0000, Usart, arch::Ticks)
+}

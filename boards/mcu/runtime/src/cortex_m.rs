@@ -1,0 +1,156 @@
+//! Cortex-M4 and M7.
+//!
+//! The agent and its fibers run on the process stack and handlers on one of their own, so that a handler has room when another has none.
+//! The MPU forbids the end of the agent's stack and that of the fiber that runs.
+
+use core::arch::{asm, naked_asm};
+use core::cell::{Cell, RefCell};
+
+use cortex_m::peripheral::syst::SystClkSource;
+use cortex_m::peripheral::{MPU, NVIC, SCB};
+use cortex_m_rt::exception;
+use critical_section::{Mutex, with};
+use heapless::Deque;
+use husk_mcu::{Clock, Processor as _, Watchdog};
+use husk_mcu_wire::admission::GUARD;
+use husk_mcu_wire::frame::MAX_FRAME;
+use husk_mcu_wire::message::Cause;
+
+use crate::Core;
+use crate::faults::{self, STACK_GUARD};
+
+/// Milliseconds after which [`Ticks`] bites.
+const PATIENCE: u64 = 8000;
+
+static mut HANDLER_STACK: [u64; 96] = [0; _];
+static MILLIS: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
+static FED: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
+static RECEIVED: Mutex<RefCell<Deque<u8, MAX_FRAME>>> = Mutex::new(RefCell::new(Deque::new()));
+
+/// Sets up stacks, guard and clock of a core of so many hertz, and lets the console's interrupt in.
+///
+/// # Panics
+/// If it was done before.
+pub fn start(hertz: u32, console_interrupt: usize) {
+    let mut core = cortex_m::Peripherals::take().expect("started once");
+    faults::paint_stack();
+    forbid(0, Some(faults::stack().start), STACK_GUARD);
+    // SAFETY: the stack pointer keeps its value, and all memory but the guards stays as it was.
+    unsafe {
+        let top = (&raw mut HANDLER_STACK).add(1);
+        asm!("mov {0}, sp", "msr PSP, {0}", "msr CONTROL, {1}", "isb", "msr MSP, {2}", out(reg) _, in(reg) 2, in(reg) top);
+        core.MPU.ctrl.write(0b101);
+        (*NVIC::PTR).iser[console_interrupt / 32].write(1 << (console_interrupt % 32));
+    }
+    core.SYST.set_clock_source(SystClkSource::Core);
+    core.SYST.set_reload(hertz / 1000 - 1);
+    core.SYST.clear_current();
+    core.SYST.enable_interrupt();
+    core.SYST.enable_counter();
+}
+
+/// For the console's interrupt: a byte has come. One too many is lost, and its frame with it.
+pub fn receive(byte: u8) {
+    let _ = with(|cs| RECEIVED.borrow_ref_mut(cs).push_back(byte));
+}
+
+/// The oldest of those.
+pub fn received() -> Option<u8> {
+    with(|cs| RECEIVED.borrow_ref_mut(cs).pop_front())
+}
+
+/// SysTick, as a clock and as a watchdog.
+pub struct Ticks;
+
+impl Clock for Ticks {
+    fn now(&self) -> u64 {
+        with(|cs| MILLIS.borrow(cs).get())
+    }
+
+    fn sleep_until(&mut self, millis: u64) {
+        // An interrupt that is held back ends the sleep all the same, so none is missed between looking and sleeping.
+        let is_idle =
+            |cs: critical_section::CriticalSection<'_>| self.now() < millis && RECEIVED.borrow_ref(cs).is_empty();
+        while with(|cs| is_idle(cs).then(cortex_m::asm::wfi)).is_some() {}
+    }
+}
+
+impl Watchdog for Ticks {
+    fn feed(&mut self) {
+        with(|cs| FED.borrow(cs).set(self.now()));
+    }
+}
+
+#[exception]
+fn SysTick() {
+    with(|cs| {
+        MILLIS.borrow(cs).update(|millis| millis + 1);
+        if Ticks.now() > FED.borrow(cs).get() + PATIENCE {
+            Core.reset(Cause::Watchdog);
+        }
+    });
+}
+
+/// Every fault ends here, since no other handler of faults is switched on.
+#[exception(trampoline = false)]
+unsafe fn HardFault() -> ! {
+    /// In CFSR: the MPU has forbidden an access to data, or registers could not be put on the stack.
+    const OVERFLOW: u32 = 1 << 1 | 1 << 4 | 1 << 12;
+    /// In ICSR: no other handler was interrupted.
+    const FROM_THREAD: u32 = 1 << 11;
+    const THUMB: usize = 1 << 24;
+    const TO_THREAD: u32 = 0xffff_fffd;
+    // SAFETY: the frame that is read was written by the processor, and the one that is written is below all that goes on.
+    unsafe {
+        let status = (*SCB::PTR).cfsr.read();
+        (*SCB::PTR).cfsr.write(status);
+        let cause = match status & OVERFLOW {
+            0 => Cause::HardFault((cortex_m::register::psp::read() as *const u32).add(6).read_volatile()),
+            _ => Cause::StackOverflow,
+        };
+        if (*SCB::PTR).icsr.read() & FROM_THREAD == 0 {
+            Core.reset(cause);
+        }
+        // It returns as if `give_up` had been interrupted at its beginning.
+        let way_out = faults::fault(cause);
+        let frame = (way_out as *mut [usize; 8]).sub(1);
+        frame.write([way_out, 0, 0, 0, 0, 0, give_up as *const () as usize & !1, THUMB]);
+        let top = (&raw mut HANDLER_STACK).add(1);
+        asm!("msr PSP, {}", "msr MSP, {}", "bx {}", in(reg) frame, in(reg) top, in(reg) TO_THREAD, options(noreturn));
+    }
+}
+
+/// A region of the MPU: so many bytes, a power of two, at a multiple of that.
+fn forbid(region: u32, address: Option<usize>, size: usize) {
+    // SAFETY: nobody has anything there.
+    unsafe {
+        let mpu = &*MPU::PTR;
+        mpu.rnr.write(region);
+        mpu.rasr.write(0);
+        if let Some(address) = address {
+            mpu.rbar.write(address as u32);
+            mpu.rasr.write((size.ilog2() - 1) << 1 | 1);
+        }
+    }
+    cortex_m::asm::dsb();
+    cortex_m::asm::isb();
+}
+
+pub(crate) fn guard(address: Option<usize>) {
+    forbid(1, address, GUARD);
+}
+
+pub(crate) fn reset() -> ! {
+    SCB::sys_reset()
+}
+
+/// Does the work and says true; or false by [`give_up`] with what it has written to `way_out`.
+#[unsafe(naked)]
+pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *mut usize) -> bool {
+    naked_asm!("push {{r3-r11, lr}}", "str sp, [r1]", "bl {}", "movs r0, #1", "pop {{r3-r11, pc}}", sym faults::call)
+}
+
+#[unsafe(naked)]
+pub(crate) unsafe extern "C" fn give_up(way_out: usize) -> ! {
+    naked_asm!("mov sp, r0", "cpsie i", "movs r0, #0", "pop {{r3-r11, pc}}")
+}

@@ -1,0 +1,75 @@
+//! RV32 in machine mode.
+//!
+//! No trap returns: the only interrupt that is taken is the timer's, as a watchdog. In this mode memory can be forbidden only for good,
+//! which the end of the agent's stack is; fibers have their canary.
+
+use core::arch::{asm, global_asm, naked_asm};
+
+use husk_mcu::Processor as _;
+use husk_mcu_wire::message::Cause;
+use riscv::register::{mcause, mepc, mtval};
+
+use crate::Core;
+use crate::faults::{self, STACK_GUARD};
+
+#[repr(align(16))]
+struct Stack(#[expect(dead_code, reason = "the stack pointer leads there")] [u8; 768]);
+static mut HANDLER_STACK: Stack = Stack([0; _]);
+
+unsafe extern "Rust" {
+    /// The board's: the architecture has no way to reset.
+    safe fn reset_board() -> !;
+}
+
+/// Sets up the guard.
+pub fn start() {
+    /// Locked, a power of two of bytes, no rights.
+    const FORBIDDEN: usize = 0x98;
+    faults::paint_stack();
+    let guard = (faults::stack().start | (STACK_GUARD / 2 - 1)) >> 2;
+    // SAFETY: nobody has anything there.
+    unsafe { asm!("csrw pmpaddr0, {}", "csrw pmpcfg0, {}", in(reg) guard, in(reg) FORBIDDEN) }
+}
+
+// In place of that of riscv-rt, which trusts the stack pointer.
+global_asm!(
+    ".section .trap, \"ax\"", ".global _start_trap", ".balign 4", "_start_trap:", "la sp, {} + {}", "tail {}",
+    sym HANDLER_STACK, const size_of::<Stack>(), sym trap,
+);
+
+extern "C" fn trap() -> ! {
+    if mcause::read().is_interrupt() {
+        Core.reset(Cause::Watchdog);
+    }
+    let is_guard = mtval::read().wrapping_sub(faults::stack().start) < STACK_GUARD;
+    let cause = if is_guard { Cause::StackOverflow } else { Cause::HardFault(mepc::read() as u32) };
+    // SAFETY: it is that of an attempt.
+    unsafe { give_up(faults::fault(cause)) }
+}
+
+pub(crate) fn guard(_: Option<usize>) {}
+
+pub(crate) fn reset() -> ! {
+    reset_board()
+}
+
+/// An instruction for each register that a function has to keep, and its place on the stack.
+macro_rules! kept {
+    ($op:literal) => {
+        concat!(".irp n, 0,1,2,3,4,5,6,7,8,9,10,11\n", $op, " s\\n, 4*\\n(sp)\n.endr\n", $op, " ra, 48(sp)")
+    };
+}
+
+/// Does the work and says true; or false by [`give_up`] with what it has written to `way_out`.
+#[unsafe(naked)]
+pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *mut usize) -> bool {
+    naked_asm!(
+        "addi sp, sp, -64", kept!("sw"), "sw sp, (a1)", "call {}", "li a0, 1", "lw ra, 48(sp)", "addi sp, sp, 64", "ret",
+        sym faults::call,
+    )
+}
+
+#[unsafe(naked)]
+pub(crate) unsafe extern "C" fn give_up(way_out: usize) -> ! {
+    naked_asm!("mv sp, a0", "csrsi mstatus, 8", "li a0, 0", kept!("lw"), "addi sp, sp, 64", "ret")
+}

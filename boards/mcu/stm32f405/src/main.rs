@@ -1,0 +1,115 @@
+//! A real Netduino Plus 2, over `stm32f4xx-hal`. **It is compiled and linked, and has never run on hardware.**
+//!
+//! It has the limits of `netduinoplus2` and takes its bundles. The console is USART6 (PC6, PC7) at 115,200 baud, `led` is PA10, `button`
+//! PB11, and `bus0` I2C1 (PB6, PB7).
+
+#![no_std]
+#![no_main]
+
+use cortex_m_rt::entry;
+use husk_mcu::wire::NETDUINOPLUS2;
+use husk_mcu::wire::message::Cause;
+use husk_mcu::{Console, Device, Flash, FlashError, Hardware, Watchdog};
+use husk_mcu_rt::{Core, arch};
+use stm32f4xx_hal::flash::FlashExt;
+use stm32f4xx_hal::pac::{self, interrupt};
+use stm32f4xx_hal::prelude::*;
+use stm32f4xx_hal::rcc::Config;
+use stm32f4xx_hal::serial::Tx;
+use stm32f4xx_hal::watchdog::IndependentWatchdog;
+
+struct Usart(Tx<pac::USART6>);
+
+impl Console for Usart {
+    fn read(&mut self) -> Option<u8> {
+        arch::received()
+    }
+
+    fn write(&mut self, byte: u8) {
+        let _ = stm32f4xx_hal::block!(self.0.write(byte));
+    }
+}
+
+#[interrupt]
+fn USART6() {
+    // SAFETY: nobody else receives. Reading both registers ends an overrun too.
+    let usart = unsafe { pac::USART6::steal() };
+    usart.sr().read();
+    arch::receive(usart.dr().read().bits() as u8);
+}
+
+struct OwnFlash(pac::FLASH);
+
+impl OwnFlash {
+    /// Its cache has what was there before.
+    fn changed<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
+        self.0.acr().modify(|_, acr| acr.dcen().clear_bit());
+        self.0.acr().modify(|_, acr| acr.dcrst().set_bit());
+        self.0.acr().modify(|_, acr| acr.dcrst().clear_bit().dcen().set_bit());
+        done.map_err(|_| FlashError)
+    }
+}
+
+impl Flash for OwnFlash {
+    fn address(&self) -> usize {
+        self.0.address()
+    }
+
+    fn erase(&mut self, at: usize) -> Result<(), FlashError> {
+        let sector = self.0.sector(at).ok_or(FlashError)?;
+        let done = self.0.unlocked().erase(sector.number);
+        self.changed(done)
+    }
+
+    fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {
+        let done = self.0.unlocked().program(at, bytes.iter());
+        self.changed(done)
+    }
+}
+
+/// Behind that of the ticks, for when those have stopped too.
+struct Iwdg(IndependentWatchdog);
+
+impl Watchdog for Iwdg {
+    fn feed(&mut self) {
+        arch::Ticks.feed();
+        self.0.feed();
+    }
+}
+
+/// What the chip knows of its reset.
+fn cause(rcc: &pac::RCC) -> Cause {
+    let flags = rcc.csr().read();
+    rcc.csr().modify(|_, csr| csr.rmvf().set_bit());
+    match (flags.wdgrstf().bit(), flags.borrstf().bit(), flags.porrstf().bit()) {
+        (true, ..) => Cause::Watchdog,
+        (_, true, false) => Cause::BrownOut,
+        _ => Cause::PowerOn,
+    }
+}
+
+#[entry]
+fn main() -> ! {
+    let chip = pac::Peripherals::take().expect("taken once");
+    let cause = husk_mcu_rt::cause().unwrap_or(cause(&chip.RCC));
+    let mut watchdog = IndependentWatchdog::new(chip.IWDG);
+    watchdog.start(20.secs());
+    let mut rcc = chip.RCC.freeze(Config::hse(25.MHz()).sysclk(168.MHz()));
+    arch::start(rcc.clocks.sysclk().raw(), pac::Interrupt::USART6 as usize);
+    let (a, b, c) = (chip.GPIOA.split(&mut rcc), chip.GPIOB.split(&mut rcc), chip.GPIOC.split(&mut rcc));
+    let (sender, mut receiver) =
+        chip.USART6.serial((c.pc6, c.pc7), 115_200.bps(), &mut rcc).expect("a baud rate").split();
+    receiver.listen();
+    let (mut led, mut button) = (a.pa10.into_push_pull_output(), b.pb11.into_pull_down_input());
+    let mut bus = chip.I2C1.i2c((b.pb6, b.pb7), 100.kHz(), &mut rcc);
+    let hardware = Hardware {
+        cause,
+        processor: &Core,
+        clock: &mut arch::Ticks,
+        flash: &mut OwnFlash(chip.FLASH),
+        console: &mut Usart(sender),
+        watchdog: &mut Iwdg(watchdog),
+        devices: &mut [Device::Output(&mut led), Device::Input(&mut button), Device::I2c(&mut bus)],
+    };
+    husk_mcu::run!(NETDUINOPLUS2, hardware)
+}

@@ -1,0 +1,21 @@
+// RV32IMAC, with 1.5 MB of its memory as flash and 384 KB as SRAM, about as an ESP32-C3 has them.
+Board {
+    name: "virt-riscv32",
+    architecture: "riscv32",
+    firmware_sectors: 6,
+    slot_sectors: 2,
+    pods: 4,
+    containers: 8,
+    probes: 12,
+    specs: 640,
+    record: 20 << 10,
+    events: 16,
+    event_ring: 512,
+    log_ring: 1024,
+    mailbox: 256,
+    heap: 88 << 10,
+    pool: 240 << 10,
+    wasm_stack: 2048,
+    fiber_stack: 3072,
+    devices: &["gpio.husk.dev/led", "gpio.husk.dev/button", "i2c.husk.dev/bus0"],
+}

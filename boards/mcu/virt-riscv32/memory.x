@@ -1,0 +1,14 @@
+/* The last 32 bytes of the firmware's sectors are the key. The stack comes first, so that it can't grow into anything. */
+MEMORY {
+  FLASH : ORIGIN = 0x80000000, LENGTH = 768K - 32
+  STACK : ORIGIN = 0x80200000, LENGTH = 20K
+  RAM : ORIGIN = 0x80200000 + 20K, LENGTH = 384K - 20K
+}
+_stack_end = ORIGIN(STACK);
+_stack_start = ORIGIN(STACK) + LENGTH(STACK);
+REGION_ALIAS("REGION_TEXT", FLASH);
+REGION_ALIAS("REGION_RODATA", FLASH);
+REGION_ALIAS("REGION_DATA", RAM);
+REGION_ALIAS("REGION_BSS", RAM);
+REGION_ALIAS("REGION_HEAP", RAM);
+REGION_ALIAS("REGION_STACK", STACK);

@@ -1,0 +1,111 @@
+//! QEMU's virt machine with an RV32IMAC.
+
+#![no_std]
+#![no_main]
+
+use husk_mcu::wire::VIRT_RISCV32;
+use husk_mcu::{Clock, Console, Watchdog};
+use husk_mcu_rt::{Register, arch, run_emulated};
+use riscv::register::mie;
+
+// SAFETY: they are those of its 16550, its PLIC, its CLINT, and its switch.
+const DATA: Register<u8> = unsafe { Register::at(0x1000_0000) };
+const INTERRUPTS: Register<u8> = unsafe { Register::at(0x1000_0001) };
+const FIFO: Register<u8> = unsafe { Register::at(0x1000_0002) };
+const LINE: Register<u8> = unsafe { Register::at(0x1000_0005) };
+const PRIORITY: Register<u32> = unsafe { Register::at(0x0c00_0000 + 4 * UART) };
+const ENABLED: Register<u32> = unsafe { Register::at(0x0c00_2000) };
+const CLAIM: Register<u32> = unsafe { Register::at(0x0c20_0004) };
+const ALARM: [Register<u32>; 2] = unsafe { [Register::at(0x0200_4000), Register::at(0x0200_4004)] };
+const TIME: [Register<u32>; 2] = unsafe { [Register::at(0x0200_bff8), Register::at(0x0200_bffc)] };
+const SWITCH: Register<u32> = unsafe { Register::at(0x0010_0000) };
+const UART: usize = 10;
+
+const TICKS_PER_MILLI: u64 = 10_000;
+/// Milliseconds after which the watchdog bites.
+const PATIENCE: u64 = 8000;
+
+/// QEMU keeps what this has no room for.
+struct Uart;
+
+impl Console for Uart {
+    fn read(&mut self) -> Option<u8> {
+        (LINE.read() & 1 != 0).then(|| DATA.read())
+    }
+
+    fn write(&mut self, byte: u8) {
+        while LINE.read() & 1 << 5 == 0 {}
+        DATA.write(byte);
+    }
+}
+
+/// Its alarm ends a sleep, and is the watchdog at all other times.
+struct Timer;
+
+fn set_alarm(millis: u64) {
+    let ticks = millis * TICKS_PER_MILLI;
+    // Never an earlier one in between.
+    ALARM[0].write(u32::MAX);
+    ALARM[1].write((ticks >> 32) as u32);
+    ALARM[0].write(ticks as u32);
+}
+
+impl Clock for Timer {
+    fn now(&self) -> u64 {
+        loop {
+            let (high, low) = (TIME[1].read(), TIME[0].read());
+            if high == TIME[1].read() {
+                return (u64::from(high) << 32 | u64::from(low)) / TICKS_PER_MILLI;
+            }
+        }
+    }
+
+    fn sleep_until(&mut self, millis: u64) {
+        // An interrupt that is held back ends the sleep all the same.
+        riscv::interrupt::free(|| {
+            set_alarm(millis);
+            CLAIM.write(CLAIM.read());
+            if LINE.read() & 1 == 0 {
+                // SAFETY: it is not taken.
+                unsafe {
+                    mie::set_mext();
+                    riscv::asm::wfi();
+                    mie::clear_mext();
+                }
+            }
+            self.feed();
+        });
+    }
+}
+
+impl Watchdog for Timer {
+    fn feed(&mut self) {
+        set_alarm(self.now() + PATIENCE);
+    }
+}
+
+#[unsafe(no_mangle)]
+fn reset_board() -> ! {
+    SWITCH.write(0x7777);
+    loop {
+        riscv::asm::wfi();
+    }
+}
+
+#[riscv_rt::entry]
+fn main() -> ! {
+    arch::start();
+    // Sixteen bytes at a time, with an interrupt for what is received.
+    FIFO.write(0xc1);
+    INTERRUPTS.write(1);
+    PRIORITY.write(1);
+    ENABLED.write(1 << UART);
+    Timer.feed();
+    // SAFETY: its handler resets the board.
+    unsafe {
+        mie::clear_mext();
+        mie::set_mtimer();
+        riscv::interrupt::enable();
+    }
+    run_emulated!(VIRT_RISCV32, 0x8000_0000, Uart, Timer)
+}

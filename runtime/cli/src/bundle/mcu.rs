@@ -1,0 +1,55 @@
+//! `husk bundle`, where the bundle is one for a microcontroller.
+
+use std::fs::{self, File, Permissions};
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use husk_agent::Digest;
+use husk_agent::bundle::{PrivateKey, Trust};
+use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
+
+/// More than any board's flash.
+const MOST: u64 = 64 << 20;
+
+/// The bytes of a file, if it begins as such a bundle does.
+pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
+    let mut magic = [0; MAGIC.len()];
+    path.is_file().then(|| File::open(path)?.read_exact(&mut magic))?.ok()?;
+    (magic == MAGIC).then(|| read(path).ok())?
+}
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MOST).read_to_end(&mut bytes))
+        .with_context(|| path.display().to_string())?;
+    Ok(bytes)
+}
+
+/// All of it or nothing.
+pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    let write = || -> Result<File> {
+        let permissions = fs::metadata(path).map_or(Permissions::from_mode(0o666), |before| before.permissions());
+        let mut new = tempfile::Builder::new().permissions(permissions).tempfile_in(super::build::folder_of(path))?;
+        new.write_all(bytes)?;
+        Ok(new.persist(path)?)
+    };
+    write().map(drop).with_context(|| path.display().to_string())
+}
+
+/// It has one signature, which this replaces.
+pub(super) fn sign(path: &Path, mut bytes: Vec<u8>, key: &PrivateKey) -> Result<Digest> {
+    Bundle::read(&bytes).with_context(|| path.display().to_string())?;
+    let signature = key.sign(&bytes[..SIGNATURE.start]);
+    bytes[SIGNATURE].copy_from_slice(&signature);
+    write(path, &bytes).map(|()| key.public().id())
+}
+
+/// Its name, and the key that has signed it.
+pub(super) fn verify(bytes: &[u8], trust: &Trust) -> Result<(String, Digest), BundleError> {
+    let name = Bundle::read(bytes)?.manifest.name.escape_debug().to_string();
+    let verdicts = trust.keys().map(|key| Bundle::verify(bytes, key.as_bytes()).map(|_| key.id()));
+    Ok((name, verdicts.reduce(Result::or).ok_or(BundleError::Signature)??))
+}

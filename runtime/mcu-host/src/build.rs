@@ -1,0 +1,286 @@
+//! From manifests and modules to a bundle, and from that to all of a board's flash.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use husk_agent::bundle::PodFile;
+use husk_agent::{ImageTable, Process, shares};
+use husk_api::{DEFAULT_NAMESPACE, Gates, Object, Problem, k8s};
+use husk_core::admission::FUEL;
+use husk_core::cpu::CpuShare;
+use husk_core::io::Hook;
+use husk_core::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec, ProbeKind, Resources};
+use husk_engine::Image;
+use husk_mcu_wire::admission::Admission;
+use husk_mcu_wire::bundle::{self, Bundle, BundleError};
+use husk_mcu_wire::call::Call;
+use husk_mcu_wire::manifest::{Command, Container, Cpu, Kind, MAX_PODS, Manifest, Pod};
+use husk_mcu_wire::{Board, List, Slot};
+use serde_json::json;
+
+use crate::modules::{Module, Modules, saturated};
+use crate::{fields, words};
+
+/// The command of a probe that asks what the container has said of itself.
+const FLAG: [&str; 2] = ["husk", "ready"];
+/// Seconds for which a probe may keep those of other pods waiting.
+const LONGEST_PROBE: u32 = 10;
+/// Bytes by which the memory of a probe, of a hook, and of a container without a limit may grow.
+const GROWTH: u64 = 512;
+
+/// What became of manifests.
+#[derive(Debug, Default)]
+pub struct Built {
+    /// Not signed; empty if there are errors.
+    pub bundle: Vec<u8>,
+    /// What has to be put right.
+    pub errors: Vec<Problem>,
+    /// Pods that the board will not admit.
+    pub rejected: Vec<Problem>,
+    /// What has no effect.
+    pub warnings: Vec<Problem>,
+}
+
+/// Makes a bundle of files with pods, which are named by their paths. The same input gives the same bytes.
+///
+/// # Errors
+/// What is wrong with the bundle as a whole.
+pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
+    let mut builder = Builder { board, images, modules: Modules::default() };
+    let (mut built, mut pods, mut places, mut names) = (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
+    for PodFile { name: file, text } in files {
+        let decoded = husk_api::check_for_agent(text, file, &Gates::default());
+        for document in decoded.documents.iter().filter(|_| decoded.errors.is_empty()) {
+            let problem = |path: &str, message: String| {
+                let (line, path) = (Some(document.line_of(path)), path.to_owned());
+                Problem { file: file.clone(), document: document.index, line, path, message }
+            };
+            let mut wrong = |path: &str, message: &str| built.errors.push(problem(path, message.to_owned()));
+            let Some(mut pod) =
+                husk_api::pod_of(&document.object).filter(|_| matches!(document.object, Object::Pod(_)))
+            else {
+                wrong("kind", "a board has nothing but pods: write a Pod");
+                continue;
+            };
+            husk_api::default_pod(&mut pod);
+            let namespace = pod.metadata.namespace.get_or_insert_with(|| DEFAULT_NAMESPACE.into()).clone();
+            if pod.metadata.name.clone().is_none_or(|name| !names.insert((namespace, name))) {
+                wrong("metadata.name", "each pod of a bundle needs a name of its own");
+            }
+            pods.extend(builder.pod(pod, Path::new(file).parent().unwrap_or(Path::new("")), &mut wrong)?);
+            places.push(problem("spec", String::new()));
+        }
+        built.errors.extend(decoded.errors);
+        built.warnings.extend(decoded.warnings);
+    }
+    if !built.errors.is_empty() {
+        return Ok(built);
+    }
+    ensure!((1..=MAX_PODS).contains(&places.len()), "{} pods, and a bundle has 1 to {MAX_PODS}", places.len());
+    let calibration = builder.modules.add(wat::parse_str(include_str!("calibration.wat"))?)?;
+    let calibration = Program::new(calibration, &[])?;
+    let modules: Vec<u8> = builder.modules.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect();
+    let manifest = Manifest {
+        name,
+        board: board.name,
+        engine_heap: builder.modules.heap(),
+        calibration: calibration.command(),
+        modules: List::new(&modules),
+        pods: List::new(&pods),
+    };
+    let mut admission = Admission::new(board, manifest.engine_heap);
+    for (pod, place) in manifest.pods.iter().zip(places) {
+        if let Err(rejection) = admission.admit(&pod, &mut |_, _| {}) {
+            built.rejected.push(Problem { message: words::rejection(board, rejection).1, ..place });
+        }
+    }
+    built.bundle = bundle::write(&manifest, &builder.modules.code);
+    let (size, room) = (built.bundle.len(), board.slot(Slot::A).len());
+    ensure!(
+        size <= room,
+        "the bundle has {size} bytes and a slot of {} has {room}: make its modules smaller",
+        board.name
+    );
+    Ok(built)
+}
+
+/// All of a new board's flash: its firmware, the key that it trusts, and its first bundle.
+///
+/// # Errors
+/// That key has not signed the bundle, or something doesn't fit.
+pub fn flash_image(firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
+    let board = Board::named(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
+    ensure!(!firmware.starts_with(b"\x7fELF"), "the firmware is an ELF file: give firmware.bin");
+    let is_its = firmware.windows(board.name.len()).any(|bytes| bytes == board.name.as_bytes());
+    ensure!(is_its, "it is for {}, and the firmware is not", board.name);
+    let mut flash = vec![0xff; board.state().end];
+    for (bytes, place) in [(firmware, 0..board.key().start), (key, board.key()), (bundle, board.slot(Slot::A))] {
+        flash[place]
+            .get_mut(..bytes.len())
+            .context("firmware or bundle is too big for the board")?
+            .copy_from_slice(bytes);
+    }
+    Ok(flash)
+}
+
+struct Builder<'a> {
+    board: &'static Board,
+    images: &'a ImageTable,
+    modules: Modules,
+}
+
+/// What a [`Command`] is made of.
+struct Program {
+    module: Module,
+    function: String,
+    arguments: Vec<u8>,
+    memory: u64,
+}
+
+impl Program {
+    /// The function that the first word names, or else the module's beginning.
+    fn new(module: Module, words: &[String]) -> Result<Self> {
+        let named = words.first().and_then(|word| module.functions.get(word));
+        let function = named.or(module.functions.get("_start")).context("it exports no function `_start`")?.clone();
+        Ok(Self { function, arguments: strings(words), memory: module.memory + GROWTH, module })
+    }
+
+    fn command(&self) -> Command<'_> {
+        let Self { module, function, arguments, memory } = self;
+        Command { module: module.number, function, arguments, memory: saturated(*memory), heap: module.heap }
+    }
+}
+
+impl Builder<'_> {
+    /// Its bytes in the list of pods, which mean nothing if a field is `wrong`.
+    fn pod(&mut self, mut pod: k8s::Pod, folder: &Path, wrong: &mut dyn FnMut(&str, &str)) -> Result<Vec<u8>> {
+        fields::unsupported(&serde_json::to_value(&pod)?).iter().for_each(|(path, why)| wrong(path, why));
+        let spec = husk_api::core_spec(&pod);
+        pod.spec.get_or_insert_default().node_name = Some(self.board.name.into());
+        let written = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+        let mut containers = Vec::new();
+        for (at, (written, (kind, container))) in written.zip(spec.all_containers()).enumerate() {
+            let (path, kind) = match kind {
+                ContainerKind::Init if container.is_sidecar() => (format!("spec.initContainers[{at}]"), Kind::Sidecar),
+                ContainerKind::Init => (format!("spec.initContainers[{at}]"), Kind::Init),
+                _ => (format!("spec.containers[{}]", at - spec.init_containers.len()), Kind::App),
+            };
+            match self.container(&pod, written, (kind, container), folder) {
+                Ok(bytes) => containers.extend(bytes),
+                Err((field, error)) => wrong(&format!("{path}.{field}"), &format!("{error:#}")),
+            }
+        }
+        let mut object = serde_json::to_value(&pod)?;
+        object["status"] = json!({"qosClass": husk_core::qos::qos_class(&spec).as_str()});
+        let PodMeta { namespace, name, .. } = husk_api::core_meta(&pod);
+        Ok(List::bytes_of(&Pod {
+            object: object.to_string().as_bytes(),
+            cpu: cpu(shares::of_pod(&spec)),
+            spec: &postcard::to_allocvec(&(PodMeta { namespace, name, ..PodMeta::default() }, lifecycle_of(spec)))?,
+            containers: List::new(&containers),
+        }))
+    }
+
+    /// Its bytes in the list of containers, or the field that is wrong.
+    fn container(
+        &mut self,
+        pod: &k8s::Pod,
+        written: &k8s::Container,
+        (kind, spec): (Kind, &ContainerSpec),
+        folder: &Path,
+    ) -> Result<Vec<u8>, (&'static str, anyhow::Error)> {
+        let devices = self.devices(&spec.resources).map_err(|error| ("resources.limits", error))?;
+        let process = Process::of(pod, written, &()).map_err(|error| ("env", anyhow!(error)))?;
+        let path = self.images.file(&spec.image, folder).map_err(|error| ("image", anyhow!(error)))?;
+        let image = Image::open(&path).map_err(|error| ("image", error.into()))?;
+        let mut program = |command: &[String], args: &[String]| {
+            let found = image.program(command, args).map_err(anyhow::Error::from);
+            let program = found.and_then(|(binary, words)| Program::new(self.modules.add(binary)?, &words));
+            program.map_err(|error| ("image", error.context(path.display().to_string())))
+        };
+        let mut main = program(&process.command, &process.args)?;
+        let request = spec.resources.requests.get("memory").map_or(0, |request| request.value().unsigned_abs());
+        main.memory = shares::memory_limit(&spec.resources).unwrap_or(main.memory.max(request));
+        if main.memory < main.module.memory {
+            let advice = "allow that, or link it with --page-size=1 and a smaller stack";
+            return Err((
+                "resources.limits.memory",
+                anyhow!("its module begins with {} bytes: {advice}", main.module.memory),
+            ));
+        }
+
+        let (mut probes, mut hooks) = (Vec::new(), Vec::new());
+        for (kind, probe) in
+            ProbeKind::ALL.into_iter().zip([&written.liveness_probe, &written.readiness_probe, &written.startup_probe])
+        {
+            let Some(words) = probe.as_ref().and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { continue };
+            let program = (*words != FLAG).then(|| program(words, &[])).transpose()?;
+            if program.is_some() && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > LONGEST_PROBE) {
+                let field = ["livenessProbe", "readinessProbe", "startupProbe"][kind as usize];
+                return Err((
+                    field,
+                    anyhow!("exec probes of a board take turns: make timeoutSeconds {LONGEST_PROBE} or less"),
+                ));
+            }
+            probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
+        }
+        for (hook, handler) in
+            written.lifecycle.iter().flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
+        {
+            let Some(words) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
+                continue;
+            };
+            hooks.extend(List::bytes_of(&(hook as u8, program(words, &[])?.command())));
+        }
+        let env: Vec<_> = process.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        Ok(List::bytes_of(&Container {
+            name: &spec.name,
+            kind,
+            command: main.command(),
+            env: &strings(&env),
+            cpu: cpu(shares::of_container(&spec.resources)),
+            fuel: shares::fuel_budget(&spec.resources),
+            devices,
+            handles_signals: main.module.calls.iter().any(|call| matches!(call, Call::SignalNext | Call::SignalWait)),
+            has_mailbox: main.module.calls.contains(&Call::Receive),
+            probes: List::new(&probes),
+            hooks: List::new(&hooks),
+        }))
+    }
+
+    /// A bit for each that is claimed.
+    fn devices(&self, resources: &Resources) -> Result<u32> {
+        let Board { name, devices, .. } = self.board;
+        let claims = resources
+            .limits
+            .iter()
+            .filter(|(it, amount)| !["cpu", "memory", FUEL].contains(&it.as_str()) && !amount.is_zero());
+        claims
+            .map(|(claim, amount)| match devices.iter().position(|device| device == claim) {
+                Some(at) if amount.value() == 1 => Ok(1 << at),
+                _ => bail!("{claim}: {amount}, and {name} has one each of {}", devices.join(", ")),
+            })
+            .sum()
+    }
+}
+
+/// What the lifecycle engine is told. Resources and placement are settled by admission and never change, and each list of them would be
+/// half a kilobyte of the board's heap, several times over.
+fn lifecycle_of(mut spec: PodSpec) -> PodSpec {
+    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+        (container.resources, container.resize_policy, container.hash, container.image_pull_policy) =
+            Default::default();
+    }
+    (spec.resources, spec.overhead, spec.placement, spec.os) = Default::default();
+    // It has no address of its own, and the engine would wait for one.
+    PodSpec { host_network: true, ..spec }
+}
+
+fn cpu(share: CpuShare) -> Cpu {
+    Cpu { request: saturated(share.request), limit: share.limit.map(saturated) }
+}
+
+fn strings(words: &[String]) -> Vec<u8> {
+    words.iter().flat_map(|word| word.bytes().chain([0])).collect()
+}

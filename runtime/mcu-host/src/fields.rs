@@ -1,0 +1,43 @@
+//! Fields of a pod that a board can't honour.
+
+use serde_json::Value;
+
+const NETWORK: &str = "a board has no network: leave it out";
+const HANDLER: &str = "a board has no network: use `exec`, with a function of the module or with `[husk, ready]`";
+const FILES: &str = "a board has no files: leave it out, and let containers talk through their mailboxes";
+const PLACE: &str = "a bundle runs on the board that it is put on: leave it out";
+
+const OF_POD: &[(&str, &str)] = &[
+    ("volumes", FILES),
+    ("hostNetwork", NETWORK),
+    ("hostAliases", NETWORK),
+    ("dnsConfig", NETWORK),
+    ("nodeName", PLACE),
+    ("nodeSelector", PLACE),
+    ("affinity", PLACE),
+    ("schedulingGates", PLACE),
+    ("schedulingGroup", PLACE),
+    ("topologySpreadConstraints", PLACE),
+    ("readinessGates", "nobody can set a condition on a board: leave it out"),
+    ("resources.limits.memory", "on a board each container has memory of its own: give the limit to those"),
+];
+
+const HANDLERS: [&str; 5] =
+    ["livenessProbe", "readinessProbe", "startupProbe", "lifecycle.postStart", "lifecycle.preStop"];
+
+/// Those that a pod has: the path of each, and why not.
+pub(crate) fn unsupported(pod: &Value) -> Vec<(String, &'static str)> {
+    let mut paths: Vec<_> = OF_POD.iter().map(|(field, why)| (format!("spec.{field}"), *why)).collect();
+    for list in ["initContainers", "containers"] {
+        for at in 0..pod["spec"][list].as_array().map_or(0, Vec::len) {
+            paths.push((format!("spec.{list}[{at}].ports"), NETWORK));
+            for way in ["httpGet", "tcpSocket", "grpc"] {
+                paths.extend(HANDLERS.map(|handler| (format!("spec.{list}[{at}].{handler}.{way}"), HANDLER)));
+            }
+        }
+    }
+    let pointer = |path: &str| format!("/{}", path.replace(['.', '['], "/").replace(']', ""));
+    let is_set = |value: &Value| !["false", "\"\"", "[]", "{}"].contains(&&*value.to_string());
+    paths.retain(|(path, _)| pod.pointer(&pointer(path)).is_some_and(is_set));
+    paths
+}

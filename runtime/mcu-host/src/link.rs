@@ -1,0 +1,200 @@
+//! A board's serial line: requests, sent again until they are answered.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
+use husk_mcu_wire::message::{Refusal, Request, Response, Subject, Summary};
+use rustix::event::{PollFd, PollFlags, poll};
+
+const BAUD: u32 = 115_200;
+/// After this a request is sent again; it doubles each time.
+const AGAIN: Duration = Duration::from_millis(250);
+/// A board that hangs is back by then: its watchdog waits for eight seconds.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// More bytes than any board has to say of one thing.
+const MOST: u32 = 1 << 20;
+
+/// Where a board is.
+#[derive(Clone, Debug)]
+pub enum Address {
+    /// `serial:/dev/ttyUSB0`.
+    Serial(PathBuf),
+    /// `tcp:HOST:PORT`: an emulator, or what passes a serial line on.
+    Tcp(String),
+}
+
+impl FromStr for Address {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.split_once(':') {
+            Some(("serial", path)) => Ok(Self::Serial(path.into())),
+            Some(("tcp", address)) => Ok(Self::Tcp(address.into())),
+            _ => Err("write serial:/dev/ttyUSB0 or tcp:HOST:PORT"),
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Serial(path) => write!(f, "serial:{}", path.display()),
+            Self::Tcp(address) => write!(f, "tcp:{address}"),
+        }
+    }
+}
+
+/// A line that is open. Everything blocks, for half a minute at most; what a board refuses is an error that is a [`Refusal`].
+#[derive(Debug)]
+pub struct Link {
+    address: Address,
+    line: File,
+    reader: Reader,
+    sequence: u16,
+}
+
+impl Link {
+    /// Opens it.
+    pub fn open(address: &Address) -> Result<Self> {
+        let open = || -> Result<File> {
+            match address {
+                Address::Tcp(address) => {
+                    let stream = TcpStream::connect(address)?;
+                    stream.set_nodelay(true)?;
+                    Ok(OwnedFd::from(stream).into())
+                }
+                Address::Serial(path) => {
+                    let port = husk_agent::serial_port(path, BAUD)?;
+                    port.try_lock().ok().context("another program has it")?;
+                    Ok(port)
+                }
+            }
+        };
+        let line = open().with_context(|| format!("no board at {address}"))?;
+        // An answer to who had the line before is not taken for one to us.
+        let sequence = uuid::Uuid::new_v4().as_u128() as u16;
+        Ok(Self { address: address.clone(), line, reader: Reader::default(), sequence })
+    }
+
+    /// Has something done.
+    pub fn order(&mut self, request: Request<'_>) -> Result<()> {
+        self.ask(request).map(drop)
+    }
+
+    /// All of something.
+    pub fn read(&mut self, subject: Subject) -> Result<Vec<u8>> {
+        let (mut whole, begun) = (Vec::new(), Instant::now());
+        loop {
+            match self.ask(Request::Read { subject, offset: whole.len() as u32 }) {
+                Ok(Part { total, checksum, bytes }) => {
+                    ensure!(total < MOST, "{}: its answer has no end", self.address);
+                    whole.extend(&bytes);
+                    if whole.len() < total as usize && !bytes.is_empty() {
+                        continue;
+                    } else if frame::checksum(&whole) == checksum {
+                        return Ok(whole);
+                    }
+                }
+                Err(error) if is(&error, Refusal::Interrupted) => {}
+                Err(error) => return Err(error),
+            }
+            ensure!(begun.elapsed() < PATIENCE, Refusal::Interrupted);
+            whole.clear();
+        }
+    }
+
+    /// How the board is.
+    pub fn summary(&mut self) -> Result<Summary> {
+        Ok(postcard::from_bytes(&self.read(Subject::Summary)?)?)
+    }
+
+    /// Has it start anew. That is said once, for twice would be two resets; and so only to a board that is heard to listen.
+    pub fn reset(&mut self) -> Result<()> {
+        self.summary().and_then(|_| self.order(Request::Reset))
+    }
+
+    /// Writes a bundle to the slot that is not in use, and tells how many of its bytes are there.
+    pub fn upload(&mut self, bundle: &[u8], progress: &mut dyn FnMut(usize)) -> Result<()> {
+        self.order(Request::Begin(bundle.len().try_into()?))?;
+        for (offset, bytes) in (0..).step_by(MAX_PART).zip(bundle.chunks(MAX_PART)) {
+            self.order(Request::Write { offset, bytes })?;
+            progress(offset as usize + bytes.len());
+        }
+        Ok(())
+    }
+
+    /// Has the board change to what was uploaded, and waits until it has settled: true if that is on the new bundle.
+    pub fn apply(&mut self, ready_within: u32) -> Result<bool> {
+        let before = self.summary()?.bundle.map(|bundle| (bundle.generation, bundle.slot));
+        // Where the first answer was lost the second is this refusal: what the board does then tells.
+        self.order(Request::Apply { ready_within })
+            .or_else(|error| is(&error, Refusal::Interrupted).then_some(()).ok_or(error))?;
+        loop {
+            let now = self.summary()?.bundle.ok_or(Refusal::Interrupted)?;
+            if now.is_settled {
+                ensure!(before != Some((now.generation, now.slot)), Refusal::Interrupted);
+                return Ok(before.is_none_or(|(_, slot)| slot != now.slot));
+            }
+            std::thread::sleep(AGAIN);
+        }
+    }
+
+    fn ask(&mut self, request: Request<'_>) -> Result<Part> {
+        self.sequence = self.sequence.wrapping_add(1);
+        let mut line = [0; MAX_FRAME];
+        let bytes = frame::write(self.sequence, &request, &mut line).ok_or(Refusal::TooBig)?;
+        let (begun, mut wait) = (Instant::now(), if request == Request::Reset { PATIENCE } else { AGAIN });
+        while begun.elapsed() < PATIENCE {
+            let heard = self.line.write_all(bytes).and_then(|()| self.hear(Instant::now() + wait));
+            if let Some(answer) = heard.with_context(|| format!("the line to {} broke", self.address))? {
+                return Ok(answer?);
+            }
+            wait = (wait * 2).min(8 * AGAIN);
+        }
+        bail!("{} doesn't answer: is the board on, with Husk's firmware, and nobody else on its line?", self.address)
+    }
+
+    fn hear(&mut self, until: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
+        let mut bytes = [0; MAX_FRAME];
+        while let Some(Ok(left)) = until.checked_duration_since(Instant::now()).map(TryInto::try_into) {
+            if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.line, PollFlags::IN)], Some(&left)))? == 0 {
+                break;
+            }
+            let length @ 1.. = self.line.read(&mut bytes)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };
+            for byte in &bytes[..length] {
+                let Some(frame) = self.reader.feed(*byte).filter(|frame| frame.sequence == self.sequence) else {
+                    continue;
+                };
+                return Ok(Some(match frame.read() {
+                    Some(Response::Done) => Ok(Part::default()),
+                    Some(Response::Part { total, checksum, bytes }) => {
+                        Ok(Part { total, checksum, bytes: bytes.to_vec() })
+                    }
+                    Some(Response::Refused(refusal)) => Err(refusal),
+                    None => Err(Refusal::NotUnderstood),
+                }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A [`Response::Part`]; an empty one for what is done.
+#[derive(Default)]
+struct Part {
+    total: u32,
+    checksum: u32,
+    bytes: Vec<u8>,
+}
+
+pub(crate) fn is(error: &anyhow::Error, refusal: Refusal) -> bool {
+    error.downcast_ref() == Some(&refusal)
+}

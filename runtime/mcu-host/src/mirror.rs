@@ -1,0 +1,237 @@
+//! What a board has, as objects of the API; and deletions of those, as requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use husk_api::{Wall, status_object};
+use husk_apiserver::{
+    EventTimes, Involved, Key, NAMESPACES, NODE_METRICS, NodeFacts, Objects, POD_METRICS, PODS, Resource,
+};
+use husk_core::event::Event;
+use husk_core::{Instant, PodRecord};
+use husk_mcu_wire::message::{NodeEvent, Refusal, Request, Standing, Subject, Summary, Tail, Usage};
+use husk_mcu_wire::{Board, manifest};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::link::{self, Link};
+use crate::words::{self, containers, meta};
+
+pub(crate) struct Mirror {
+    pub(crate) link: Link,
+    pub(crate) board: &'static Board,
+    pub(crate) wall: Wall,
+    objects: Objects,
+    /// The last one.
+    summary: Summary,
+    /// As they are in the bundle, with their uids.
+    pub(crate) pods: Vec<Value>,
+    /// Those that have an object: how they stood, and the grace of the deletion that the board knows of.
+    shown: BTreeMap<u8, (Standing, Option<u64>)>,
+    /// The number of the node's next event.
+    next_event: u64,
+}
+
+impl Mirror {
+    pub(crate) fn new(mut link: Link, objects: Objects) -> Result<Self> {
+        let summary = link.summary()?;
+        let board =
+            Board::named(&summary.board).with_context(|| format!("this husk knows no board {:?}", summary.board))?;
+        Ok(Self {
+            link,
+            board,
+            wall: wall(&summary)?,
+            objects,
+            summary,
+            pods: Vec::new(),
+            shown: BTreeMap::new(),
+            next_event: 0,
+        })
+    }
+
+    /// Tells the board what was deleted, and asks it what is new.
+    pub(crate) async fn sync(&mut self) -> Result<()> {
+        self.pass_on_deletions().await?;
+        let before = std::mem::replace(&mut self.summary, self.link.summary()?);
+        if generation(&before) != generation(&self.summary) {
+            for pod in std::mem::take(&mut self.pods) {
+                self.objects.remove(&key(&PODS, &pod), meta(&pod, "uid")).await?;
+            }
+            self.shown.clear();
+        }
+        let was_reset = before.booted != self.summary.booted || before.now > self.summary.now;
+        if was_reset || self.pods.is_empty() {
+            (self.wall, self.next_event) = (wall(&self.summary)?, 0);
+            self.show_node().await?;
+        }
+        for (number, standing) in (0..=u8::MAX).zip(self.summary.bundle.clone().map(|it| it.pods).unwrap_or_default()) {
+            if was_reset || self.shown.get(&number).is_none_or(|shown| shown.0 != standing) {
+                match self.show_pod(number, standing).await {
+                    // It went just now, which the next summary says.
+                    Err(error) if link::is(&error, Refusal::NotFound) => {}
+                    shown => shown?,
+                }
+            }
+        }
+        self.show_events().await
+    }
+
+    async fn pass_on_deletions(&mut self) -> Result<()> {
+        for (pod, (_, known)) in &mut self.shown {
+            let object = self.objects.get(&key(&PODS, &self.pods[usize::from(*pod)])).await?;
+            let grace = object.map_or(Some(0), |object| object["metadata"]["deletionGracePeriodSeconds"].as_u64());
+            if grace != *known {
+                let grace_seconds = grace.map(crate::modules::saturated);
+                self.link.order(Request::Delete { generation: generation(&self.summary), pod: *pod, grace_seconds })?;
+                *known = grace;
+            }
+        }
+        Ok(())
+    }
+
+    async fn show_pod(&mut self, number: u8, standing: Standing) -> Result<()> {
+        if self.pods.len() == usize::from(number) {
+            // As a pod first, so that it is known to be one.
+            let mut pod: husk_api::k8s::Pod =
+                husk_api::from_json(&serde_json::from_slice(&self.link.read(Subject::Object(number))?)?)?;
+            pod.metadata.uid = Some(manifest::uid(generation(&self.summary), number.into()));
+            self.pods.push(serde_json::to_value(pod)?);
+        }
+        let mut pod = self.pods.get(usize::from(number)).ok_or(Refusal::NotFound)?.clone();
+        self.put(&NAMESPACES, json!({"metadata": {"name": meta(&pod, "namespace")}, "status": {"phase": "Active"}}))
+            .await?;
+        let class = pod["status"]["qosClass"].take();
+        match standing {
+            Standing::Gone => {
+                self.shown.remove(&number);
+                return Ok(self.objects.remove(&key(&PODS, &pod), meta(&pod, "uid")).await?);
+            }
+            Standing::Rejected(why) => {
+                let (reason, message) = words::rejection(self.board, why);
+                pod["status"] = json!({"phase": "Failed", "reason": reason, "message": message});
+            }
+            Standing::Admitted(_) => {
+                let record = PodRecord::from_bytes(&self.link.read(Subject::Record(number))?)?;
+                pod["status"] = serde_json::to_value(status_object(record.status(), &self.wall))?;
+                if let Some(deletion) = record.deletion() {
+                    pod["metadata"]["deletionTimestamp"] = json!(self.wall.time(deletion.timestamp));
+                    pod["metadata"]["deletionGracePeriodSeconds"] = deletion.grace_seconds.into();
+                }
+                for event in record.events() {
+                    self.show_event(Involved::Pod(&pod), event).await?;
+                }
+            }
+        }
+        pod["status"]["qosClass"] = class;
+        self.shown.insert(number, (standing, pod["metadata"]["deletionGracePeriodSeconds"].as_u64()));
+        self.put(&PODS, pod).await
+    }
+
+    async fn show_node(&self) -> Result<()> {
+        let Board { name, architecture, pods, pool, devices, .. } = self.board;
+        let amounts = [("cpu", "1".to_owned()), ("memory", format!("{}Ki", pool >> 10)), ("pods", pods.to_string())];
+        let amounts = amounts.into_iter().chain(devices.iter().map(|device| (*device, "1".to_owned())));
+        let capacity: BTreeMap<_, _> = amounts.map(|(resource, amount)| (resource.to_owned(), amount)).collect();
+        let info = [
+            ("operatingSystem", "none".to_owned()),
+            ("architecture", architecture.to_string()),
+            ("kubeletVersion", format!("husk-mcu-{}", self.summary.version)),
+            ("containerRuntimeVersion", format!("pulley://{}", husk_engine::ENGINE_VERSION)),
+        ];
+        let info = info.map(|(field, text)| (field.to_owned(), text)).into();
+        let facts =
+            NodeFacts { name: name.to_string(), allocatable: capacity.clone(), capacity, info, ..NodeFacts::default() };
+        self.objects.report_node(&facts).await?;
+        let node = self.objects.get(&husk_apiserver::NODES.key("", name)).await?.unwrap_or_default();
+        self.put(&husk_apiserver::NODES, Value::clone(&node)).await
+    }
+
+    async fn show_events(&mut self) -> Result<()> {
+        let bytes = self.link.read(Subject::Events)?;
+        let (first, events): Tail<'_, (u64, NodeEvent)> = postcard::from_bytes(&bytes)?;
+        for (number, (since_start, event)) in
+            (first..u64::MAX).zip(events.iter()).skip(self.next_event.saturating_sub(first) as usize)
+        {
+            let (kind, reason, message) = words::event(event, &self.pods);
+            let (pod, seen) =
+                (self.board.name.into(), Instant::from_millis(self.summary.booted.saturating_add(since_start)));
+            let (field_path, reason) = (String::new(), reason.into());
+            let event = Event { pod, field_path, kind, reason, message, count: 1, first_seen: seen, last_seen: seen };
+            self.show_event(Involved::Node, &event).await?;
+            self.next_event = number + 1;
+        }
+        Ok(())
+    }
+
+    async fn show_event(&self, about: Involved<'_>, event: &Event) -> Result<()> {
+        let times =
+            EventTimes { first: self.wall.timestamp(event.first_seen), last: self.wall.timestamp(event.last_seen) };
+        Ok(self.objects.copy_event(about, event, times, self.board.name).await?)
+    }
+
+    /// Finds out what is used, by what is added within a second (RES-13).
+    pub(crate) async fn measure(&mut self) -> Result<()> {
+        let before = self.link.summary()?;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        self.sync().await?;
+        let (after, window) = (&self.summary, self.summary.now.saturating_sub(before.now).max(1));
+        let usage =
+            |micros: u64, bytes: u32| json!({"cpu": format!("{}m", micros / window), "memory": bytes.to_string()});
+        let measured = |metadata: Value, field: &str, used: Value| {
+            let time = self.wall.time(Instant::from_millis(after.now));
+            json!({"metadata": metadata, "timestamp": time, "window": format!("{window}ms"), field: used})
+        };
+        for (number, pod) in self.pods.iter().enumerate() {
+            let used = containers(pod).enumerate().filter_map(|(container, name)| {
+                let find = |summary: &Summary| -> Option<Usage> {
+                    summary
+                        .bundle
+                        .as_ref()?
+                        .usage
+                        .iter()
+                        .find(|it| (it.pod.into(), it.container.into()) == (number, container))
+                        .copied()
+                };
+                let now = find(after)?;
+                let micros = find(&before).and_then(|then| now.cpu.checked_sub(then.cpu)).unwrap_or(now.cpu);
+                Some(json!({"name": name, "usage": usage(micros, now.memory)}))
+            });
+            let used: Vec<Value> = used.collect();
+            if !used.is_empty() {
+                self.put(&POD_METRICS, measured(pod["metadata"].clone(), "containers", used.into())).await?;
+            }
+        }
+        let awake = window.saturating_sub(after.slept.saturating_sub(before.slept));
+        let used = usage(awake.saturating_mul(1000), after.bundle.as_ref().map_or(0, |bundle| bundle.memory));
+        self.put(&NODE_METRICS, measured(json!({"name": self.board.name}), "usage", used)).await
+    }
+
+    /// Writes an object, which is as old as the bundle.
+    async fn put(&self, resource: &Resource, mut object: Value) -> Result<()> {
+        (object["kind"], object["apiVersion"]) = (resource.kind.into(), resource.api_version().into());
+        object["metadata"]["creationTimestamp"] = json!(self.wall.time(Instant::ZERO));
+        let key = key(resource, &object);
+        let replace = |known: &mut Value| {
+            known.clone_from(&object);
+            true
+        };
+        if self.objects.update(&key, replace).await?.is_none() {
+            self.objects.create(&key, object).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn key(resource: &Resource, object: &Value) -> Key {
+    resource.key(meta(object, "namespace"), meta(object, "name"))
+}
+
+fn generation(summary: &Summary) -> u32 {
+    summary.bundle.as_ref().map_or(0, |bundle| bundle.generation)
+}
+
+/// A board knows no date: what it says is now, is now (RESTART-12).
+fn wall(summary: &Summary) -> Result<Wall> {
+    Ok(Wall(Timestamp::now().checked_sub(Duration::from_millis(summary.now))?))
+}

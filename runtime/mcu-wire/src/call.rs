@@ -1,0 +1,69 @@
+//! What a guest on a board may import: a part of WASI preview 1, the functions of `guest-sdk/include`, and the mailbox.
+
+/// A function of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`CALLS` names them")]
+pub enum Call {
+    ArgsSizes,
+    Args,
+    EnvironSizes,
+    Environ,
+    Time,
+    Write,
+    Poll,
+    Yield,
+    Exit,
+    SignalNext,
+    SignalWait,
+    Ready,
+    Send,
+    Receive,
+    Device(DeviceCall),
+}
+
+/// One of `husk:devices`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`CALLS` names them")]
+pub enum DeviceCall {
+    Names,
+    Open,
+    Close,
+    GpioGet,
+    GpioSet,
+    GpioEdge,
+    I2cTransaction,
+}
+
+const WASI: &str = "wasi_snapshot_preview1";
+
+/// Module, name and type of each: `i` is an `i32`, `I` an `i64`, and results follow the colon.
+pub const CALLS: &[(&str, &str, &str, Call)] = &[
+    (WASI, "args_sizes_get", "ii:i", Call::ArgsSizes),
+    (WASI, "args_get", "ii:i", Call::Args),
+    (WASI, "environ_sizes_get", "ii:i", Call::EnvironSizes),
+    (WASI, "environ_get", "ii:i", Call::Environ),
+    (WASI, "clock_time_get", "iIi:i", Call::Time),
+    (WASI, "fd_write", "iiii:i", Call::Write),
+    (WASI, "poll_oneoff", "iiii:i", Call::Poll),
+    (WASI, "sched_yield", ":i", Call::Yield),
+    (WASI, "proc_exit", "i:", Call::Exit),
+    ("husk:lifecycle", "signal_next", ":i", Call::SignalNext),
+    ("husk:lifecycle", "signal_wait", "I:i", Call::SignalWait),
+    ("husk:lifecycle", "ready", "i:", Call::Ready),
+    ("husk:mailbox", "message_send", "iiii:i", Call::Send),
+    ("husk:mailbox", "message_receive", "iiI:i", Call::Receive),
+    ("husk:devices", "names", "ii:i", Call::Device(DeviceCall::Names)),
+    ("husk:devices", "open", "iii:i", Call::Device(DeviceCall::Open)),
+    ("husk:devices", "close", "i:i", Call::Device(DeviceCall::Close)),
+    ("husk:devices", "gpio_get", "i:i", Call::Device(DeviceCall::GpioGet)),
+    ("husk:devices", "gpio_set", "ii:i", Call::Device(DeviceCall::GpioSet)),
+    ("husk:devices", "gpio_edge", "iI:i", Call::Device(DeviceCall::GpioEdge)),
+    ("husk:devices", "i2c_transaction", "iiii:i", Call::Device(DeviceCall::I2cTransaction)),
+];
+
+impl Call {
+    /// What an import is, and its type.
+    pub fn named(module: &str, name: &str) -> Option<(Self, &'static str)> {
+        CALLS.iter().find(|call| (call.0, call.1) == (module, name)).map(|call| (call.3, call.2))
+    }
+}

@@ -1,0 +1,26 @@
+//! The serial line of a microcontroller. The tests of boards send what is in this target's corpus to the firmware.
+
+use husk_mcu_wire::frame::{self, Frame, MAX_FRAME, Reader, VERSION};
+use husk_mcu_wire::message::{Request, Response};
+
+/// The bytes as noise, and then as the message of a frame: that arrives whatever was before it, and a request in it is sent as itself.
+pub fn frames(bytes: &[u8]) {
+    let (mut reader, mut line) = (Reader::default(), [0; MAX_FRAME]);
+    for byte in bytes {
+        let _ = reader.feed(*byte).map(|frame| frame.read::<Request<'_>>());
+    }
+    let frame = Frame { version: VERSION, sequence: bytes.len() as u16, message: bytes };
+    let Some(sent) = frame.write(&mut line) else { return assert!(bytes.len() > 246) };
+    assert_eq!(arrived(&mut reader, sent), frame);
+    let _ = frame.read::<Response<'_>>();
+    if let Some(request) = frame.read::<Request<'_>>() {
+        let sent = frame::write(0, &request, &mut line).expect("no longer than it was");
+        assert_eq!(arrived(&mut reader, sent).read(), Some(request));
+    }
+}
+
+fn arrived<'a>(reader: &'a mut Reader, sent: &[u8]) -> Frame<'a> {
+    let (last, before) = sent.split_last().expect("bytes");
+    before.iter().for_each(|byte| _ = reader.feed(*byte));
+    reader.feed(*last).expect("a frame")
+}

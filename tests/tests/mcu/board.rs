@@ -1,0 +1,206 @@
+//! A board under QEMU, and the workstation beside it.
+
+use std::fmt::Debug;
+use std::fs;
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use husk_mcu_host::{Address, Link};
+use husk_mcu_wire::message::{Line, Subject, Tail};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::husk::{self, root};
+
+/// Nothing takes so long; a test that waits longer is stuck.
+const STUCK: Duration = Duration::from_secs(150);
+
+static DESCRIPTION: LazyLock<PathBuf> =
+    LazyLock::new(|| std::env::var_os("HUSK_BOARD").expect("run by `cargo xtask boards test mcu`").into());
+/// Its `machine.toml`.
+pub(crate) static MACHINE: LazyLock<Value> =
+    LazyLock::new(|| serde_json::from_slice(&fs::read(&*DESCRIPTION).expect("a description")).expect("JSON"));
+
+/// The kind that is tested.
+pub(crate) fn kind() -> &'static husk_mcu_wire::Board {
+    MACHINE["board"].as_str().and_then(husk_mcu_wire::Board::named).expect("a board")
+}
+
+/// How its clock goes while it sleeps.
+#[derive(Clone, Copy)]
+pub(crate) enum Sleep {
+    Real,
+    Skipped,
+}
+
+pub(crate) struct Board {
+    folder: TempDir,
+    /// Its serial line, which stays over power cuts.
+    line: TcpListener,
+    qemu: Option<Child>,
+}
+
+impl Board {
+    /// With nothing but keys.
+    pub(crate) fn new() -> Self {
+        let line = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let board = Self { folder: tempfile::tempdir().expect("a folder"), line, qemu: None };
+        board.husk("bundle keygen key").expect("keys");
+        fs::copy(root().join("tests/tests/mcu/traps.wat"), board.path("traps.wat")).expect("copied");
+        fs::copy(DESCRIPTION.with_file_name("firmware.bin"), board.path("firmware.bin")).expect("firmware");
+        board
+    }
+
+    /// One that runs these pods.
+    pub(crate) fn with(pods: &str) -> Self {
+        Self::new().start(pods, "", Sleep::Real)
+    }
+
+    /// Flashes it with a bundle `first`, built with more options, and switches it on.
+    pub(crate) fn start(mut self, pods: &str, options: &str, sleep: Sleep) -> Self {
+        self.bundle("first", pods, options).expect("a bundle");
+        self.husk("board image --firmware firmware.bin --key key.pub.pem -o flash.bin first").expect("an image");
+        self.switch_on(sleep);
+        self
+    }
+
+    pub(crate) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Builds and signs one.
+    pub(crate) fn bundle(&self, name: &str, pods: &str, options: &str) -> Result<Vec<u8>, String> {
+        fs::write(self.path("pods.yaml"), pods).expect("written");
+        self.husk(&format!(
+            "bundle build pods.yaml --image traps=traps.wat -t mcu:{} -o {name} {options}",
+            kind().name
+        ))?;
+        self.husk(&format!("bundle sign --key key.pem {name}"))?;
+        Ok(fs::read(self.path(name)).expect("a bundle"))
+    }
+
+    pub(crate) fn switch_on(&mut self, sleep: Sleep) {
+        let mut words = MACHINE["emulator"]["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let mut qemu = Command::new(words.next().expect("a command"));
+        qemu.args(words).args(["-icount", if let Sleep::Real = sleep { "shift=4" } else { "shift=4,sleep=off" }]);
+        qemu.args(["-chardev", "socket,id=line,fd=0,server=on,wait=off,nodelay=on", "-serial", "chardev:line"]);
+        qemu.args(["-gdb", "unix:debugger,server=on,wait=off"]).current_dir(self.path(""));
+        self.qemu = Some(qemu.stdin(OwnedFd::from(self.line.try_clone().expect("a socket"))).spawn().expect("QEMU"));
+    }
+
+    pub(crate) fn cut_power(&mut self) {
+        if let Some(mut qemu) = self.qemu.take() {
+            let _ = qemu.kill().and_then(|()| qemu.wait());
+        }
+    }
+
+    /// Changes its flash while it is off.
+    pub(crate) fn tamper(&mut self, change: impl FnOnce(&mut [u8])) {
+        self.cut_power();
+        let mut flash = fs::read(self.path("flash.bin")).expect("a flash");
+        change(&mut flash);
+        fs::write(self.path("flash.bin"), flash).expect("written");
+        self.switch_on(Sleep::Real);
+    }
+
+    pub(crate) fn address(&self) -> String {
+        self.line.local_addr().expect("bound").to_string()
+    }
+
+    /// Nobody else can ask it while this is held.
+    pub(crate) fn link(&self) -> Link {
+        Link::open(&Address::Tcp(self.address())).expect("a line")
+    }
+
+    /// What it writes, or what it says if it fails.
+    pub(crate) fn husk(&self, words: &str) -> Result<String, String> {
+        let said = husk::command().args(words.split_whitespace()).current_dir(self.path("")).output().expect("husk");
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        if said.status.success() { Ok(text(&said.stdout)) } else { Err(text(&said.stderr)) }
+    }
+
+    pub(crate) fn try_to_ask(&self, words: &str) -> Result<String, String> {
+        self.husk(&format!("--device tcp:{} {words}", self.address()))
+    }
+
+    #[track_caller]
+    pub(crate) fn ask(&self, words: &str) -> String {
+        self.try_to_ask(words).expect(words)
+    }
+
+    /// Asks until the answer has this text.
+    #[track_caller]
+    pub(crate) fn hear(&self, words: &str, text: &str) -> String {
+        until(|| self.try_to_ask(words), |said| said.as_ref().is_ok_and(|said| said.contains(text))).expect(words)
+    }
+
+    pub(crate) fn pod(&self, name: &str) -> Value {
+        serde_json::from_str(&self.ask(&format!("get pod {name} -o json"))).expect("JSON")
+    }
+
+    /// The status of a container, once it is as wanted.
+    #[track_caller]
+    pub(crate) fn container(&self, pod: &str, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        until(|| husk::container(&self.pod(pod)["status"], name).clone(), wanted)
+    }
+
+    /// How a container has ended, once it has.
+    #[track_caller]
+    pub(crate) fn end(&self, pod: &str, name: &str) -> Value {
+        until(|| husk::ended(&self.pod(pod), name).clone(), Value::is_object)
+    }
+
+    /// When the lines in a container's log were written, by all its instances, on the board's clock.
+    pub(crate) fn written(&self, pod: u8, container: u8) -> Vec<u64> {
+        let bytes = self.link().read(Subject::Log(pod, container)).expect("a log");
+        postcard::from_bytes::<Tail<'_, Line<'_>>>(&bytes).expect("lines").1.iter().map(|line| line.time).collect()
+    }
+
+    /// Nothing has happened to the agent.
+    #[track_caller]
+    pub(crate) fn assert_unharmed(&self) {
+        let events = self.ask("get events");
+        assert!(!events.contains("was reset") && !events.contains("StateNotWritten"), "{events}");
+    }
+}
+
+impl Drop for Board {
+    fn drop(&mut self) {
+        if std::thread::panicking() && self.qemu.is_some() {
+            eprintln!("{}", self.try_to_ask("get pods,events").unwrap_or_else(|error| error));
+        }
+        self.cut_power();
+    }
+}
+
+/// Looks until it is as wanted.
+#[track_caller]
+pub(crate) fn until<T: Debug>(mut look: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
+    let begun = Instant::now();
+    loop {
+        let seen = look();
+        if wanted(&seen) {
+            return seen;
+        }
+        assert!(begun.elapsed() < STUCK, "stuck at {seen:#?}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// The numbers behind a word in an actor's output.
+pub(crate) fn numbers(log: &str, word: &str) -> Vec<i64> {
+    log.lines().filter_map(|line| line.strip_prefix(word)?.trim().parse().ok()).collect()
+}
+
+/// Numbers below a bound that look drawn, and are the same each time.
+pub(crate) fn dice() -> impl FnMut(usize) -> usize {
+    let mut state = 1_u64;
+    move |bound| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % bound
+    }
+}

@@ -1,0 +1,115 @@
+//! Bundles: what is built, what a board takes, and what it goes back to.
+
+use std::fs;
+
+use husk_mcu_wire::message::Request;
+use husk_mcu_wire::{BOARDS, Slot};
+
+use crate::board::{Board, Sleep, kind};
+use crate::manifests::{actor, apps, pod, single};
+
+#[test]
+fn a_new_bundle_stays_if_its_pods_become_ready_and_else_the_old_one_is_back() {
+    let mut board = Board::with(&single("first", "wait"));
+    board.bundle("good", &single("good", "wait"), "").expect("a bundle");
+    assert_eq!(board.ask("board apply good"), "bundle good runs\n");
+    board.hear("get events", "BundleAccepted");
+    let is_back = |board: &Board| {
+        board.hear("get events", "RolledBack");
+        assert_eq!(board.ask("get pods -o name"), "pod/good\n");
+    };
+
+    let bad = board.bundle("bad", &single("bad", "sleep=300 exit=1"), "").expect("a bundle");
+    assert!(board.try_to_ask("board apply bad --ready-within 1s").expect_err("it crashes").contains("is back"));
+    is_back(&board);
+
+    board.link().upload(&bad, &mut |_| {}).expect("uploaded");
+    board.link().order(Request::Apply { ready_within: 3600 }).expect("applied");
+    board.hear("get pods", "bad");
+    assert!(board.try_to_ask("board apply good").expect_err("its slot is the way back").contains("still changing"));
+    board.cut_power();
+    board.switch_on(Sleep::Real);
+    is_back(&board);
+}
+
+#[test]
+fn a_board_verifies_for_itself_and_its_pods_go_on() {
+    let board = Board::with(&single("first", "wait"));
+    let pods = apps("new", "Never", &[crate::manifests::trap("code", "")]);
+    let good = board.bundle("new", &pods, "").expect("a bundle");
+    let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(place, byte)| byte ^ u8::from(place == at)));
+    let after = |words: &str| board.husk(words).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(words);
+    let other = BOARDS.iter().find(|other| *other != kind()).expect("another board").name;
+    board.husk("bundle keygen stranger").expect("keys");
+    let bad = [
+        (b"nonsense".to_vec(), "no bundle"),
+        (flipped(7), "version 0"),
+        (flipped(9), "key that is trusted"),
+        (flipped(good.len() - 99), "digest"),
+        (good[..500].to_vec(), "digest"),
+        (after("bundle sign --key stranger.pem new"), "key that is trusted"),
+        (after(&format!("bundle build pods.yaml -i traps=traps.wat -t mcu:{other} -o new")), "is not signed:"),
+        (after("bundle sign --key key.pem new"), "another kind of board"),
+        (vec![0; kind().slot(Slot::B).len() + 1], "room for"),
+    ];
+    for (bytes, words) in bad {
+        let mut link = board.link();
+        let error = link.upload(&bytes, &mut |_| {}).and_then(|()| link.apply(0)).expect_err(words);
+        assert!(error.to_string().contains(words), "{words}: {error}");
+    }
+    assert_eq!(board.container("first", "app", |status| status["ready"] == true)["restartCount"], 0);
+}
+
+#[test]
+fn a_bundle_that_is_damaged_in_flash_is_not_run() {
+    let mut board = Board::with(&single("first", "wait"));
+    board.bundle("second", &single("second", "wait"), "").expect("a bundle");
+    board.ask("board apply second --ready-within 0");
+    for (slot, left) in [(Slot::B, "pod/first\n"), (Slot::A, "")] {
+        board.tamper(|flash| flash[kind().slot(slot).start + 3000] ^= 1);
+        board.hear("get events", &format!("Slot {slot:?}: it is not what its digest says"));
+        assert_eq!(board.ask("get pods -o name"), left);
+    }
+    board.ask("board apply second");
+    board.hear("get pod second", "Running");
+}
+
+#[test]
+fn what_a_board_cannot_do_is_said_on_the_workstation() {
+    let board = Board::new();
+    let with = |more: &str| apps("pod", "Always", &[actor("app", "wait", more)]);
+    let image = |name: &str| pod("pod", &format!("containers: [{{name: app, image: {name}}}]"));
+    let wrong = [
+        (with("livenessProbe: {httpGet: {port: 80}}"), "containers[0].livenessProbe.httpGet: a board has no network"),
+        (with("readinessProbe: {tcpSocket: {port: 80}}"), "readinessProbe.tcpSocket: a board has no network"),
+        (with("startupProbe: {grpc: {port: 80}}"), "startupProbe.grpc: a board has no network"),
+        (with("resources: {limits: {gpio.husk.dev/relay: 1}}"), "has one each of gpio.husk.dev/led"),
+        (with("resources: {limits: {memory: 100}}"), "limits.memory: its module begins with"),
+        (with("livenessProbe: {exec: {command: [well]}, timeoutSeconds: 11}"), "10 or less"),
+        (with("envFrom: [{configMapRef: {name: settings}}]"), "settings"),
+        (
+            with("").replace("restartPolicy", "volumes: [{name: data}], restartPolicy"),
+            "spec.volumes: a board has no files",
+        ),
+        (with("") + &with(""), "metadata.name"),
+        (image("nowhere"), "--image nowhere=PATH"),
+        (image("traps"), "exports no function `_start`"),
+        (image("./component.wat"), "it is a component"),
+        (image("./files.wat"), "imports wasi_snapshot_preview1::path_open"),
+    ];
+    fs::write(board.path("component.wat"), "(component)").expect("written");
+    fs::write(board.path("files.wat"), r#"(module (import "wasi_snapshot_preview1" "path_open" (func)))"#)
+        .expect("written");
+    for (pods, words) in wrong {
+        let said = board.bundle("pods", &pods, "").expect_err(words);
+        assert!(said.contains(words) && said.contains("pods.yaml:") && !board.path("pods").exists(), "{words}: {said}");
+    }
+    assert!(
+        board.bundle("pods", &with(""), "") == board.bundle("pods", &with(""), ""),
+        "the same input, the same bytes"
+    );
+    assert!(board.husk("bundle inspect pods").expect("whole").contains("pod pod (app)"));
+    board.husk("bundle verify pods --key key.pub.pem").expect("signed");
+    board.husk("bundle keygen stranger").expect("keys");
+    board.husk("bundle verify pods --key stranger.pub.pem").expect_err("not by him");
+}

@@ -1,0 +1,123 @@
+//! Power goes at any time, and the flash wears.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use husk_core::PodRecord;
+use husk_mcu_wire::SECTOR;
+use husk_mcu_wire::message::Subject;
+
+use crate::board::{Board, Sleep, dice, kind, numbers, until};
+use crate::manifests::{actor, apps, pod, single};
+
+fn restarts(board: &Board) -> u32 {
+    let record = || PodRecord::from_bytes(&board.link().read(Subject::Record(0)).expect("read")).expect("a record");
+    until(|| record().status().container_statuses[0].clone(), |status| status.ready).restart_count
+}
+
+#[test]
+fn after_two_hundred_cuts_at_any_time_pods_are_themselves() {
+    let spec = format!(
+        "initContainers: [{}], containers: [{}]",
+        actor("init", "send=app", ""),
+        actor("app", "receive receive=0 wait", "")
+    );
+    let mut board = Board::with(&(pod("web", &spec) + &apps("job", "Never", &[actor("app", "lines=1", "")])));
+    board.end("job", "app");
+    let (uid, mut known, mut roll) = (board.pod("web")["metadata"]["uid"].clone(), restarts(&board), dice());
+    for _ in 0..20 {
+        // One start is waited for, and the cuts that follow are spread over as long as that took: that is when records are written.
+        board.cut_power();
+        let (begun, flash) = (Instant::now(), fs::read(board.path("flash.bin")).expect("a flash"));
+        board.switch_on(Sleep::Real);
+        while fs::read(board.path("flash.bin")).expect("a flash") == flash && begun.elapsed().as_secs() < 5 {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let (start, now) = (begun.elapsed(), restarts(&board));
+        assert!((known + 1..=known + 10).contains(&now), "{known} restarts became {now}");
+        known = now;
+        for _ in 0..9 {
+            board.cut_power();
+            board.switch_on(Sleep::Real);
+            std::thread::sleep(start * (50 + roll(100)) as u32 / 100);
+        }
+    }
+    assert_eq!(numbers(&board.hear("logs web -c app", "got -1"), "got"), [5, -1], "init ran once at this start");
+    assert_eq!(board.pod("web")["metadata"]["uid"], uid);
+    assert_eq!(
+        (board.end("job", "app")["exitCode"].as_i64(), &*board.ask("logs job")),
+        (Some(0), ""),
+        "it didn't run again"
+    );
+    board.assert_unharmed();
+}
+
+#[test]
+fn a_write_that_is_cut_off_loses_nothing_but_itself() {
+    let mut board = Board::with(&single("web", "wait"));
+    let mut states = Vec::new();
+    for count in 0..3 {
+        assert_eq!(restarts(&board), count);
+        board.tamper(|flash| states.push(flash[kind().state()].to_vec()));
+    }
+    let (before, after) = (&states[1], &states[2]);
+    let written: Vec<usize> = (0..2 * SECTOR).filter(|at| before[*at] != after[*at]).collect();
+    for part in [1, 5, 8, 9, written.len() / 2, written.len() - 8] {
+        let cut = written[part];
+        board.tamper(|flash| flash[kind().state()].copy_from_slice(&[&after[..cut], &before[cut..]].concat()));
+        assert_eq!(restarts(&board), 2, "cut after {part} bytes");
+        board.hear("get events", "power came on");
+        board.ask("board reset");
+        assert_eq!(restarts(&board), 3, "the log goes on behind {part} bytes");
+    }
+}
+
+#[test]
+fn a_full_sector_makes_room() {
+    let mut board = Board::with(&single("web", "wait"));
+    assert_eq!(restarts(&board), 0);
+    // Its one record again and again: behind the sector's mark, each has a head of eight bytes with its length.
+    board.tamper(|flash| {
+        let log = &mut flash[kind().state()][4..SECTOR - 4];
+        let record = log[..8 + usize::from(u16::from_le_bytes([log[4], log[5]])).next_multiple_of(4)].to_vec();
+        log.chunks_exact_mut(record.len()).for_each(|place| place.copy_from_slice(&record));
+    });
+    assert_eq!(restarts(&board), 1);
+    board.assert_unharmed();
+    board.tamper(|flash| assert!(flash[kind().state()][..SECTOR].iter().all(|byte| *byte == 0xff), "it was erased"));
+    assert_eq!(restarts(&board), 2);
+}
+
+#[test]
+fn a_log_of_nonsense_is_begun_anew() {
+    let mut board = Board::with(&single("web", "wait"));
+    let mut roll = dice();
+    board.tamper(|flash| flash[kind().state()].fill_with(|| roll(256) as u8));
+    assert_eq!(restarts(&board), 0);
+    board.ask("board reset");
+    assert_eq!(restarts(&board), 1);
+}
+
+#[test]
+fn a_back_off_goes_on_after_a_cut() {
+    let mut board = Board::new().start(&single("loop", "exit=1"), "", Sleep::Skipped);
+    let count = |status: &serde_json::Value| status["restartCount"].as_u64().expect("a count");
+    let before = count(&board.container("loop", "app", |status| count(status) >= 4));
+    board.cut_power();
+    board.switch_on(Sleep::Real);
+    let after = board.container("loop", "app", |status| status["state"]["waiting"]["reason"] == "CrashLoopBackOff");
+    let message = after["state"]["waiting"]["message"].as_str().expect("a message");
+    assert!(
+        count(&after) >= before.min(10) && ["1m20s", "2m40s", "5m0s"].iter().any(|long| message.contains(long)),
+        "{after}"
+    );
+}
+
+#[test]
+fn pods_that_fail_all_the_time_wear_the_flash_no_more_than_is_said() {
+    let containers = Vec::from_iter((1..5).map(|at| actor(&format!("c{at}"), &format!("sleep={at}00 exit=1"), "")));
+    let board = Board::new().start(&apps("loop", "Always", &containers), "", Sleep::Skipped);
+    let now = until(|| board.link().summary().expect("a summary"), |now| now.now > 160_000);
+    let allowed = (64 << 10) + 8 * now.now / 1000;
+    assert!((60_000..allowed + 2 * kind().record as u64).contains(&now.written), "{} of {allowed}", now.written);
+}

@@ -1,0 +1,104 @@
+//! QEMU's debugger, by which the very firmware that is shipped is made to go wrong.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use husk_mcu_wire::Slot;
+
+use crate::board::{Board, MACHINE, kind};
+
+/// What a processor is made to do.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mishap {
+    IllegalInstruction,
+    /// Pushes on its stack, and then goes wrong in another way.
+    Push {
+        bytes: u32,
+    },
+    Hang,
+}
+
+/// The board stands still while this is held.
+pub(crate) struct Debugger(BufReader<UnixStream>);
+
+fn is_arm() -> bool {
+    kind().architecture == "arm"
+}
+
+impl Debugger {
+    /// Stops the board where its stack pointer is as wanted, and no interrupt is held back or handled.
+    pub(crate) fn stop(board: &Board, wanted: impl Fn(u32) -> bool) -> Self {
+        let mut debugger = Self(BufReader::new(UnixStream::connect(board.path("debugger")).expect("a debugger")));
+        debugger.hear();
+        // Single registers are for who has asked for this.
+        debugger.ask("qXfer:features:read:target.xml:0,fff");
+        for _ in 0..10_000 {
+            let is_handler = is_arm() && debugger.register(25) & 0x1ff != 0;
+            if !is_handler && wanted(debugger.stack_pointer()) {
+                return debugger;
+            }
+            debugger.say("c");
+            std::thread::sleep(Duration::from_millis(3));
+            debugger.0.get_mut().write_all(&[3]).expect("stopped");
+            debugger.hear();
+        }
+        panic!("it is never there");
+    }
+
+    fn stack_pointer(&mut self) -> u32 {
+        self.register(if is_arm() { 13 } else { 2 })
+    }
+
+    /// It goes on with that, from the slot that is not in use.
+    pub(crate) fn cause(mut self, mishap: Mishap) {
+        let code = match (mishap, is_arm()) {
+            (Mishap::IllegalInstruction, true) => "00de",
+            (Mishap::IllegalInstruction, false) => "0000",
+            // 1: push {r0}; subs r0, #4; bne 1b; udf
+            (Mishap::Push { .. }, true) => "01b40438fcd100de",
+            // 1: addi sp, sp, -4; sw a0, (sp); addi a0, a0, -4; bnez a0, 1b; unimp
+            (Mishap::Push { .. }, false) => "71112ac071156dfd0000",
+            // Interrupts on; 1: sleep; jump to 1
+            (Mishap::Hang, true) => "62b630bffde7",
+            (Mishap::Hang, false) => "7360043073005010f5bf",
+        };
+        let place = MACHINE["flash"].as_u64().expect("an address") as u32
+            + kind().slot(Slot::B).start as u32
+            + 256 * code.len() as u32;
+        assert_eq!(self.ask(&format!("M{place:x},{:x}:{code}", code.len() / 2)), "OK");
+        let count = if let Mishap::Push { bytes } = mishap { bytes } else { 0 };
+        let registers: &[_] =
+            if is_arm() { &[(15, place), (0, count), (25, 1 << 24)] } else { &[(32, place), (10, count)] };
+        for (register, value) in registers {
+            assert_eq!(self.ask(&format!("P{register:x}={:08x}", value.swap_bytes())), "OK");
+        }
+    }
+
+    fn register(&mut self, number: u8) -> u32 {
+        u32::from_str_radix(&self.ask(&format!("p{number:x}")), 16).expect("a register").swap_bytes()
+    }
+
+    fn ask(&mut self, packet: &str) -> String {
+        self.say(packet);
+        self.hear()
+    }
+
+    fn say(&mut self, packet: &str) {
+        let sum = packet.bytes().fold(0, u8::wrapping_add);
+        self.0.get_mut().write_all(format!("+${packet}#{sum:02x}").as_bytes()).expect("said");
+    }
+
+    fn hear(&mut self) -> String {
+        let mut packet = Vec::new();
+        self.0.skip_until(b'$').and_then(|_| self.0.read_until(b'#', &mut packet)).expect("heard");
+        packet.pop();
+        String::from_utf8_lossy(&packet).into_owned()
+    }
+}
+
+impl Drop for Debugger {
+    fn drop(&mut self) {
+        self.ask("D");
+    }
+}

@@ -1,0 +1,182 @@
+//! Processor and memory: what a guest gets, and how it ends that wants more.
+
+use husk_mcu_wire::message::Subject;
+
+use crate::board::{Board, Sleep, kind, numbers, until};
+use crate::manifests::{actor, apps, single, trap};
+
+/// Bytes by which the end of a heap moves because blocks change their places.
+const DRIFT: u32 = 1500;
+
+/// Milliseconds of the board that the last pieces of a worker's work took, as the worker itself says it.
+fn pace(board: &Board, pod: u8) -> f64 {
+    let times = until(|| board.written(pod, 0), |times| times.len() > 12);
+    (times[times.len() - 1] - times[0]) as f64 / (times.len() - 1) as f64
+}
+
+fn worker(name: &str, resources: &str) -> String {
+    apps(name, "Always", &[actor("app", "work", &format!("resources: {resources}"))])
+}
+
+#[test]
+fn two_endless_guests_share_by_weight() {
+    let board = Board::with(&(worker("one", "{requests: {cpu: 200m}}") + &worker("three", "{requests: {cpu: 600m}}")));
+    let ratio = pace(&board, 0) / pace(&board, 1);
+    assert!((2.7..3.3).contains(&ratio), "{ratio}");
+}
+
+#[test]
+fn a_limit_throttles_also_where_nobody_else_computes() {
+    let free = pace(&Board::with(&worker("free", "{}")), 0);
+    let board = Board::with(&worker("held", "{limits: {cpu: 250m}}"));
+    let part = free / pace(&board, 0);
+    assert!((0.17..0.33).contains(&part), "{part}");
+}
+
+#[test]
+fn who_sleeps_costs_nothing_and_the_core_sleeps_with_him() {
+    let board = Board::with(&single("idle", "lines=1 sleep=100000000"));
+    board.hear("logs idle", "line");
+    board.hear("top pod", " 0m ");
+    until(|| board.link().summary().expect("a summary"), |now| now.slept > now.now / 2);
+}
+
+#[test]
+fn memory_grows_to_its_limit_and_not_beyond() {
+    let limit = "resources: {limits: {memory: 4Ki}}";
+    let containers =
+        [actor("greedy", "grow=2000 lines=1 grow=2000 lines=1", limit), actor("modest", "grow=2000 wait", limit)];
+    let board = Board::with(&apps("pod", "Never", &containers));
+    let end = board.end("pod", "greedy");
+    assert_eq!((&end["reason"], &end["exitCode"]), (&"OOMKilled".into(), &137.into()), "{end}");
+    assert_eq!(numbers(&board.ask("logs pod -c greedy"), "line"), [1]);
+    board.hear("top pod --containers", "3Ki");
+}
+
+#[test]
+fn every_trap_has_its_exit_code() {
+    let ends = [
+        ("unreachable", 134, "unreachable"),
+        ("divide", 136, "divide by zero"),
+        ("overflow", 136, "integer overflow"),
+        ("convert", 136, "conversion"),
+        ("beyond", 139, "out of bounds memory"),
+        ("table", 139, "out of bounds table"),
+        ("nothing", 139, "uninitialized element"),
+        ("signature", 139, "type mismatch"),
+        ("deep", 139, "stack exhausted"),
+        ("pointer", 139, "outside its memory"),
+        ("fill", 139, "out of bounds memory"),
+        ("tables", 137, "the engine has no more memory"),
+        ("grow", 137, "may have 576"),
+        ("spin", 152, "fuel"),
+        ("code", 200, ""),
+    ];
+    for some in ends.chunks(4) {
+        let budget = |name| if name == "spin" { "resources: {limits: {husk.dev/fuel: 100k}}" } else { "" };
+        let containers: Vec<_> = some.iter().map(|end| trap(end.0, budget(end.0))).collect();
+        let board = Board::with(&apps("traps", "Never", &containers));
+        for (name, code, words) in some {
+            let end = board.end("traps", name);
+            assert!(end["exitCode"] == *code && end.to_string().contains(words), "{name}: {end}");
+        }
+        board.assert_unharmed();
+    }
+}
+
+#[test]
+fn instances_leave_nothing_behind() {
+    let probe = "resources: {limits: {cpu: 10m}}, livenessProbe: {exec: {command: [clean]}, periodSeconds: 1, failureThreshold: 1, timeoutSeconds: 9}";
+    let board = Board::new().start(&apps("pod", "Never", &[trap("spin", probe)]), "", Sleep::Skipped);
+    let after = |millis| until(|| board.link().summary().expect("a summary"), |now| now.now > millis);
+    let early = after(5000);
+    let late = after(early.now + 30_000);
+    assert!(late.heap_peak < early.heap_peak + DRIFT && late.written == early.written, "{early:?} {late:?}");
+    assert_eq!(board.pod("pod")["status"]["phase"], "Running");
+}
+
+#[test]
+fn probes_that_never_get_a_turn_do_not_pile_up() {
+    let probe = "resources: {limits: {cpu: 10m}}, readinessProbe: {exec: {command: [code]}, periodSeconds: 1}";
+    let board = Board::new().start(&apps("pod", "Never", &[trap("debt", probe)]), "", Sleep::Skipped);
+    board.hear("events", "timed out");
+    let early = until(|| board.link().summary().expect("a summary"), |now| now.now > 8000);
+    // Time is cheap on a board without ticks, and it takes that long for two bytes a second to show.
+    let wait = if kind().architecture == "riscv32" { 3_000_000 } else { 20_000 };
+    let late = until(|| board.link().summary().expect("a summary"), |now| now.now > early.now + wait);
+    assert!(late.heap_peak < early.heap_peak + DRIFT, "{early:?} {late:?}");
+}
+
+#[test]
+fn a_pod_that_is_too_much_is_rejected_with_the_reason() {
+    let many = |count: usize, more: &str| Vec::from_iter((0..count).map(|at| actor(&format!("c{at}"), "wait", more)));
+    let probes = ["liveness", "readiness", "startup"]
+        .map(|kind| format!("{kind}Probe: {{exec: {{command: [well]}}}}"))
+        .join(", ");
+    let rule = format!("{{action: Restart, exitCodes: {{operator: In, values: {:?}}}}}", Vec::from_iter(1..255));
+    let led = "resources: {limits: {gpio.husk.dev/led: 1}}";
+    let wanted = [
+        ("containers", many(kind().containers, "")),
+        ("probes", many(kind().probes / 3 + 1, &probes)),
+        ("specs", many(1, &format!("restartPolicy: Never, restartPolicyRules: [{}]", [&*rule; 10].join(", ")))),
+        ("cpu", many(1, "resources: {requests: {cpu: 1001m}}")),
+        ("memory", many(1, "resources: {limits: {memory: 8Gi}}")),
+        ("gpio.husk.dev/led", many(1, led)),
+    ];
+    let mut pods = apps("first", "Always", &many(1, led));
+    pods.extend(wanted.iter().zip(0..).map(|((_, containers), at)| apps(&format!("much{at}"), "Always", containers)));
+    pods.extend((0..kind().pods).map(|at| single(&format!("more{at}"), "wait")));
+    let board = Board::new();
+    let refused = board.bundle("first", &pods, "").expect_err("it is known beforehand");
+    let board = board.start(&pods, "--force", Sleep::Real);
+    let table = board.ask("get pods");
+    for resource in wanted.iter().map(|it| it.0).chain(["pods"]) {
+        assert!(
+            refused.contains(&format!("resource: {resource},")) && table.contains(&format!("OutOf{resource} ")),
+            "{refused}{table}"
+        );
+    }
+    assert_eq!(table.matches("Running").count(), kind().pods, "{table}");
+    board.assert_unharmed();
+}
+
+/// As many containers as there may be, all failing: with all probes, or without and so with the longest names that are admitted.
+#[test]
+fn the_agent_has_room_for_the_worst_that_is_admitted() {
+    for (count, is_probed) in [(1, false), (kind().pods, false), (kind().pods, true)] {
+        let pods = |length: usize| -> String {
+            let probe = |kind| {
+                format!("{kind}Probe: {{exec: {{command: [husk, ready]}}, periodSeconds: 1, failureThreshold: 2}},")
+            };
+            let container = |at: usize| {
+                let more =
+                    if kind().probes > kind().containers && at % 2 == 1 { probe("readiness") } else { String::new() };
+                let (words, probes) = if is_probed {
+                    ("wait grow=9999", probe("liveness") + &more)
+                } else {
+                    ("grow=9999", String::new())
+                };
+                actor(&format!("c{at:0length$}"), words, &probes).replace("mcu-actor", "a")
+            };
+            let containers = Vec::from_iter((0..kind().containers / count).map(container));
+            (0..count).map(|at| apps(&format!("p{at:0length$}"), "Always", &containers)).collect()
+        };
+        let image = format!(
+            "--image a={}",
+            std::env::current_exe().expect("a path").with_file_name("../../guests/mcu-actor.wasm").display()
+        );
+        let board = Board::new();
+        let longest =
+            Vec::from_iter(1..63).partition_point(|length| board.bundle("first", &pods(*length), &image).is_ok());
+        let board = board.start(&pods(longest), &image, Sleep::Skipped);
+        for end in ["board reset", "delete pods --all"] {
+            board.hear("get pods", "CrashLoopBackOff");
+            until(|| board.link().summary().expect("a summary"), |now| now.now > now.booted + 20_000);
+            board.assert_unharmed();
+            let record = board.link().read(Subject::Record(0)).expect("it fits").len();
+            eprintln!("{count} pods, names of {longest}, a record of {record} bytes:\n{}", board.ask("board status"));
+            board.ask(end);
+        }
+        board.assert_unharmed();
+    }
+}

@@ -1,0 +1,73 @@
+//! The serial line: noise, requests that nobody thought of, and a real terminal.
+
+use std::fs::{self, File};
+use std::io::{BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::fd::{AsRawFd as _, FromRawFd as _};
+use std::ptr::{null, null_mut};
+use std::time::Duration;
+
+use husk_mcu_wire::frame::{Frame, MAX_FRAME, Reader, VERSION};
+use husk_mcu_wire::message::{Refusal, Request, Response};
+
+use crate::board::{Board, dice};
+use crate::husk::root;
+use crate::manifests::single;
+
+/// What the fuzz target `frames` has found on the host, as it is and with bytes changed, in frames that are whole.
+#[test]
+fn every_frame_is_answered_as_the_host_reads_it_and_noise_is_not() {
+    let board = Board::with(&single("web", "wait"));
+    board.hear("get pods", "Running");
+    let corpus = root().join("tests/fuzz/corpus/frames").read_dir().expect("a corpus");
+    let mut corpus: Vec<Vec<u8>> = corpus.flatten().map(|entry| fs::read(entry.path()).expect("an input")).collect();
+    corpus.sort();
+    let mut line = TcpStream::connect(board.address()).expect("a line");
+    line.set_read_timeout(Some(Duration::from_secs(1))).and_then(|()| line.set_nodelay(true)).expect("a socket");
+    let (mut heard, mut reader, mut roll) =
+        (BufReader::new(line.try_clone().expect("a socket")).bytes(), Reader::default(), dice());
+    for (sequence, input) in (0..1000).zip(corpus.iter().cycle()) {
+        let mut message = input[..input.len().min(240)].to_vec();
+        if let Some(byte) = message.get_mut(roll(input.len().max(1))).filter(|_| usize::from(sequence) >= corpus.len())
+        {
+            *byte = [0, 1, 0xff, roll(256) as u8][roll(4)];
+        }
+        let frame = Frame { version: VERSION + u8::from(sequence % 50 == 49), sequence, message: &message };
+        let request = frame.read::<Request<'_>>();
+        if matches!(request, Some(Request::Reset | Request::Delete { generation: 0, pod: 0, .. })) {
+            continue;
+        }
+        let noise = if sequence % 100 == 0 { 600 } else { roll(4) };
+        line.write_all(&Vec::from_iter((0..noise).map(|_| roll(256) as u8))).expect("written");
+        let is_understood = (0..60).find_map(|_| {
+            line.write_all(frame.write(&mut [0; MAX_FRAME]).expect("it fits")).expect("written");
+            heard.by_ref().map_while(Result::ok).find_map(|byte| {
+                let answer = reader.feed(byte).filter(|answer| answer.sequence == sequence)?;
+                Some(answer.read::<Response<'_>>().expect("a response") != Response::Refused(Refusal::NotUnderstood))
+            })
+        });
+        assert_eq!(is_understood, Some(request.is_some()), "{frame:?}");
+    }
+    drop((line, heard));
+    assert_eq!(board.container("web", "app", |status| status["ready"] == true)["restartCount"], 0);
+    board.assert_unharmed();
+}
+
+#[test]
+fn a_serial_port_that_damages_bytes_is_good_enough() {
+    let board = Board::with(&single("web", "wait"));
+    let (mut ours, mut theirs) = (0, 0);
+    // SAFETY: it writes two descriptors that are nobody else's.
+    let (ours, theirs) = unsafe {
+        assert_eq!(libc::openpty(&mut ours, &mut theirs, null_mut(), null(), null()), 0);
+        (File::from_raw_fd(ours), File::from_raw_fd(theirs))
+    };
+    let line = File::from(std::os::fd::OwnedFd::from(TcpStream::connect(board.address()).expect("a line")));
+    for (from, to, every) in [(&ours, &line, 70), (&line, &ours, 1000)] {
+        let [from, mut to] = [from, to].map(|end| end.try_clone().expect("an end"));
+        let mut bytes = BufReader::new(from).bytes().zip(1..);
+        std::thread::spawn(move || bytes.try_for_each(|(byte, at)| to.write_all(&[byte? ^ u8::from(at % every == 0)])));
+    }
+    let port = fs::read_link(format!("/proc/self/fd/{}", theirs.as_raw_fd())).expect("a terminal");
+    assert_eq!(board.husk(&format!("--device serial:{} get pods -o name", port.display())).as_deref(), Ok("pod/web\n"));
+}

@@ -1,0 +1,103 @@
+//! What a program for a Linux machine of another kind than this one is linked with: musl, which is 600 kB less of it than glibc.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use super::board::folder;
+use crate::debian::{self, Apt};
+use crate::run::{cache_dir, output, run, which};
+
+/// The suite of Debian that musl is of.
+const SUITE: &str = "trixie";
+
+/// A kind of machine.
+pub(super) struct Cross {
+    /// Rust's name for it.
+    target: &'static str,
+    /// Debian's.
+    architecture: &'static str,
+    /// Debian's C compiler for it.
+    pub(super) gcc: &'static str,
+    /// For rustc: what makes its code smaller.
+    pub(super) flags: &'static [&'static str],
+    /// The same, for the program itself.
+    pub(super) at_the_end: &'static [&'static str],
+}
+
+const CROSS: &[Cross] = &[
+    Cross {
+        target: "aarch64-unknown-linux-musl",
+        architecture: "arm64",
+        gcc: "aarch64-linux-gnu-gcc",
+        flags: &[],
+        at_the_end: &["-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog"],
+    },
+    Cross {
+        target: "riscv64gc-unknown-linux-musl",
+        architecture: "riscv64",
+        gcc: "riscv64-linux-gnu-gcc",
+        flags: &["-Ctarget-feature=+relax,+save-restore", "-Ccode-model=small"],
+        at_the_end: &[],
+    },
+    Cross {
+        target: "armv7-unknown-linux-musleabihf",
+        architecture: "armhf",
+        gcc: "arm-linux-gnueabihf-gcc",
+        flags: &["-Ctarget-feature=+thumb-mode"],
+        at_the_end: &[],
+    },
+];
+
+impl Cross {
+    /// With its C compiler installed.
+    pub(super) fn find(target: &str) -> Result<&'static Self> {
+        let cross = CROSS.iter().find(|cross| cross.target == target);
+        let cross = cross.with_context(|| format!("no board has the target {target}"))?;
+        if which(cross.gcc).is_none() {
+            debian::program(cross.gcc, &format!("gcc-{}", cross.triplet()))?;
+        }
+        Ok(cross)
+    }
+
+    /// As in `aarch64-linux-gnu`.
+    fn triplet(&self) -> &str {
+        self.gcc.trim_end_matches("-gcc")
+    }
+
+    /// One of the binutils.
+    pub(super) fn tool(&self, name: &str) -> Command {
+        Command::new(format!("{}-{name}", self.triplet()))
+    }
+
+    /// A folder with `include` and `lib`, which is fetched once.
+    pub(super) fn musl(&self) -> Result<PathBuf> {
+        let kept = cache_dir()?.join("musl").join(self.architecture);
+        if !kept.is_dir() {
+            eprintln!("boards: fetching musl for {} ({SUITE}; unpacked, not installed)", self.architecture);
+            let scratch = kept.with_extension(format!("new-{}", std::process::id()));
+            let outcome = self.fetch(&scratch).and_then(|made| Ok(fs::rename(made, &kept)?));
+            let _ = fs::remove_dir_all(&scratch);
+            outcome?;
+        }
+        Ok(kept)
+    }
+
+    fn fetch(&self, scratch: &Path) -> Result<PathBuf> {
+        let (files, made) = (scratch.join("files"), scratch.join("made"));
+        Apt::new(scratch, SUITE, Some(self.architecture))?.unpack("musl-dev", &files)?;
+        fs::create_dir(&made)?;
+        for part in ["include", "lib"] {
+            fs::rename(files.join("usr").join(part).join(self.triplet().replace("gnu", "musl")), made.join(part))?;
+        }
+        let lib = made.join("lib");
+        for name in ["crtbegin.o", "crtend.o", "libgcc.a"] {
+            fs::copy(output(self.tool("gcc").arg(format!("-print-file-name={name}")))?, lib.join(name))?;
+        }
+        run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(folder().join("no-unwind.c")))?;
+        run(self.tool("ar").current_dir(&lib).args(["rcs", "libunwind.a", "no-unwind.o"]))?;
+        Ok(made)
+    }
+}

@@ -1,0 +1,202 @@
+//! Microcontrollers: a board is a crate of `boards/mcu` that has a `machine.toml`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+use object::read::elf::{ElfFile32, ProgramHeader as _};
+use object::{LittleEndian as LE, Object as _, ObjectSection as _, ObjectSymbol as _, SectionKind, elf};
+use pico_args::Arguments;
+use serde::{Deserialize, Serialize};
+
+use super::board::read;
+use super::data::keys;
+use crate::run::{build, cargo, root, run, run_quietly, target_dir};
+use crate::{debian, guests, no_more, small};
+
+/// Where the serial line of a board that runs is reached.
+const LINE: &str = "127.0.0.1:14444";
+
+/// No vectors in the interpreter, and no words for panics: the address that a board tells is looked up in `firmware.elf`.
+const FLAGS: &[&str] = &["--cfg=pulley_disable_interp_simd", "-Zunstable-options", "-Cpanic=immediate-abort"];
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Mcu {
+    #[serde(skip)]
+    pub(super) name: String,
+    pub(super) summary: String,
+    /// Rust's name of its processor.
+    target: String,
+    /// The folder with its `board.rs`, `memory.x` and `budget.toml`.
+    board: String,
+    /// Where its flash begins.
+    flash: u32,
+    /// None of a real one.
+    emulator: Option<Emulator>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct Emulator {
+    /// Debian's.
+    package: String,
+    /// It is run where `flash.bin` is.
+    command: Vec<String>,
+}
+
+/// Bytes; `budget.toml` says of what.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Budget {
+    flash: u64,
+    memory: u64,
+}
+
+/// That of their workspace.
+pub(crate) fn manifest() -> PathBuf {
+    folder().join("Cargo.toml")
+}
+
+fn folder() -> PathBuf {
+    root().join("boards/mcu")
+}
+
+/// `cargo xtask boards WHAT`, for one board or for all.
+pub(super) fn verb(what: &str, boards: &[Mcu], mut arguments: Arguments) -> Result<()> {
+    if what == "test" {
+        let names = arguments.finish();
+        return boards.iter().try_for_each(|board| {
+            board.build()?;
+            board.tests()?.map_or(Ok(()), |tests| run(tests().arg("--").args(&names)))
+        });
+    }
+    let pods: Vec<PathBuf> = arguments.values_from_str("--pods")?;
+    no_more(arguments)?;
+    match (what, boards) {
+        ("build", _) => boards.iter().try_for_each(Mcu::build),
+        ("run", [board]) => board.run(pods),
+        _ => bail!("microcontrollers can be built and tested, and one at a time can be run"),
+    }
+}
+
+/// Clippy, for each processor.
+pub(crate) fn clippy() -> Result<()> {
+    // What is of a real chip is linted by its build: checking all its registers again takes a minute.
+    let all = Mcu::all()?;
+    for board in all.iter().filter(|board| board.emulator.is_some()) {
+        run_quietly(board.cargo("clippy")?.args(["--", "-D", "warnings"]))?;
+    }
+    Ok(())
+}
+
+impl Mcu {
+    pub(super) fn all() -> Result<Vec<Self>> {
+        let mut names: Vec<_> =
+            folder().read_dir()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        names.sort();
+        let file = |name: &str| folder().join(name).join("machine.toml");
+        names
+            .iter()
+            .filter(|name| file(name).is_file())
+            .map(|name| Ok(Self { name: name.clone(), ..read(&file(name))? }))
+            .collect()
+    }
+
+    fn output(&self) -> PathBuf {
+        target_dir().join("boards").join(&self.name)
+    }
+
+    fn cargo(&self, verb: &str) -> Result<Command> {
+        let mut cargo = small::cargo_for(verb, &small::without_frame_pointer(&self.target)?, "core,alloc", FLAGS)?;
+        cargo.arg("-Zjson-target-spec");
+        cargo.args(["--release", "--package", &self.name, "--manifest-path"]).arg(manifest());
+        cargo.arg("--target-dir").arg(target_dir().join("boards/firmware"));
+        Ok(cargo)
+    }
+
+    /// Compiles its firmware and holds that to its budget.
+    pub(super) fn build(&self) -> Result<()> {
+        let own = folder().join(&self.board);
+        let mut build = self.cargo("rustc")?;
+        build.args(["--", "-Dwarnings", "-L"]).arg(&own).args(small::AT_THE_END);
+        // The script of cortex-m-rt includes the board's by itself.
+        build.args(self.target.starts_with("riscv").then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
+        run_quietly(&mut build).with_context(|| format!("the firmware of {}", self.name))?;
+
+        let bytes = fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?;
+        let elf = ElfFile32::<LE>::parse(&*bytes).ok().context("the firmware is no ELF file")?;
+        let flat = self.flat(&elf).context("the firmware is not within the flash")?;
+        let is_static = |kind| matches!(kind, SectionKind::Data | SectionKind::UninitializedData);
+        let statics = elf.sections().filter(|section| is_static(section.kind()) && section.name() != Ok(".stack"));
+        let pool = elf.symbols().find(|symbol| symbol.name().is_ok_and(|name| name.ends_with("4POOL")));
+        let pool = pool.context("the firmware has no pool")?.size();
+        let (flash, memory) = (flat.len() as u64, statics.map(|section| section.size()).sum::<u64>() - pool);
+        let budget: Budget = read(&own.join("budget.toml"))?;
+        let figures = format!(
+            "{}: flash {flash} of {} bytes, static memory and the agent's heap {memory} of {}",
+            self.name, budget.flash, budget.memory
+        );
+        ensure!(flash <= budget.flash && memory <= budget.memory, "{figures}: over its budget.toml");
+        fs::create_dir_all(self.output())?;
+        fs::write(self.output().join("firmware.elf"), &bytes)?;
+        fs::write(self.output().join("firmware.bin"), flat)?;
+        eprintln!("boards: {figures}; {}", self.output().join("firmware.bin").display());
+        Ok(())
+    }
+
+    /// As it is in flash.
+    fn flat(&self, elf: &ElfFile32<'_, LE>) -> Option<Vec<u8>> {
+        let mut flat = Vec::new();
+        for segment in
+            elf.elf_program_headers().iter().filter(|it| it.p_type(LE) == elf::PT_LOAD && it.p_filesz(LE) > 0)
+        {
+            flat.resize(segment.p_paddr(LE).checked_sub(self.flash)? as usize, 0xff);
+            flat.extend(segment.data(LE, elf.data()).ok()?);
+        }
+        Some(flat)
+    }
+
+    /// With a new flash, that has these pods or those of the example.
+    fn run(&self, mut pods: Vec<PathBuf>) -> Result<()> {
+        let emulator =
+            self.emulator.as_ref().with_context(|| format!("{} is a real board: run {}", self.name, self.board))?;
+        self.build()?;
+        guests::build_for_mcu()?;
+        let husk = build("husk")?;
+        let (private, public) = keys(&husk)?;
+        if pods.is_empty() {
+            pods.push(root().join("examples/mcu/greenhouse.yaml"));
+        }
+        let (bundle, target) = (self.output().join("pods.husk"), format!("mcu:{}", self.board));
+        let with = |words: &[&str], file: &Path| {
+            let mut command = Command::new(&husk);
+            command.args(words).arg(file);
+            command
+        };
+        run(with(&["bundle", "build", "--target", &target, "-o"], &bundle).args(pods))?;
+        run(with(&["bundle", "sign", "--key"], &private).arg(&bundle))?;
+        let mut image = with(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
+        run(image.arg(&bundle).current_dir(self.output()))?;
+        eprintln!("boards: it runs until Ctrl-C; try {} --device tcp:{LINE} get pods", husk.display());
+        let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;
+        qemu.args(&emulator.command[1..]).args(["-serial", &format!("tcp:{LINE},server=on,wait=off,nodelay=on")]);
+        run(qemu.current_dir(self.output()))
+    }
+
+    /// Builds what its tests need beside the firmware, and says how they are run; none for a real board.
+    pub(super) fn tests(&self) -> Result<Option<impl Fn() -> Command + use<>>> {
+        let Some(emulator) = &self.emulator else { return Ok(None) };
+        debian::program(&emulator.command[0], &emulator.package)?;
+        guests::build_for_mcu()?;
+        build("husk")?;
+        let description = self.output().join("machine.json");
+        fs::write(&description, serde_json::to_vec_pretty(self)?)?;
+        Ok(Some(move || {
+            let mut tests = cargo();
+            tests.args(["test", "--workspace", "--test", "mcu"]).env("HUSK_BOARD", &description);
+            tests
+        }))
+    }
+}
