@@ -64,6 +64,8 @@ The sources of Rust's library come from rustup or Debian, cross compilers and mu
 
 /// Those that `cargo xtask test` boots.
 const OF_CI: [&str; 2] = ["virt-aarch64", "virt-riscv64"];
+/// The same of microcontrollers; the others are built.
+const MCUS_OF_CI: [&str; 2] = ["netduinoplus2", "virt-riscv32"];
 
 /// When everything in an image was made, in seconds since 1970: a board without a clock begins there. (2026-01-01)
 const TIME: u64 = 1_767_225_600;
@@ -184,6 +186,7 @@ impl Building {
         let tests_of = |built| -> Result<Option<(String, Tests)>> {
             Ok(match built {
                 Built::Linux(board, image) => Some((board.name.clone(), Box::new(tests(&board, &image)?))),
+                Built::Mcu(board) if !MCUS_OF_CI.contains(&&*board.name) => None,
                 Built::Mcu(board) => board.tests()?.map(|tests| (board.name, Box::new(tests) as Tests)),
             })
         };
