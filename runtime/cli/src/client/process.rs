@@ -93,7 +93,8 @@ async fn carry<C: AsyncRead + AsyncWrite>(connection: C, manner: Manner) -> Resu
     let mut ending = signal(SignalKind::terminate())?;
     tokio::select! {
         status = receive(Reader::new(reader), pings) => status,
-        Err(error) = send(Writer(writer), input, pongs, manner.tty) => Err(error.into()),
+        // A process may end before its input does. What it has said is still to be read then, and reading notices a connection that broke.
+        Ok(never) = send(Writer(writer), input, pongs, manner.tty) => match never {},
         Some(()) = ending.recv() => Err(Failure::Exit(TERMINATED)),
     }
 }
@@ -176,5 +177,27 @@ fn exit(status: &Value) -> Result<(), Failure> {
             Err(Failure::Exit(code))
         }
         _ => Err(Failure::Other(format!("Internal error occurred: {}", status.message))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncWriteExt as _, duplex, join};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_status_is_read_from_a_server_that_listens_no_longer() {
+        let ((from, mut server), (to, listener)) = (duplex(64), duplex(64));
+        drop(listener);
+        tokio::spawn(async move {
+            // A ping, whose answer can't be written.
+            server.write_all(&[0x89, 0]).await?;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            server.write_all(&[0x82, 2, ERROR, b'4']).await
+        });
+        assert_eq!(carry(join(from, to), Manner { stdin: false, tty: false }).await.expect("a status"), 4);
     }
 }
