@@ -47,7 +47,7 @@ pub(crate) fn cargo_for(verb: &str, target: &str, library: &str, more: &[&str]) 
     let mut flags: Vec<String> = FLAGS.iter().chain(more).map(ToString::to_string).collect();
     flags.push(format!("-Clinker={}", rust_lld()?.display()));
     let (mut command, sources) = with_sources()?;
-    // The same bytes wherever sources are kept.
+    // No path of this machine is in the program.
     let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cargo")));
     let registries = home.into_iter().flat_map(|home| home.join("registry/src").read_dir()).flatten().flatten();
     let places = registries.map(|registry| registry.path()).chain([sources, root()]);
