@@ -19,7 +19,7 @@ const PODS: [&str; 2] = ["bundled-husk", "applied"];
 /// A pod that writes to a volume of its own all the time, and fails if anything is missing there or init has not run exactly once.
 fn scribe(name: &str) -> Value {
     let mut scribe = pod(name, "scribe", &["count"]);
-    scribe["spec"]["volumes"][0] = json!({"name": "books", "emptyDir": {}});
+    scribe["spec"]["volumes"][0] = json!({"name": "volume-0", "emptyDir": {}});
     scribe["spec"]["initContainers"] = pod(name, "scribe", &["boot"])["spec"]["containers"].take();
     scribe["spec"]["initContainers"][0]["name"] = "once".into();
     scribe

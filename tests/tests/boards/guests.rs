@@ -60,9 +60,9 @@ fn limited(name: &str, end: &str) -> Value {
 
 // spec: TERM-04
 #[test]
-fn wasi_is_as_promised_attacks_end_as_they_must_and_code_of_another_machine_is_not_run() {
+fn attacks_end_as_they_must_and_code_of_another_machine_is_not_run() {
     let (here, attacks) = (Workstation::new(), attacks());
-    let mut pods = vec![idler("neighbour"), job("inspector", "inspector", &["two words", "ü"])];
+    let mut pods = vec![idler("neighbour")];
     for (name, text, end) in &attacks {
         here.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
         pods.push(limited(name, end));
@@ -71,7 +71,6 @@ fn wasi_is_as_promised_attacks_end_as_they_must_and_code_of_another_machine_is_n
     here.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
     let mut board = Board::new(here);
     board.on();
-    assert_eq!(board.ended("inspector-husk"), "0 Completed", "{}", board.log("inspector-husk", ""));
     let ends: Vec<_> = attacks.iter().map(|(name, _, end)| (name, board.ended(&format!("{name}-husk")), end)).collect();
     assert!(ends.iter().all(|(_, seen, end)| seen == *end), "{ends:?}");
     assert_eq!(app(&board.ready("neighbour-husk"))["restartCount"], 0);

@@ -24,4 +24,5 @@ mod faults;
 mod guests;
 mod kind;
 mod remote;
+mod wasi;
 mod workstation;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -100,18 +101,25 @@ pub(crate) fn manifest(pods: &[Value]) -> String {
     pods.iter().map(|pod| format!("---\n{pod}\n")).collect()
 }
 
-/// A pod of one container, which sees the board's `/proc`, and its `/data` at `/books`.
+/// A pod of one container, which sees the board's `/proc` and `/sys`, and its `/data` at `/books`.
 pub(crate) fn pod(name: &str, image: &str, args: &[&str]) -> Value {
-    json!({
+    let mut pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
-        "spec": {
-            "volumes": [{"name": "books", "hostPath": {"path": "/data"}}, {"name": "proc", "hostPath": {"path": "/proc"}}],
-            "containers": [{
-                "name": "app", "image": image, "args": args,
-                "volumeMounts": [{"name": "books", "mountPath": "/books"}, {"name": "proc", "mountPath": "/proc"}],
-            }],
-        },
-    })
+        "spec": {"containers": [{"name": "app", "image": image, "args": args}]},
+    });
+    set_mounts(&mut pod, [("/data", "/books"), ("/proc", "/proc"), ("/sys", "/sys")]);
+    pod
+}
+
+/// Has a pod see these folders of the board at these paths, and no others.
+pub(crate) fn set_mounts<T: Serialize>(pod: &mut Value, mounts: impl IntoIterator<Item = (T, T)>) {
+    let both = |(index, (host, guest))| {
+        let name = format!("volume-{index}");
+        (json!({"name": name, "hostPath": {"path": host}}), json!({"name": name, "mountPath": guest}))
+    };
+    let (volumes, mounts): (Vec<_>, Vec<_>) = mounts.into_iter().enumerate().map(both).unzip();
+    pod["spec"]["volumes"] = volumes.into();
+    pod["spec"]["containers"][0]["volumeMounts"] = mounts.into();
 }
 
 /// The same that runs once.

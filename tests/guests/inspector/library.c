@@ -1,39 +1,10 @@
-// Asks of WASI preview 1 what its specification promises, and of compiled code what differs most between processors. It says each
-// line that is not so, and ends with their number.
+// Files and folders as the C library has them, in the container's own /tmp.
 #include <dirent.h>
-#include <errno.h>
 #include <fcntl.h>
-#include <math.h>
-#include <stdint.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
-#include <wasi/api.h>
 
-static int wrong;
-#define IS(so) ((so) ? 0 : (wrong++, printf("line %d: %s (errno %d)\n", __LINE__, #so, errno)))
-#define FAILS(call, with) IS((call) < 0 && errno == (with))
-
-static void clocks(void) {
-    __wasi_timestamp_t step, before, after;
-    for (__wasi_clockid_t clock = __WASI_CLOCKID_REALTIME; clock <= __WASI_CLOCKID_MONOTONIC; clock++) {
-        IS(__wasi_clock_res_get(clock, &step) == 0 && step > 0);
-        IS(__wasi_clock_time_get(clock, 1, &before) == 0 && usleep(2000) == 0);
-        IS(__wasi_clock_time_get(clock, 1, &after) == 0 && after > before);
-    }
-    IS(time(NULL) > 1700000000);
-    IS(__wasi_sched_yield() == 0);
-}
-
-static void chance(void) {
-    static uint8_t drawn[100000], none[32];
-    IS(__wasi_random_get(drawn, 0) == 0 && memcmp(drawn, none, 32) == 0);
-    IS(__wasi_random_get(drawn, sizeof drawn - 32) == 0 && memcmp(drawn, drawn + 16384, 32) != 0);
-    IS(memcmp(drawn + sizeof drawn - 64, none, 32) != 0 && memcmp(drawn + sizeof drawn - 32, none, 32) == 0);
-}
+#include "inspector.h"
 
 static void files(void) {
     char text[16] = {0};
@@ -77,24 +48,7 @@ static void folders(void) {
     IS(listed == 60);
 }
 
-static void numbers(void) {
-    volatile int64_t least = INT64_MIN, seven = -7;
-    volatile uint32_t bits = 0x80000f00;
-    volatile double half = 2.5, zero = 0, huge = 1.8e19;
-    IS(least / seven == 1317624576693539401 && least % seven == -1 && (uint64_t)seven / 3 == 6148914691236517203);
-    IS(__builtin_clz(bits) == 0 && __builtin_ctz(bits) == 8 && __builtin_popcount(bits) == 5);
-    IS((bits << 4 | bits >> 28) == 0xf008 && (int32_t)bits >> 31 == -1 && (uint64_t)bits * bits == 0x40000f0000e10000);
-    IS(rint(half) == 2 && floor(-half) == -3 && ceil(half) == 3 && trunc(-half) == -2 && sqrt(half * half) == half);
-    IS(isnan(zero / zero) && isinf(1 / zero) && signbit(-zero) && (uint64_t)huge == 18000000000000000000u);
-}
-
-int main(int argc, char **argv) {
-    IS(argc == 3 && strcmp(argv[1], "two words") == 0 && strcmp(argv[2], "ü") == 0);
-    IS(getenv("HOSTNAME") && !getenv("NOTIFY_SOCKET"));
-    clocks();
-    chance();
+void library(void) {
     files();
     folders();
-    numbers();
-    return wrong;
 }

@@ -1,0 +1,119 @@
+//! An executor for suites in the format of WebAssembly/wasi-testsuite (its `doc/specification.md`): each case is a pod on the board.
+//!
+//! That suite is in no registry. `HUSK_WASI_TESTSUITE` names folders of a checkout of it, as `PATH` would; our own cases, which
+//! are in `tests/guests/inspector/suite`, are always run.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::board::Board;
+use crate::kind::KIND;
+use crate::workstation::{Workstation, job, manifest, said, set_mounts};
+
+/// Cases whose names begin so count the variables, and a pod has some that nobody asked for, as `HOSTNAME`.
+const LEFT_OUT: &str = "environ_";
+
+/// Cases of one boot: a board is small.
+const AT_ONCE: usize = 16;
+
+/// `NAME.json` beside `NAME.wasm`. What is not understood in one must not pass for having been checked.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Specification {
+    args: Vec<String>,
+    dirs: Vec<String>,
+    env: BTreeMap<String, String>,
+    exit_code: i32,
+    stdout: String,
+    stderr: String,
+}
+
+struct Case {
+    module: PathBuf,
+    /// Of its pod and its image.
+    name: String,
+    specification: Specification,
+}
+
+impl Case {
+    fn read((index, module): (usize, PathBuf)) -> Self {
+        let file = module.with_extension("json");
+        let parse = |text: Vec<u8>| serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{file:?}: {error}"));
+        Self { name: format!("case-{index}"), specification: fs::read(&file).map(parse).unwrap_or_default(), module }
+    }
+
+    /// Its pod. It gets copies of its folders, since others run beside it.
+    fn prepare(&self, here: &Workstation) -> Value {
+        let (name, Specification { args, dirs, env, .. }) = (&self.name, &self.specification);
+        here.write(&format!("{name}.wasm"), fs::read(&self.module).expect("a module"));
+        let mut pod = job(name, name, &args.iter().map(String::as_str).collect::<Vec<_>>());
+        pod["spec"]["containers"][0]["env"] =
+            env.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
+        let mounts = dirs.iter().enumerate().map(|(index, dir)| {
+            let place = format!("data/{name}-{index}");
+            copy(&self.module.with_file_name(dir), &here.path(&place));
+            (format!("/{place}"), dir.clone())
+        });
+        set_mounts(&mut pod, mounts);
+        pod
+    }
+
+    /// Waits for its end, and says what is wrong with that. A log has both streams, so each is looked for in it.
+    fn fault(&self, board: &Board) -> Option<String> {
+        let (pod, Specification { exit_code, stdout, stderr, .. }) =
+            (format!("{}-husk", self.name), &self.specification);
+        let (end, log) = (board.ended(&pod), board.log(&pod, ""));
+        println!("{}: {end}", self.module.display());
+        let is_right = end.starts_with(&format!("{exit_code} ")) && log.contains(stdout) && log.contains(stderr);
+        (!is_right).then(|| format!("{}: {end}\n{log}", self.module.display()))
+    }
+}
+
+fn copy(from: &Path, to: &Path) {
+    said(Command::new("cp").arg("-r").args([from, to]));
+}
+
+/// Those of a folder that end so, in order. There have to be some.
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = folder.read_dir().unwrap_or_else(|error| panic!("{folder:?}: {error}")).flatten();
+    let mut files: Vec<_> =
+        entries.map(|entry| entry.path()).filter(|file| file.extension() == Some(extension.as_ref())).collect();
+    assert!(!files.is_empty(), "{folder:?} has no file *.{extension}");
+    files.sort();
+    files
+}
+
+/// Makes a suite of our own cases, which are all of one module.
+fn own_suite(here: &Workstation) -> PathBuf {
+    let suite = here.path("suite");
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/inspector/suite"), &suite);
+    for case in files(&suite, "json") {
+        copy(&here.path("inspector.wasm"), &case.with_extension("wasm"));
+    }
+    suite
+}
+
+#[test]
+fn wasi_is_as_its_specification_says() {
+    let (scratch, others) = (Workstation::new(), env::var_os("HUSK_WASI_TESTSUITE"));
+    let suites = [own_suite(&scratch)].into_iter().chain(others.iter().flat_map(env::split_paths));
+    let is_wanted =
+        |module: &PathBuf| module.file_name().is_some_and(|name| !name.to_string_lossy().starts_with(LEFT_OUT));
+    let cases: Vec<_> =
+        suites.flat_map(|suite| files(&suite, "wasm")).filter(is_wanted).enumerate().map(Case::read).collect();
+    let mut faults = Vec::new();
+    for cases in cases.chunks(AT_ONCE) {
+        let here = Workstation::new();
+        let pods: Vec<_> = cases.iter().map(|case| case.prepare(&here)).collect();
+        here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+        let mut board = Board::new(here);
+        board.on();
+        faults.extend(cases.iter().filter_map(|case| case.fault(&board)));
+    }
+    assert!(faults.is_empty(), "{} of {} cases:\n{}", faults.len(), cases.len(), faults.join("\n"));
+}
