@@ -79,6 +79,11 @@ impl Board {
         until(wanted, || Some(self.console().split_once(wanted)?.1.split_once('\n')?.0.trim().to_owned()))
     }
 
+    /// Waits until so many agents have been ready since it was switched on.
+    pub(crate) fn started(&self, times: usize) {
+        until(READY, || (self.console().matches(READY).count() == times).then_some(()));
+    }
+
     /// Types a question, again and again, until an answer has something in it.
     pub(crate) fn answers(&self, question: &str, wanted: &str) {
         self.shows(READY);

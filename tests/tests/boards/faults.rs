@@ -42,6 +42,37 @@ fn pods_run_from_a_card_that_became_read_only_with_a_wrong_configuration_and_a_m
     board.ready("applied");
 }
 
+#[test]
+fn noise_on_the_console_stops_nothing() {
+    let mut board = Board::new(Workstation::new());
+    board.on();
+    board.shows(READY);
+    // The end of input, a stop of output, and a break (as QEMU is asked for one) with the magic key that switches off.
+    for noise in ["\x04", "\x13", "\x01bo"] {
+        board.say(noise);
+        board.answers("help", "as kubectl has them");
+    }
+    board.off();
+}
+
+#[test]
+fn the_watchdog_spares_a_board_that_turns_and_brings_back_one_that_stands_still() {
+    // The kernel's own trial of a suspend: all processes stand still, the first one too, and interrupts go on.
+    let freeze =
+        "sleep 18; echo freezer > /sys/power/pm_test; echo now > /books/frozen; echo freeze > /sys/power/state";
+    let mut board = Board::new(Workstation::with(&[idler("neighbour"), script("frost", freeze)]));
+    board.workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 15}");
+    board.kernel = "suspend.pm_test_delay=100000";
+    board.on();
+    let before = board.ready("neighbour-husk");
+    board.shows("softdog: Initiating system reboot");
+    board.started(2);
+    let after = board.ready("neighbour-husk");
+    assert_eq!((&after["metadata"]["uid"], &app(&after)["restartCount"]), (&before["metadata"]["uid"], &json!(1)));
+    board.off();
+    assert_eq!(board.workstation.examine("cat frozen"), "now\n", "it bit before");
+}
+
 /// Writes to a file of the first folder until that fails, and ends with the error.
 const FILL: &str = "(local $error i32) (call $must (call $open {filler} (i32.const 1)))
     (loop $more (br_if $more (i32.eqz (local.tee $error (call $write (i32.load (i32.const 0)) (i32.const 65536) (i32.const 1048576))))))
@@ -89,13 +120,12 @@ fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kerne
 
     // Not before the agent has noted that they run, or they would do it again.
     let magic = |key: char| script(&format!("key-{key}"), &format!("sleep 3; echo {key} > /proc/sysrq-trigger"));
-    let starts = |times: usize| until(READY, || (board.console().matches(READY).count() == times).then_some(()));
     // What the kernel does when it has no memory left.
     create(magic('f'));
-    starts(2);
+    board.started(2);
     assert_eq!(restarts(), 1);
     create(magic('c'));
-    starts(3);
+    board.started(3);
     assert_eq!(restarts(), 2);
     board.answers("messages", "kernel: Out of memory: Killed process");
     board.answers("messages", "init: the agent ended by signal 9");

@@ -30,11 +30,13 @@ pub(super) fn watch(config: PathBuf) {
         modules::load(modules::OF_STICKS);
         let (mut known, begun) = (Vec::new(), Instant::now());
         loop {
-            let there: Vec<_> = disks::all().into_iter().filter(|disk| is_on_usb(disk)).collect();
+            // Another stick may have got the same name since the last look, but its file is a new one.
+            let with_file = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
+            let there: Vec<_> = disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_file).collect();
             there
                 .iter()
                 .filter(|disk| !known.contains(*disk))
-                .for_each(|disk| take(disk, &config, begun.elapsed() < LEFT_IN));
+                .for_each(|(_, disk)| take(disk, &config, begun.elapsed() < LEFT_IN));
             known = there;
             thread::sleep(PAUSE);
         }
