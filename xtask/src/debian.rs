@@ -71,12 +71,12 @@ pub(crate) fn newer_wasi_libc(scratch: &Path) -> Result<PathBuf> {
     Ok(unpacked.join("usr/lib"))
 }
 
-/// Unpacks a package of this suite into a folder, which is there as a whole or not at all. Nothing is installed or started.
-pub(crate) fn unpack(package: &str, component: &str, into: &Path) -> Result<()> {
+/// Unpacks a package of a suite, or of this machine's, into a folder, which is there as a whole or not at all. Nothing is installed.
+pub(crate) fn unpack(package: &str, suite: Option<&str>, component: &str, into: &Path) -> Result<()> {
     if !is_debian() {
         bail!("this is not Debian or a relative of it");
     }
-    let suite = own_suite().context("/etc/os-release names no suite")?;
+    let suite = suite.map(str::to_owned).or_else(own_suite).context("/etc/os-release names no suite")?;
     let scratch = into.with_extension(format!("new-{}", std::process::id()));
     let outcome = (|| {
         fs::create_dir_all(&scratch)?;

@@ -145,7 +145,7 @@ fn registry() -> Result<()> {
     let unpacked = place.join("usr/bin").join(REGISTRY);
     if which(REGISTRY).is_none()
         && !unpacked.is_file()
-        && let Err(problem) = debian::unpack(REGISTRY, "main", &place)
+        && let Err(problem) = debian::unpack(REGISTRY, None, "main", &place)
     {
         eprintln!("setup: no {REGISTRY}, so that tests that pull from one are left out: {problem:#}");
         return Ok(());

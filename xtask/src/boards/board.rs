@@ -38,6 +38,8 @@ pub(super) struct Card {
     pub(super) firmware: Option<Firmware>,
     /// By their paths there: their paths among those of the kernel.
     pub(super) device_trees: BTreeMap<String, String>,
+    /// The address of memory that keeps what it has over a reset, for the last words of a kernel.
+    pub(super) ramoops: Option<u32>,
 }
 
 /// A folder of a package of Debian.

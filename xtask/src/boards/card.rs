@@ -11,7 +11,7 @@ use super::board::{Board, Card, Firmware, folder};
 use super::kernel::Unpacked;
 use super::{TIME, disk};
 use crate::debian;
-use crate::run::{cache_dir, run};
+use crate::run::{cache_dir, output, run};
 
 /// Bytes of the card. Each partition begins where an erase block does.
 const BOOT: Range<u64> = 4 << 20..132 << 20;
@@ -25,7 +25,7 @@ pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path)
         let kept = cache_dir()?.join(package);
         if !kept.is_dir() {
             eprintln!("boards: fetching {package} ({component}; unpacked into the cache)");
-            debian::unpack(package, component, &kept)?;
+            debian::unpack(package, Some(&board.kernel.suite), component, &kept)?;
         }
         folders.push(kept.join(folder));
     }
@@ -38,7 +38,25 @@ pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path)
         fs::create_dir_all(to.parent().unwrap_or(boot))?;
         fs::copy(from, to).with_context(|| format!("{}", from.display()))?;
     }
-    Ok(())
+    let Some(address) = card.ramoops else { return Ok(()) };
+    card.device_trees.keys().try_for_each(|tree| add_ramoops(&boot.join(tree), address))
+}
+
+/// Sets 256 KiB aside in a device tree, for four crashes.
+fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
+    let tool = |name| debian::program(name, "device-tree-compiler");
+    let mut place = Vec::new();
+    for (width, number) in [("#address-cells", address), ("#size-cells", 256 << 10)] {
+        let cells: usize = output(tool("fdtget")?.arg(tree).args(["/reserved-memory", width]))?.parse()?;
+        place.extend((1..cells).map(|_| 0).chain([number]).map(|cell| cell.to_string()));
+    }
+    let put = |name: &str, kind, values: &[String]| {
+        let node = format!("/reserved-memory/ramoops@{address:x}");
+        run(tool("fdtput")?.args(["--auto-path", "--type", kind]).arg(tree).args([&node, name]).args(values))
+    };
+    put("compatible", "s", &["ramoops".into()])?;
+    put("record-size", "u", &[(64 << 10).to_string()])?;
+    put("reg", "u", &place)
 }
 
 /// Writes the table of partitions into an image, and the boot partition with what is in a folder.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 use super::TIME;
+use super::board::folder;
 use crate::debian;
 use crate::run::run;
 
@@ -22,8 +23,9 @@ const UUID: &str = "68757368-0000-4000-8000-626f61726473";
 pub(super) fn make(image: &Path, place: Range<u64>, content: Option<&Path>) -> Result<()> {
     let (offset, time) = (place.start, [("E2FSPROGS_FAKE_TIME", TIME.to_string())]);
     let mut make = debian::program("mke2fs", "e2fsprogs")?;
+    make.env("MKE2FS_CONFIG", folder().join("mke2fs.conf"));
     // No reserved blocks, for all of it is the data's, and no lazy work that the board would have to end.
-    make.args(["-q", "-F", "-t", "ext4", "-b", "4096", "-I", "256", "-m", "0", "-L", "husk-data", "-U", UUID, "-E"]);
+    make.args(["-q", "-F", "-t", "ext4", "-T", "default", "-m", "0", "-L", "husk-data", "-U", UUID, "-E"]);
     make.arg(format!("offset={offset},hash_seed={UUID},lazy_itable_init=0,lazy_journal_init=0,root_owner=0:0"));
     run(make.arg(image).arg(format!("{}k", (place.end - offset) >> 10)).envs(time.clone()))?;
     let Some(content) = content else { return Ok(()) };
