@@ -111,6 +111,8 @@ fn wasi_is_as_its_specification_says() {
         let here = Workstation::new();
         let pods: Vec<_> = cases.iter().map(|case| case.prepare(&here)).collect();
         here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+        // A module with its debugging information is megabytes.
+        here.partition_of("512M");
         let mut board = Board::new(here);
         board.on();
         faults.extend(cases.iter().filter_map(|case| case.fault(&board)));

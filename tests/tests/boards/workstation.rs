@@ -74,11 +74,16 @@ impl Workstation {
 
     /// The data partition; it is made of `data` when it is asked for first.
     pub(crate) fn partition(&self) -> PathBuf {
+        self.partition_of("64M")
+    }
+
+    /// The same with a size.
+    pub(crate) fn partition_of(&self, size: &str) -> PathBuf {
         let image = self.path("data.ext4");
         if !image.exists() {
             let mut make = Command::new("/sbin/mke2fs");
             make.args(["-q", "-t", "ext4", "-b", "4096", "-m", "0", "-L", "husk-data", "-d"]);
-            said(make.arg(self.path("data")).arg(&image).arg("64M"));
+            said(make.arg(self.path("data")).arg(&image).arg(size));
         }
         image
     }
