@@ -27,7 +27,7 @@ fn pod(world: &World, name: &str) -> Value {
 
 #[test]
 fn nothing_is_compiled_twice() {
-    let mut world = World::new(&[]);
+    let mut world = World::without_code(&[]);
     world.create("web", &shell("sleep 100000"));
     world.running("web");
     let first = kept(&world);
@@ -45,7 +45,7 @@ fn nothing_is_compiled_twice() {
 
 #[test]
 fn damaged_code_is_told_and_compiled_again() {
-    let mut world = World::new(&[]);
+    let mut world = World::without_code(&[]);
     world.create("web", &shell("sleep 100000"));
     world.running("web");
     let whole = kept(&world);
@@ -69,7 +69,7 @@ fn damaged_code_is_told_and_compiled_again() {
 
 #[test]
 fn code_is_kept_up_to_the_limit_and_the_longest_unused_goes_first() {
-    let mut world = World::new(&[]);
+    let mut world = World::without_code(&[]);
     world.create("first", &pod(&world, "first"));
     world.running("first");
     let before = kept(&world);

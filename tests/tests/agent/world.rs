@@ -1,12 +1,14 @@
 //! An agent with a folder of its own.
 
-use std::io::Read as _;
+use std::ffi::OsString;
+use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::client::{Answer, ask};
 use crate::husk::command;
@@ -33,6 +35,13 @@ pub(crate) struct World {
 impl World {
     /// An agent that has just begun.
     pub(crate) fn new(more: &[&str]) -> Self {
+        let world = Self::without_code(more);
+        world.spare_compiling();
+        world
+    }
+
+    /// The same that has to compile whatever it runs.
+    pub(crate) fn without_code(more: &[&str]) -> Self {
         let mut world = Self::without_agent(more);
         world.start();
         world
@@ -51,7 +60,25 @@ impl World {
         let mut world = Self::without_agent(&[]);
         world.configure(text);
         world.start();
+        world.spare_compiling();
         world
+    }
+
+    /// Gives it the shell as another agent has compiled it. That takes seconds, and most tests would do little else.
+    fn spare_compiling(&self) {
+        static CODE: LazyLock<(OsString, Vec<u8>)> = LazyLock::new(|| {
+            let mut first = World::without_code(&[]);
+            first.create(
+                "shell",
+                &json!({"containers": [{"name": "app", "image": "busybox", "command": ["sleep", "100000"]}]}),
+            );
+            first.running("shell");
+            let file = first.data.join("modules").read_dir().expect("a cache").flatten().next().expect("code");
+            (file.file_name(), std::fs::read(file.path()).expect("a file"))
+        });
+        let mut file = NamedTempFile::new_in(self.folder.path()).expect("a file");
+        file.write_all(&CODE.1).expect("written");
+        file.persist(self.data.join("modules").join(&CODE.0)).expect("moved");
     }
 
     /// From its next look at it the agent has this configuration.
