@@ -162,20 +162,20 @@ pub(crate) struct Building(Receiver<Result<Built>>);
 
 impl Building {
     /// Builds them whenever a processor has nothing else to do: other tests wait for much of their time.
+    /// Side by side, since each ends with minutes of work for a single processor.
     pub(crate) fn start() -> Result<Self> {
         let (built, images) = channel();
-        let (small, linux) = (Mcu::all()?, OF_CI.into_iter().map(Board::find).collect::<Result<Vec<_>>>()?);
-        thread::spawn(move || {
-            // What this thread starts has its priority. Where that can't be lowered they are built all the same.
-            if let Ok(this) = fs::read_link("/proc/thread-self") {
-                let _ = Command::new("chrt").args(["--idle", "--pid", "0"]).args(this.file_name()).output();
-            }
-            for board in small {
-                let _ = built.send(board.build().map(|()| Built::Mcu(board)));
-            }
-            for board in linux {
+        for name in OF_CI {
+            let (board, built) = (Board::find(name)?, built.clone());
+            when_idle(move || {
                 let _ =
                     built.send(image::build(&board, Flavour::RunOnly).map(|image| Built::Linux(board.into(), image)));
+            });
+        }
+        let small = Mcu::all()?;
+        when_idle(move || {
+            for board in small {
+                let _ = built.send(board.build().map(|()| Built::Mcu(board)));
             }
         });
         Ok(Self(images))
@@ -192,4 +192,14 @@ impl Building {
         };
         self.0.into_iter().filter_map(move |built| built.and_then(tests_of).transpose())
     }
+}
+
+/// Starts a thread of the lowest priority, which programs that it starts have too. Where that can't be had it works all the same.
+fn when_idle(work: impl FnOnce() + Send + 'static) {
+    thread::spawn(|| {
+        if let Ok(this) = fs::read_link("/proc/thread-self") {
+            let _ = Command::new("chrt").args(["--idle", "--pid", "0"]).args(this.file_name()).output();
+        }
+        work();
+    });
 }

@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail};
@@ -78,6 +79,9 @@ pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
 /// A cargo whose compiler has the sources of its library, and where they are.
 fn with_sources() -> Result<(Command, PathBuf)> {
     const SOURCES: &str = "lib/rustlib/src/rust/library";
+    // Two rustups at once get in each other's way.
+    static ALONE: Mutex<()> = Mutex::new(());
+    let _alone = ALONE.lock();
     for source in Source::allowed()? {
         match source {
             Source::Rustup => {

@@ -26,8 +26,8 @@ Steps, in this order (all of them if none is named):
   setup       what is needed is installed
   format      rustfmt would change nothing
   no-std      husk-core and the firmware round it have no warnings for microcontrollers
-  guests      the example guests compile to WebAssembly
   images      images for the step boards begin to be built, whenever a processor is free
+  guests      the example guests compile to WebAssembly
   clippy      no warnings
   docs        the documentation has no warnings
   husk        the program itself, which some tests start
@@ -57,8 +57,8 @@ const STEPS: &[Step] = &[
     Step { name: "setup", needed: true, run: |_| setup::everything() },
     Step { name: "format", needed: false, run: |_| format() },
     Step { name: "no-std", needed: false, run: |_| boards::mcu::clippy() },
-    Step { name: "guests", needed: true, run: |_| guests::build_all() },
     Step { name: "images", needed: false, run: begin_images },
+    Step { name: "guests", needed: true, run: |_| guests::build_all() },
     Step { name: "clippy", needed: false, run: |_| clippy() },
     Step { name: "docs", needed: false, run: |_| docs() },
     Step { name: "husk", needed: false, run: |_| build("husk").map(drop) },
@@ -159,7 +159,8 @@ fn clippy() -> Result<()> {
 
 fn docs() -> Result<()> {
     const STRICT: (&str, &str) = ("RUSTDOCFLAGS", "-D warnings");
-    run(cargo().args(["doc", "--workspace", "--no-deps"]).env(STRICT.0, STRICT.1))?;
+    // With examples cargo chooses the features that clippy had, and checks no dependency again.
+    run(workspace("doc").args(["--no-deps", "--lib", "--bins", "--examples"]).env(STRICT.0, STRICT.1))?;
     match guests_manifest() {
         Some(manifest) => run(native_guests("doc", &manifest).arg("--no-deps").env(STRICT.0, STRICT.1)),
         None => Ok(()),

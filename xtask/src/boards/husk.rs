@@ -29,7 +29,8 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
         Flavour::RunOnly => ("terse", board.budget.run_only),
         Flavour::WithCompiler => ("terse,compile,pull", board.budget.with_compiler),
     };
-    let builds = target_dir().join("boards/build");
+    // Cargo locks such a folder as a whole, and boards are built side by side.
+    let builds = target_dir().join("boards").join(&board.target);
     let cross = Cross::find(&board.target)?;
     let musl = cross.musl()?.display().to_string();
     let libraries = format!("-Lnative={musl}/lib");

@@ -31,7 +31,7 @@ pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
         bail!("the kernel is Debian's {package}, and this is not Debian or a relative of it");
     }
     eprintln!("boards: fetching the kernel of {} ({package} of {suite}; unpacked into the cache)", board.name);
-    let scratch = cache_dir()?.join(format!("apt-{}", std::process::id()));
+    let scratch = cache_dir()?.join(format!("apt-{}-{}", board.name, std::process::id()));
     let fetched = fetch_into(&kept, &scratch, package, suite, architecture);
     let _ = fs::remove_dir_all(&scratch);
     let name = fetched?;

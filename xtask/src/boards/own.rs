@@ -65,7 +65,7 @@ fn headers(board: &Board, kernel: &Unpacked) -> Result<PathBuf> {
     let kept = cache_dir()?.join("headers").join(&name);
     if !kept.is_dir() {
         eprintln!("boards: fetching the headers of the kernel of {} ({name}; unpacked into the cache)", board.name);
-        let scratch = cache_dir()?.join(format!("apt-{}", std::process::id()));
+        let scratch = cache_dir()?.join(format!("apt-{}-{}", board.name, std::process::id()));
         let fetched = fetch(board, &name, &scratch, &kept);
         let _ = fs::remove_dir_all(&scratch);
         fetched.with_context(|| {
