@@ -58,7 +58,7 @@ test    builds, and boots the board again and again: power cuts, devices, hostil
 For a microcontroller (`mcu` names them all) build writes firmware.bin, and run flashes it with the
 pods of --pods or of the example and has its serial line on 127.0.0.1:14444, for `husk --device`.
 
-The sources of Rust's library come from rustup or Debian, cross compilers and musl from Debian.",
+The sources of Rust's library come from rustup or Debian, cross compilers and C libraries from Debian.",
     run: boards,
 };
 

@@ -46,9 +46,7 @@ fn a_board_in_2038_takes_the_bundles_of_a_stick_that_are_whole_and_trusted() {
     board.shows("/run/stick/husk/cut.tar");
     assert!(board.shows("/run/stick/husk/unsigned.tar").contains("signed"));
     let pod = board.ready("carried-husk");
-    // A kernel of 32 bits does not believe such a clock, and the board begins at the time of its image.
-    let day = if KIND.code == "pulley32" { "2026-01-01" } else { "2038-01-20" };
-    assert!(pod["status"]["startTime"].to_string().contains(day), "{pod}");
+    assert!(pod["status"]["startTime"].to_string().contains("2038-01-20"), "{pod}");
     assert!(!board.ask("GET", crate::api::PODS, None).body.contains("stranger"));
     board.cut();
     board.on();

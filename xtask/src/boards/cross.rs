@@ -1,4 +1,6 @@
 //! What a program for a Linux machine of another kind than this one is linked with: musl, which is 600 kB less of it than glibc.
+//!
+//! With 32 bits it is glibc all the same: on musl Rust's library (1.95) counts seconds in 32 bits, and the first process would end in 2038.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,6 +29,12 @@ pub(super) struct Cross {
     pub(super) at_the_end: &'static [&'static str],
 }
 
+/// Flags by which the compilers find a C library.
+pub(super) struct Libc {
+    pub(super) rustc: Vec<String>,
+    pub(super) gcc: String,
+}
+
 const CROSS: &[Cross] = &[
     Cross {
         target: "aarch64-unknown-linux-musl",
@@ -43,7 +51,7 @@ const CROSS: &[Cross] = &[
         at_the_end: &[],
     },
     Cross {
-        target: "armv7-unknown-linux-musleabihf",
+        target: "armv7-unknown-linux-gnueabihf",
         architecture: "armhf",
         gcc: "arm-linux-gnueabihf-gcc",
         flags: &["-Ctarget-feature=+thumb-mode"],
@@ -72,8 +80,30 @@ impl Cross {
         Command::new(format!("{}-{name}", self.triplet()))
     }
 
+    /// Where its C library is.
+    pub(super) fn libc(&self) -> Result<Libc> {
+        if self.target.contains("musl") {
+            let musl = self.musl()?.display().to_string();
+            let rustc = vec!["-Clink-self-contained=yes".into(), format!("-Lnative={musl}/lib")];
+            return Ok(Libc { rustc, gcc: format!("-isystem {musl}/include") });
+        }
+        debian::install(&[&format!("libc6-dev-{}-cross", self.architecture)])?;
+        let mut rustc = Vec::new();
+        // What gcc would tell the linker. The libraries are beside these.
+        for name in ["crt1.o", "crti.o", "crtbeginT.o", "crtend.o", "crtn.o"] {
+            let file = self.file(name)?;
+            rustc.extend([format!("-Clink-arg={file}"), format!("-Lnative={}", file.trim_end_matches(name))]);
+        }
+        Ok(Libc { rustc, gcc: String::new() })
+    }
+
+    /// The path of a file that its C compiler links programs with.
+    fn file(&self, name: &str) -> Result<String> {
+        output(self.tool("gcc").arg(format!("-print-file-name={name}")))
+    }
+
     /// A folder with `include` and `lib`, which is fetched once.
-    pub(super) fn musl(&self) -> Result<PathBuf> {
+    fn musl(&self) -> Result<PathBuf> {
         let kept = cache_dir()?.join("musl").join(self.architecture);
         if !kept.is_dir() {
             eprintln!("boards: fetching musl for {} ({SUITE}; unpacked, not installed)", self.architecture);
@@ -94,7 +124,7 @@ impl Cross {
         }
         let lib = made.join("lib");
         for name in ["crtbegin.o", "crtend.o", "libgcc.a"] {
-            fs::copy(output(self.tool("gcc").arg(format!("-print-file-name={name}")))?, lib.join(name))?;
+            fs::copy(self.file(name)?, lib.join(name))?;
         }
         run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(folder().join("no-unwind.c")))?;
         run(self.tool("ar").current_dir(&lib).args(["rcs", "libunwind.a", "no-unwind.o"]))?;

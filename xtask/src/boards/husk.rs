@@ -32,13 +32,14 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     // Cargo locks such a folder as a whole, and boards are built side by side.
     let builds = target_dir().join("boards").join(&board.target);
     let cross = Cross::find(&board.target)?;
-    let musl = cross.musl()?.display().to_string();
-    let libraries = format!("-Lnative={musl}/lib");
+    let libc = cross.libc()?;
     // A board has no libraries but what is brought there.
-    let alone = ["-Ctarget-feature=+crt-static", "-Crelocation-model=static", "-Clink-self-contained=yes", &libraries];
-    let mut build = small::cargo_for("rustc", &board.target, "std,panic_abort", &[&alone, cross.flags].concat())?;
+    let mut flags = vec!["-Ctarget-feature=+crt-static", "-Crelocation-model=static"];
+    flags.extend(libc.rustc.iter().map(String::as_str));
+    flags.extend(cross.flags);
+    let mut build = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
     build.env("TARGET_CC", cross.gcc);
-    build.env("TARGET_CFLAGS", format!("-isystem {musl}/include -fno-asynchronous-unwind-tables"));
+    build.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
     build.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features]);
     build.args(["--profile", PROFILE, "--target-dir"]).arg(&builds);
     // It is stripped below: the one with names stays for who wants to look into it.

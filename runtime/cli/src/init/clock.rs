@@ -24,7 +24,7 @@ pub(super) fn set() {
     if made.is_some_and(|made| now >= made) && now > SystemTime::UNIX_EPOCH + A_YEAR {
         return;
     }
-    let known = [made, modified(&seen())].into_iter().flatten().max();
+    let known = [made, modified(&seen()), of_battery()].into_iter().flatten().max();
     let Some(since) = known.filter(|known| *known > now).and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
     else {
         return;
@@ -34,6 +34,12 @@ pub(super) fn set() {
         Ok(()) => say("the clock had lost its time: it goes on from the last one that is known"),
         Err(error) => say(format_args!("the clock has lost its time and can't be set: {error}")),
     }
+}
+
+/// What the clock that runs without power says. A kernel of 32 bits does not take that over from 2038 on.
+fn of_battery() -> Option<SystemTime> {
+    let seconds = fs::read_to_string("/sys/class/rtc/rtc0/since_epoch").ok()?.trim().parse().ok()?;
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
 }
 
 /// An hour of the seventies is nobody's.
