@@ -1,4 +1,4 @@
-//! How long ago something was, short enough for a column.
+//! Formatting of ages for table columns.
 
 use jiff::Timestamp;
 
@@ -7,11 +7,12 @@ const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 const YEAR: i64 = 365 * DAY;
 
-/// The time from `then` to `now` as `kubectl` writes it: `42s`, `5m3s`, `7h12m`, `3d4h`, `2y10d`; the longer, the coarser.
+/// Formats the time from `then` to `now` as `kubectl` does: `42s`, `5m3s`, `7h12m`, `3d4h`, `2y10d`. Precision
+/// decreases with age.
 pub fn age(then: Timestamp, now: Timestamp) -> String {
     let seconds = now.as_second() - then.as_second();
     match seconds {
-        // Clocks of two machines may differ a little.
+        // Tolerate a small clock skew between machines.
         ..-1 => "<invalid>".into(),
         -1..0 => "0s".into(),
         _ if seconds < 2 * MINUTE => format!("{seconds}s"),
@@ -42,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longer_ago_the_coarser() {
+    fn precision_decreases_with_age() {
         for (seconds, text) in [
             (-2, "<invalid>"),
             (-1, "0s"),

@@ -1,33 +1,33 @@
-//! Quantities as they stand in objects.
+//! Parsing and canonicalization of the quantities in API objects.
 
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
 use std::collections::BTreeMap;
 
-/// The amount, if the text is one.
+/// Parses a quantity. Returns `None` if `text` is not valid.
 pub(crate) fn parse(text: &str) -> Option<Quantity> {
     Quantity::parse(text).ok()
 }
 
-/// The amount of a field that was checked when it was decoded; zero otherwise.
+/// Returns the value of a quantity field that was validated during decoding, or zero if it is invalid.
 pub(crate) fn of(written: &Written) -> Quantity {
     parse(&written.0).unwrap_or_default()
 }
 
-/// All amounts of a `limits` or `requests`.
+/// Parses all quantities of a `limits` or `requests` map.
 pub(crate) fn list(written: Option<&BTreeMap<String, Written>>) -> ResourceList {
     written.into_iter().flatten().map(|(name, amount)| (name.clone(), of(amount))).collect()
 }
 
-/// Writes the amount as upstream prints it; leaves what is no amount.
+/// Rewrites the quantity in upstream's canonical form. An invalid quantity is left unchanged.
 pub(crate) fn canonical(written: &mut Written) {
     if let Some(amount) = parse(&written.0) {
         written.0 = amount.to_string();
     }
 }
 
-/// The same, rounded up to milli units.
+/// Rounds the quantity up to milli-units and rewrites it in canonical form. An invalid quantity is left unchanged.
 pub(crate) fn round_to_milli(written: &mut Written) {
     if let Some(amount) = parse(&written.0) {
         written.0 = amount.in_milli().to_string();

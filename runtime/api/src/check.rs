@@ -1,4 +1,4 @@
-//! Everything there is to say about a manifest before anything of it is started.
+//! Decoding and validation of a manifest before any of its pods is started.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,20 @@ use crate::problem::Problem;
 use crate::validate::{ErrorKind, FieldError, ObjectRules as _, validate_pod_with};
 use crate::{DEFAULT_NAMESPACE, default_pod};
 
-/// Reads a manifest as [`decode`] does and checks its objects by the rules of Kubernetes as well.
+/// Decodes a manifest like [`decode`] and validates its objects against the rules of Kubernetes.
 ///
-/// Nothing may be started if there are errors.
+/// If the result contains errors, the caller must not start any pod.
 pub fn check(text: &str, file: &str) -> Decoded {
     checked(decode(text, file), file, &Gates::default())
 }
 
-/// The same for a manifest whose pods an agent runs, which honours more fields than a command can.
+/// Decodes and validates a manifest for an agent, which supports more fields than `husk run`.
 pub fn check_for_agent(text: &str, file: &str, gates: &Gates) -> Decoded {
     checked(decode::read(text, file, Reader::Agent), file, gates)
 }
 
-/// The same for a manifest that may hold objects of other kinds, which an agent's server will check. What is off there, it says itself.
+/// Decodes and validates a manifest that may also contain objects of other kinds. The agent's API server validates
+/// those.
 pub fn check_with_others(text: &str, file: &str) -> Decoded {
     checked(decode::read(text, file, Reader::Client), file, &Gates::ALL)
 }
@@ -42,7 +43,7 @@ fn checked(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
         }
         if let Some(first) = first_of.insert((document.object.kind(), namespace, name.clone()), document) {
             let kind = document.object.kind();
-            let message = format!("{kind} {name:?} is in the file already, at line {}; rename one of them", first.line);
+            let message = format!("{kind} {name:?} is already defined at line {}; rename one of them", first.line);
             found.push(located(document, file, "metadata.name", message));
         }
     }
@@ -51,7 +52,7 @@ fn checked(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
     decoded
 }
 
-/// What is wrong with one object, with the paths of that object.
+/// Returns the validation errors of one object. Field paths are relative to that object.
 fn errors_of(object: &Object, gates: &Gates) -> Vec<FieldError> {
     match object {
         Object::ConfigMap(object) => return object.validate(),
@@ -62,7 +63,7 @@ fn errors_of(object: &Object, gates: &Gates) -> Vec<FieldError> {
         return vec![error("spec.template", ErrorKind::Required, "")];
     };
     if let (None, Some(prefix)) = (&pod.metadata.name, &pod.metadata.generate_name) {
-        // As long as a generated one, so that what follows from the name's length is seen.
+        // Use a name as long as a generated one, so that length errors are detected.
         pod.metadata.name = Some(format!("{prefix}xxxxx"));
     }
     default_pod(&mut pod);
@@ -80,7 +81,7 @@ fn errors_of(object: &Object, gates: &Gates) -> Vec<FieldError> {
     errors
 }
 
-/// What Kubernetes asks of a workload beyond what it asks of its pods.
+/// Validates the rules that Kubernetes applies to a workload in addition to those for its pods.
 fn workload_errors(object: &Object, restart_policy: Option<&str>) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let policies: &[&str] = match object {
@@ -89,7 +90,7 @@ fn workload_errors(object: &Object, restart_policy: Option<&str>) -> Vec<FieldEr
     };
     if restart_policy.is_some_and(|policy| !policies.contains(&policy)) {
         let quoted: Vec<String> = policies.iter().map(|policy| format!("\"{policy}\"")).collect();
-        let detail = format!("supported values: {}; a {} takes no other", quoted.join(", "), object.kind());
+        let detail = format!("supported values: {}; a {} allows no other", quoted.join(", "), object.kind());
         errors.push(error("spec.template.spec.restartPolicy", ErrorKind::NotSupported, &detail));
     }
     let Some(selector) = selector_of(object) else { return errors };
@@ -99,7 +100,7 @@ fn workload_errors(object: &Object, restart_policy: Option<&str>) -> Vec<FieldEr
             && selector.match_expressions.as_ref().is_none_or(|expressions| expressions.is_empty())
     };
     if is_empty(selector) {
-        errors.push(error("spec.selector", ErrorKind::Required, "it says which pods are its own, by their labels"));
+        errors.push(error("spec.selector", ErrorKind::Required, "it selects the workload's pods by label"));
     } else if !selector.match_labels.iter().flatten().all(|(key, value)| labels.get(key) == Some(value)) {
         let detail = "`selector` does not match template `labels`";
         errors.push(error("spec.template.metadata.labels", ErrorKind::Invalid, detail));
@@ -107,7 +108,7 @@ fn workload_errors(object: &Object, restart_policy: Option<&str>) -> Vec<FieldEr
     errors
 }
 
-/// The selector of workloads that need one.
+/// Returns the selector of a workload kind that requires one.
 fn selector_of(object: &Object) -> Option<&LabelSelector> {
     match object {
         Object::Pod(_) | Object::Job(_) | Object::ConfigMap(_) | Object::Secret(_) => None,
@@ -127,9 +128,9 @@ fn problem(document: &Document, file: &str, error: &FieldError) -> Problem {
     let value = document.shown(&error.field).filter(|_| !is_secret);
     let value = value.map(|value| format!(" {value}")).unwrap_or_default();
     let detail = match (error.detail.as_str(), error.kind) {
-        ("", ErrorKind::Required) => "it must be given",
-        ("", ErrorKind::Duplicate) => "it stands there already; use another",
-        ("", ErrorKind::NotFound) => "the pod defines nothing of that name",
+        ("", ErrorKind::Required) => "the field must be set",
+        ("", ErrorKind::Duplicate) => "the value is already in use; choose another",
+        ("", ErrorKind::NotFound) => "the name is not defined in the pod",
         (detail, _) => detail,
     };
     let message = format!("{}{value}: {detail}", error.kind.label());

@@ -1,7 +1,7 @@
-//! From objects to what the core decides on.
+//! Conversion from Kubernetes objects to the input types of `husk_core`.
 //!
-//! Lenient: also specs that lack what a valid pod needs are taken, with Kubernetes' defaults for what is missing, so that
-//! decisions can be asked about cut-down pods.
+//! The conversion is lenient: it accepts specs that lack required fields and applies the Kubernetes defaults, so that
+//! the core can be queried with minimal pods.
 
 use husk_core::spec::{
     ContainerSpec, ExitCodeOperator, Handler, PodMeta, PodSpec, Probe, PullPolicy, ResizeRestartPolicy, Resources,
@@ -11,10 +11,10 @@ use k8s_openapi::api::core::v1 as k8s;
 
 use crate::{amount, placement};
 
-/// Annotation of the node agent upstream: where a pod comes from.
+/// Kubelet annotation that records the source of a pod.
 const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 
-/// Who the pod is.
+/// Returns the identity and labels of a pod.
 pub fn core_meta(pod: &k8s::Pod) -> PodMeta {
     let metadata = &pod.metadata;
     let source = metadata.annotations.as_ref().and_then(|annotations| annotations.get(CONFIG_SOURCE));
@@ -28,7 +28,7 @@ pub fn core_meta(pod: &k8s::Pod) -> PodMeta {
     }
 }
 
-/// What the core needs to know of the pod's spec.
+/// Returns the parts of a pod's spec that the core uses.
 pub fn core_spec(pod: &k8s::Pod) -> PodSpec {
     let Some(spec) = &pod.spec else { return PodSpec::default() };
     let ephemeral = spec.ephemeral_containers.iter().flatten();
@@ -76,7 +76,7 @@ fn ephemeral_container(written: &k8s::EphemeralContainer) -> ContainerSpec {
     ContainerSpec { target_container_name, ..container(&as_container(written)) }
 }
 
-/// An ephemeral container has the fields of a container, and one more.
+/// Converts an ephemeral container to a `Container`, dropping `targetContainerName`.
 pub fn as_container(written: &k8s::EphemeralContainer) -> k8s::Container {
     let k8s::EphemeralContainer {
         args,
@@ -135,8 +135,8 @@ pub fn as_container(written: &k8s::EphemeralContainer) -> k8s::Container {
     }
 }
 
-/// Stands for everything that makes a running instance out of date: the definition but for the resources, which can
-/// change in place. FNV-1a over the JSON form, which has a fixed order.
+/// Hashes the fields whose change requires a container restart: all except the resources, which can be resized in
+/// place. Uses FNV-1a over the JSON form, which has a fixed field order.
 fn definition_hash(written: &k8s::Container) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x100_0000_01b3;
@@ -163,7 +163,7 @@ fn pull_policy(written: Option<&str>, image: &str) -> PullPolicy {
     }
 }
 
-/// A rule that validation would refuse has no meaning and is left out.
+/// Converts a restart rule. Returns `None` for a rule that validation would reject.
 fn restart_rule(written: &k8s::ContainerRestartRule) -> Option<RestartRule> {
     let action = match written.action.as_str() {
         "Restart" => RestartAction::Restart,

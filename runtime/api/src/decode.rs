@@ -1,4 +1,4 @@
-//! From the text of a manifest to objects, or to a list of what is wrong with it.
+//! Strict decoding of a manifest into objects, errors and warnings.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -14,61 +14,61 @@ use crate::tree::{Node, Value};
 use crate::typed::{Misfit, from_json_and_unknown};
 use crate::{Object, yaml};
 
-/// What was read from a manifest.
+/// Result of decoding a manifest.
 #[derive(Debug, Default)]
 pub struct Decoded {
-    /// The objects, in order. An object with wrong types is not among them.
+    /// Decoded objects, in file order. Objects with type errors are omitted.
     pub documents: Vec<Document>,
-    /// What must be put right before anything is started.
+    /// Errors that must be fixed before any pod is started.
     pub errors: Vec<Problem>,
-    /// What is taken but has no effect, or not the usual one.
+    /// Warnings about fields that are accepted but have no effect or a non-standard one.
     pub warnings: Vec<Problem>,
 }
 
-/// An object and where it came from.
+/// A decoded object and its position in the file.
 #[derive(Clone, Debug)]
 pub struct Document {
-    /// Which document of the file, counted from 1.
+    /// 1-based index of the document in the file.
     pub index: usize,
-    /// The line it begins on, counted from 1.
+    /// 1-based line on which the object starts.
     pub line: usize,
-    /// The object.
+    /// The decoded object.
     pub object: Object,
-    /// Where the object stands in its document: empty, or `items[3]` in a list.
+    /// Path of the object within its document: empty, or for example `items[3]` in a `List`.
     pub(crate) prefix: String,
-    /// The object as written, for line numbers.
+    /// Parsed source of the object, used to look up line numbers.
     node: Node,
 }
 
 impl Document {
-    /// The line of a field, or of the nearest thing around it that is there.
+    /// Returns the line of a field, or of its closest ancestor if the field is absent.
     pub fn line_of(&self, path: &str) -> usize {
         self.node.line_of(path)
     }
 
-    /// What is written in a field, if that is short enough for a message.
+    /// Returns the value of a field if it is short enough to include in a message.
     pub(crate) fn shown(&self, path: &str) -> Option<String> {
         self.node.shown(path)
     }
 }
 
-/// Reads every object of a manifest: YAML documents, JSON, or a `List` of objects.
+/// Decodes all objects of a manifest: YAML documents, JSON, or a `List` of objects.
 ///
-/// Fields are read strictly: an unknown or repeated field and a wrong type is an error, with its document, line and path.
-/// Whether the values make sense is another question: see [`crate::check`].
+/// Decoding is strict: an unknown field, a duplicate field or a wrong type is reported as an error with its document,
+/// line and path. Values are not validated; use [`crate::check`] for that.
 pub fn decode(text: &str, file: &str) -> Decoded {
     read(text, file, Reader::Command)
 }
 
-/// Who reads a manifest.
+/// The component on whose behalf a manifest is decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reader {
-    /// A command that runs its pods.
+    /// A command such as `husk run`, which runs the pods itself.
     Command,
-    /// An agent that runs its pods.
+    /// An agent, which runs the pods.
     Agent,
-    /// Who sends its objects to an agent. Of kinds that aren't taken only keys that are repeated are errors, because nobody sees
-    /// them later.
+    /// A client that sends the objects to an agent. For kinds unknown to the decoder, only duplicate keys are reported,
+    /// because the server cannot detect them afterwards.
     Client,
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn read(text: &str, file: &str, reader: Reader) -> Decoded {
             1,
             None,
             "",
-            "the file has no object in it; write one with apiVersion, kind, metadata and spec".into(),
+            "the file contains no object; add one with apiVersion, kind, metadata and spec".into(),
         );
     }
     reading.decoded
@@ -112,7 +112,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// `prefix` is where the object stands in its document: empty, or `items[3]` in a list.
+    /// Decodes one object. `prefix` is its path within the document: empty, or for example `items[3]` in a `List`.
     fn document(&mut self, index: usize, node: Node, prefix: &str) {
         let line = Some(node.line);
         if !matches!(node.value, Value::Map(_)) {
@@ -185,22 +185,22 @@ impl Reading<'_> {
     }
 }
 
-/// The kind that was named, or the field that is wrong and why.
+/// Looks up a kind. On failure, returns the offending field and an error message.
 fn known_kind(version: &str, kind: &str) -> Result<&'static Kind, (&'static str, String)> {
     let kinds = || KINDS.iter().map(|known| known.kind);
-    let taken = || format!("{} and List are taken", kinds().collect::<Vec<_>>().join(", "));
+    let taken = || format!("{} and List are supported", kinds().collect::<Vec<_>>().join(", "));
     if kind.is_empty() {
         return Err(("kind", format!("the object has no kind; {}", taken())));
     }
     let Some(known) = KINDS.iter().find(|known| known.kind == kind) else {
         let hint = suggest::nearest(kind, kinds()).map(|name| format!(" did you mean {name}?")).unwrap_or_default();
-        return Err(("kind", format!("objects of kind {kind} are not taken;{hint} {}", taken())));
+        return Err(("kind", format!("objects of kind {kind} are not supported;{hint} {}", taken())));
     };
     if version.is_empty() {
         return Err(("apiVersion", format!("the object has no apiVersion; write `apiVersion: {}`", known.api_version)));
     }
     if version != known.api_version {
-        return Err(("apiVersion", format!("{kind} of {version} is not taken; write `{}`", known.api_version)));
+        return Err(("apiVersion", format!("{kind} of {version} is not supported; write `{}`", known.api_version)));
     }
     Ok(known)
 }
@@ -218,15 +218,15 @@ fn typed_object(kind: &str, json: Json) -> Result<Object, (String, String)> {
     })
 }
 
-/// What is written in a Secret is nobody's business.
+/// Removes the offending value from an error message, so that the contents of a Secret are not disclosed.
 fn without_value(message: String) -> String {
     match message.split_once(", found ") {
-        Some((wanted, _)) => format!("{wanted}; numbers and the like go in quotes"),
+        Some((wanted, _)) => format!("{wanted}; put numbers and booleans in quotes"),
         None => message,
     }
 }
 
-/// `stringData` is only ever written: what it says wins over `data`.
+/// Merges the write-only `stringData` into `data`. `stringData` takes precedence.
 fn with_string_data(mut secret: Secret) -> Secret {
     let written = secret.string_data.take().into_iter().flatten();
     let written = written.map(|(key, value)| (key, ByteString(value.into_bytes())));
@@ -234,10 +234,10 @@ fn with_string_data(mut secret: Secret) -> Secret {
     secret
 }
 
-/// The typed object; otherwise the path of what does not fit.
+/// Deserializes the typed object. On failure, returns the path of the offending field and a message.
 ///
-/// The walk over the table has said all that it can. This is the second lock: what the typed objects refuse or skip is an
-/// error here too, so that the table can't let a field through that is lost afterwards.
+/// This is a second check after the schema walk. Any field that the typed objects reject or skip is an error, so that a
+/// field accepted by the schema cannot be lost silently.
 fn typed<T: DeserializeOwned>(json: Json) -> Result<T, (String, String)> {
     match from_json_and_unknown(&json) {
         Ok((object, unknown)) => match unknown.into_iter().next() {
@@ -266,7 +266,7 @@ pub fn pod_from_json(json: &Json) -> Result<k8s_openapi::api::core::v1::Pod, Pro
     typed_leniently(strict)
 }
 
-/// The typed pod of JSON that the walk has read.
+/// Deserializes a pod from the JSON produced by the schema walk.
 pub(crate) fn typed_leniently(json: Json) -> Result<k8s_openapi::api::core::v1::Pod, Problem> {
     let problem = |(path, message)| Problem { file: String::new(), document: 1, line: None, path, message };
     typed(json).map_err(problem)

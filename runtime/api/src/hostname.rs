@@ -1,25 +1,25 @@
-//! The name of a pod on its network (META-01).
+//! The hostname of a pod (META-01).
 
 use k8s_openapi::api::core::v1 as k8s;
 
 use husk_core::names::{is_dns_label, is_dns_subdomain};
 
-/// What a kernel takes.
+/// Maximum length of a hostname.
 const MAX_LENGTH: usize = 63;
 
-/// Name and domain of a pod.
+/// Hostname and domain of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hostname {
-    /// What `hostname` says.
+    /// The name that `hostname` prints.
     pub name: String,
     /// `SUBDOMAIN.NAMESPACE.svc.CLUSTER-DOMAIN`; empty without `subdomain`.
     pub domain: String,
 }
 
-/// The name of a pod: `hostnameOverride` or else `hostname` or else its own, cut to what a kernel takes.
+/// Returns the hostname of a pod: `hostnameOverride`, else `hostname`, else the pod name, truncated to 63 characters.
 ///
 /// # Errors
-/// Which field is no name.
+/// Returns a message that names the field if it is not a valid DNS name.
 pub fn hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, String> {
     let written = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
     let spec = pod.spec.as_ref();

@@ -1,13 +1,13 @@
-//! JSON with lines: one object after the other, as kubectl takes it.
+//! A JSON parser that tracks line numbers and, like kubectl, accepts concatenated objects.
 //!
-//! YAML has almost all of JSON, but not two objects in a row and not all escapes; it is also slower on long lines.
+//! The YAML parser accepts most JSON, but not concatenated objects or all escapes, and it is slower on long lines.
 
 use serde::de::DeserializeOwned;
 
 use crate::tree::{Entry, Node, Value};
 use crate::yaml::{MAX_DEPTH, MAX_VALUES};
 
-/// The objects of a text that is JSON; none if it is something else, such as YAML in flow style.
+/// Parses concatenated JSON values. Returns `None` if the text is not JSON, for example flow-style YAML.
 pub(crate) fn documents(text: &str) -> Option<Vec<(usize, Node)>> {
     let mut scanner = Scanner { text, at: 0, line: 1, values: 0 };
     let mut documents = Vec::new();
@@ -26,7 +26,7 @@ struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// The next byte that is not space, which stays.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         loop {
             let byte = *self.text.as_bytes().get(self.at)?;
@@ -45,7 +45,7 @@ impl<'a> Scanner<'a> {
 
     fn value(&mut self, depth: usize) -> Option<Node> {
         self.values += 1;
-        // Beyond the bounds the YAML reader gets the text, and says what is wrong with it.
+        // If a limit is exceeded, fall back to the YAML parser, which reports the error.
         if depth > MAX_DEPTH || self.values > MAX_VALUES {
             return None;
         }
@@ -121,7 +121,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The rules for the smallest parts of JSON are long, and known elsewhere.
+/// Parses a string or number token with `serde_json`.
 fn parsed<T: DeserializeOwned>(text: &str) -> Option<T> {
     serde_json::from_str(text).ok()
 }
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_in_a_row_keep_their_lines() {
+    fn concatenated_objects_keep_line_numbers() {
         let documents = documents("{\"a\": [1, -2.5,\n null],\n \"b\": \"\\ud83d\\ude00\"}\n{}").unwrap();
         assert_eq!(documents.len(), 2);
         let (_, first) = &documents[0];
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_left_to_yaml() {
+    fn invalid_json_is_left_to_yaml_parser() {
         for text in ["{a: 1}", "{\"a\": 1,}", "[1", "a: 1", "\"a", "\"\\", "{\"a\" 1}", "01", "1 2 x", "{\"a\": é}"] {
             assert!(documents(text).is_none(), "{text}");
         }

@@ -1,9 +1,9 @@
-//! Kubernetes objects in and out: the manifest as it is written on one side, what the core decides on at the other.
+//! Decoding, defaulting and validation of Kubernetes objects, and conversion to and from the types of `husk_core`.
 //!
-//! * [`check`] reads a manifest and says everything that is wrong with it; [`decode`] only reads, strictly.
-//! * [`default_pod`] fills in what Kubernetes would, [`validate_pod`] has its rules.
-//! * [`pod_of`] gives the pod of an object, [`core_spec`] and [`core_meta`] the core's view of it.
-//! * [`status_object`] gives the status back as clients read it, [`PodRow`] as a table shows it.
+//! * [`check`] decodes and validates a manifest. [`decode`] only decodes it, strictly.
+//! * [`default_pod`] applies the Kubernetes defaults and [`validate_pod`] the Kubernetes validation rules.
+//! * [`pod_of`] returns the pod of an object. [`core_spec`] and [`core_meta`] convert it for the core.
+//! * [`status_object`] converts the core's status to a `PodStatus`. [`PodRow`] formats a pod as a table row.
 
 mod age;
 mod amount;

@@ -1,4 +1,4 @@
-//! The objects that are taken from a manifest.
+//! The object kinds supported in a manifest.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
@@ -27,7 +27,7 @@ pub enum Object {
 }
 
 impl Object {
-    /// `kind`.
+    /// Returns the object's `kind`.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Pod(_) => "Pod",
@@ -41,7 +41,7 @@ impl Object {
         }
     }
 
-    /// `metadata`.
+    /// Returns the object's `metadata`.
     pub fn metadata(&self) -> &ObjectMeta {
         match self {
             Self::Pod(object) => &object.metadata,
@@ -66,7 +66,7 @@ impl Object {
         }
     }
 
-    /// The template that pods are made from; none for a pod, and for what isn't run.
+    /// Returns the pod template of a workload, or `None` for other kinds.
     pub fn template(&self) -> Option<&PodTemplateSpec> {
         match self {
             Self::Pod(_) | Self::ConfigMap(_) | Self::Secret(_) => None,
@@ -79,10 +79,11 @@ impl Object {
     }
 }
 
-/// The namespace of objects that don't name one.
+/// Namespace of objects that do not specify one.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// The pod itself, or the first pod of a template: it has the name of its object. None if nothing can be run of it.
+/// Returns the pod itself, or a pod created from the workload's template and named after the workload. Returns `None`
+/// if the object defines no pod.
 pub fn pod_of(object: &Object) -> Option<Pod> {
     let mut pod = match (object, object.template()) {
         (Object::Pod(pod), _) => (**pod).clone(),

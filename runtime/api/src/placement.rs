@@ -1,4 +1,4 @@
-//! Selectors, taints and affinity of objects, as the core decides on them.
+//! Conversion of selectors, taints, tolerations and affinity to the types of `husk_core`.
 
 use husk_core::placement::{Placement, PodTerm, SpreadConstraint};
 use husk_core::scheduling::{
@@ -8,10 +8,10 @@ use husk_core::selector::{Operator, Requirement, Selector, SelectorError};
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
-/// A label selector of an object. An absent one matches nothing, an empty one everything.
+/// Converts a label selector. An absent selector matches nothing, and an empty one matches everything.
 ///
 /// # Errors
-/// If a key, operator or value can't be one.
+/// Returns an error if a key, operator or value is invalid.
 pub fn label_selector(written: Option<&LabelSelector>) -> Result<Selector, SelectorError> {
     let Some(written) = written else { return Ok(Selector::nothing()) };
     let exactly = written.match_labels.iter().flatten();
@@ -29,12 +29,12 @@ pub fn label_selector(written: Option<&LabelSelector>) -> Result<Selector, Selec
     exactly.chain(expressions).collect::<Result<_, _>>().map(Selector::new)
 }
 
-/// A taint.
+/// Converts a taint.
 pub fn taint(written: &k8s::Taint) -> Taint {
     Taint { key: written.key.clone(), value: written.value.clone().unwrap_or_default(), effect: written.effect.clone() }
 }
 
-/// A toleration.
+/// Converts a toleration.
 pub fn toleration(written: &k8s::Toleration) -> Toleration {
     Toleration {
         key: written.key.clone().unwrap_or_default(),
@@ -49,7 +49,7 @@ pub fn toleration(written: &k8s::Toleration) -> Toleration {
     }
 }
 
-/// Everything that a pod wants of its place. A selector that can't be one matches nothing.
+/// Returns all scheduling constraints of a pod. An invalid selector matches nothing.
 pub(crate) fn placement(spec: &k8s::PodSpec) -> Placement {
     let affinity = spec.affinity.as_ref();
     let near = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
@@ -89,7 +89,7 @@ fn spread(written: &k8s::TopologySpreadConstraint) -> SpreadConstraint {
     }
 }
 
-/// What a pod wants of its node: `nodeSelector` and the required node affinity.
+/// Returns the node constraints of a pod: `nodeSelector` and the required node affinity.
 pub fn node_demand(spec: &k8s::PodSpec) -> NodeDemand {
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref());

@@ -6,9 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::age::age;
 
-/// What an empty cell shows.
+/// Placeholder for an empty cell.
 const NONE: &str = "<none>";
-/// What a time that isn't known shows.
+/// Placeholder for an unknown time.
 const UNKNOWN: &str = "<unknown>";
 
 /// One row of the table of pods.
@@ -16,7 +16,7 @@ const UNKNOWN: &str = "<unknown>";
 pub struct PodRow {
     /// `Name`.
     pub name: String,
-    /// `Ready`: ready ones of the containers that are to stay, as in `1/2`.
+    /// `Ready`: ready and total number of app and sidecar containers, as in `1/2`.
     pub ready: String,
     /// `Status`, as in `Init:1/2`, `CrashLoopBackOff`, `Running`.
     pub status: String,
@@ -35,14 +35,14 @@ pub struct PodRow {
 }
 
 impl PodRow {
-    /// Names of the columns; those after the first [`PodRow::NARROW`] are for a wide table only.
+    /// Column names. Those after the first [`PodRow::NARROW`] appear only in wide output.
     pub const COLUMNS: [&str; 9] =
         ["Name", "Ready", "Status", "Restarts", "Age", "IP", "Node", "Nominated Node", "Readiness Gates"];
 
-    /// How many columns a table has that isn't wide.
+    /// Number of columns without `-o wide`.
     pub const NARROW: usize = 5;
 
-    /// The row of a pod, as it is at `now`.
+    /// Builds the row of a pod, with ages relative to `now`.
     pub fn of(pod: &k8s::Pod, now: Timestamp) -> Self {
         let (spec, status) = (pod.spec.clone().unwrap_or_default(), pod.status.clone().unwrap_or_default());
         let or_none = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| NONE.into());
@@ -64,21 +64,21 @@ impl PodRow {
         }
     }
 
-    /// The cells, in the order of [`PodRow::COLUMNS`].
+    /// Returns the cells in the order of [`PodRow::COLUMNS`].
     pub fn cells(&self) -> [&str; 9] {
         let Self { name, ready, status, restarts, age, ip, node, nominated_node, readiness_gates } = self;
         [name, ready, status, restarts, age, ip, node, nominated_node, readiness_gates]
     }
 }
 
-/// What the containers say, one after the other: the last word counts.
+/// Summary of the container statuses. The last container that sets `status` wins.
 #[derive(Default)]
 struct Containers {
     ready: usize,
     total: usize,
     status: String,
     restarts: Restarts,
-    /// Of the sidecars that were looked at.
+    /// Restarts of the sidecars visited so far.
     sidecar_restarts: Restarts,
 }
 
@@ -93,7 +93,7 @@ impl Containers {
         all
     }
 
-    /// Up to the first init container that isn't done; is there one?
+    /// Visits the init containers up to the first unfinished one. Returns whether there is one.
     fn read_init(&mut self, spec: &k8s::PodSpec, status: &k8s::PodStatus) -> bool {
         let count = spec.init_containers.as_ref().map_or(0, Vec::len);
         for (index, container) in status.init_container_statuses.iter().flatten().enumerate() {
@@ -121,9 +121,9 @@ impl Containers {
         false
     }
 
-    /// The first app container that has something to say comes last.
+    /// Visits the app containers in reverse, so that the first one with a reason determines the status.
     fn read_apps(&mut self, status: &k8s::PodStatus) {
-        // From here on only what stays counts.
+        // After initialization, only restarts of sidecars and app containers count.
         self.restarts = self.sidecar_restarts.clone();
         let (mut any_runs, mut any_failed) = (false, false);
         for container in status.container_statuses.iter().flatten().rev() {
@@ -132,7 +132,7 @@ impl Containers {
             match (state.waiting.and_then(|w| w.reason).filter(|reason| !reason.is_empty()), state.terminated) {
                 (Some(reason), _) => self.status = reason,
                 (None, Some(end)) => {
-                    // One that has ended well doesn't hide that another failed.
+                    // A completed container must not hide the failure of another.
                     let word = end_word(&end);
                     if word != "Completed" || !any_failed {
                         self.status = word;
@@ -146,7 +146,7 @@ impl Containers {
                 (None, None) => {}
             }
         }
-        // Nor does it speak for the others that still run.
+        // The pod is not `Completed` while another container is still running.
         if self.status == "Completed" && any_runs {
             self.status = if has_true(status, "Ready") { "Running" } else { "NotReady" }.into();
         }
@@ -167,7 +167,7 @@ impl Restarts {
     }
 }
 
-/// What the status is called as long as no container has a say.
+/// Returns the status to display unless a container overrides it.
 fn pod_word(status: &k8s::PodStatus) -> String {
     let mut conditions = status.conditions.iter().flatten();
     if conditions.any(|c| c.type_ == "PodScheduled" && c.reason.as_deref() == Some("SchedulingGated")) {

@@ -1,19 +1,19 @@
-//! What is wrong with a manifest, and where.
+//! Manifest diagnostics and their locations.
 
 use core::fmt;
 
-/// One thing to say about a manifest: an error or a warning.
+/// An error or a warning about a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Problem {
-    /// The file as it was named.
+    /// File name as given by the caller.
     pub file: String,
-    /// Which document of the file, counted from 1.
+    /// 1-based index of the document in the file.
     pub document: usize,
-    /// The line in the file, counted from 1, where it is known.
+    /// 1-based line in the file, if known.
     pub line: Option<usize>,
-    /// The field, as in `spec.containers[0].image`; empty if it is about the document as a whole.
+    /// Field path, as in `spec.containers[0].image`. Empty if the problem concerns the whole document.
     pub path: String,
-    /// What is wrong, and what to do about it.
+    /// Description of the problem and its remedy.
     pub message: String,
 }
 

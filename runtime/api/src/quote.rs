@@ -1,8 +1,8 @@
-//! Strings as upstream quotes them.
+//! String quoting compatible with upstream.
 
 use std::fmt::Write as _;
 
-/// In double quotes; what can't be seen is escaped.
+/// Wraps `text` in double quotes and escapes control characters, like Go's `%q`.
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');

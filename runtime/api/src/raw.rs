@@ -1,4 +1,5 @@
-//! Objects as a server gets them: one at a time, without lines, to be taken even if fields in them are unknown.
+//! Decoding of request bodies for the API server: one object at a time, without line numbers, and tolerating unknown
+//! fields.
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value as Json;
@@ -12,22 +13,22 @@ use crate::tree::{Node, Value};
 use crate::validate::{ErrorKind, FieldError};
 use crate::yaml::{self, MAX_DEPTH, MAX_VALUES};
 
-/// More repeated keys are not told.
+/// Maximum number of duplicate keys to report.
 const MOST_REPEATED: usize = 32;
 
 /// A document as JSON.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RawObject {
-    /// What stands in it; of a repeated key, what stands last.
+    /// The document's content. For a duplicate key, the last value wins.
     pub value: Json,
-    /// Paths of keys that stand there twice.
+    /// Paths of duplicate keys.
     pub repeated: Vec<String>,
 }
 
-/// Reads one YAML document without any knowledge of fields.
+/// Parses one YAML document without a schema.
 ///
 /// # Errors
-/// If it is malformed, too large, or not exactly one.
+/// Returns an error if the text is malformed, is too large, or does not contain exactly one document.
 pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
     let problem =
         |line, message: String| Problem { file: String::new(), document: 1, line, path: String::new(), message };
@@ -36,24 +37,24 @@ pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
         return Err(problem(stop.line, stop.message));
     }
     let [(_, node)] = nodes.as_slice() else {
-        return Err(problem(None, format!("there are {} documents in it, and there must be one", nodes.len())));
+        return Err(problem(None, format!("found {} documents, expected exactly one", nodes.len())));
     };
     Ok(RawObject::of(node))
 }
 
-/// Reads one JSON value without any knowledge of fields.
+/// Parses one JSON value without a schema.
 ///
 /// # Errors
-/// If it isn't one, or is too deep or too large.
+/// Returns an error if the input is not a single JSON value, is nested too deeply or is too large.
 pub fn json_of_json(bytes: &[u8]) -> Result<RawObject, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
     if let Some([(_, node)]) = json::documents(text).as_deref() {
         return Ok(RawObject::of(node));
     }
-    // Somebody else knows how to say what is wrong.
+    // Use `serde_json` to produce the error message.
     match serde_json::from_str::<serde::de::IgnoredAny>(text) {
         Err(error) => Err(error.to_string()),
-        Ok(_) => Err(format!("it is deeper than {MAX_DEPTH} or has more than {MAX_VALUES} values")),
+        Ok(_) => Err(format!("the document is nested deeper than {MAX_DEPTH} or has more than {MAX_VALUES} values")),
     }
 }
 
@@ -65,7 +66,7 @@ impl RawObject {
     }
 }
 
-/// Paths of keys that stand in a map twice, the first few of them.
+/// Collects the paths of duplicate keys in `found`, up to a limit.
 pub(crate) fn repeated_keys(node: &Node, path: &str, found: &mut Vec<String>) {
     match &node.value {
         Value::List(items) => {
@@ -87,23 +88,23 @@ pub(crate) fn repeated_keys(node: &Node, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// A pod as it was read, with what there is to say about its fields.
+/// A decoded pod and the diagnostics for its fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PodReading {
     /// The pod, with known fields only.
     pub pod: Pod,
-    /// Fields that pods don't have.
+    /// Paths of unknown fields.
     pub unknown: Vec<String>,
-    /// Fields that are taken and have no effect, with what happens instead.
+    /// Fields that are accepted but have no effect, as pairs of path and explanation.
     pub without_effect: Vec<(String, String)>,
-    /// Fields that can't be honoured and mustn't be ignored.
+    /// Fields that are not supported and cannot safely be ignored.
     pub unsupported: Vec<FieldError>,
 }
 
-/// Reads a pod that an agent is to run; fields that have no effect are taken.
+/// Decodes a pod that an agent will run. Fields that have no effect are accepted.
 ///
 /// # Errors
-/// A value of the wrong type, with its path.
+/// Returns the path of a value that has the wrong type.
 pub fn read_pod(json: &Json) -> Result<PodReading, Problem> {
     let mut findings = Findings::default();
     let known = strict::read(&Node::from_json(json), KINDS[0].object, Runner::Agent, "", &mut findings);
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn yaml_becomes_json_and_repeated_keys_are_told() {
+    fn yaml_converts_to_json_and_reports_duplicate_keys() {
         let read = json_of_yaml("a: 1\nb:\n- c: p\n  c: q\na: 2\n").expect("it is YAML");
         assert_eq!(read.value, serde_json::json!({"a": 2, "b": [{"c": "q"}]}));
         assert_eq!(read.repeated, ["b[0].c", "a"]);
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_read_with_the_keys_that_stand_in_it_twice() {
+    fn json_reports_duplicate_keys() {
         let text = br#"{"a": 1, "b": [{"c": 1, "c": 2}], "a": -1.5, "d": "\u00e9"}"#;
         let read = json_of_json(text).expect("it is JSON");
         assert_eq!(read.repeated, ["b[0].c", "a"]);
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_pod_says_in_vain_is_told_apart() {
+    fn unknown_and_unsupported_fields_are_distinguished() {
         let pod = serde_json::json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"},
             "spec": {"bogus": 1, "containers": [{"name": "c", "image": "i", "volumeDevices": [{"name": "d", "devicePath": "/d"}]}],

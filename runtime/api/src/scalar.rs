@@ -1,8 +1,8 @@
-//! What a plain word of YAML means: as in the dialect that kubectl reads (YAML 1.1 with 1.2's `0o` octals).
+//! Resolution of plain YAML scalars, in kubectl's dialect (YAML 1.1 plus the `0o` octals of YAML 1.2).
 
 use crate::tree::Value;
 
-/// The value of a plain (unquoted) scalar.
+/// Resolves a plain (unquoted) scalar.
 pub(crate) fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
@@ -18,7 +18,8 @@ pub(crate) fn plain(text: &str) -> Value {
     integer(text).map(Value::Int).or_else(|| float(text).map(Value::Float)).unwrap_or_else(|| Value::Str(text.into()))
 }
 
-/// Decimal, `0x`, `0o` and `0b` with a sign, and YAML 1.1's octal with a leading zero, as in `defaultMode: 0644`.
+/// Parses a signed integer: decimal, `0x`, `0o`, `0b`, or YAML 1.1 octal with a leading zero, as in
+/// `defaultMode: 0644`.
 fn integer(text: &str) -> Option<i64> {
     let text = text.replace('_', "");
     let (sign, digits) = match text.strip_prefix('-') {
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_mean_what_kubectl_takes_them_for() {
+    fn plain_scalars_resolve_as_in_kubectl() {
         let text = |text: &str| Value::Str(text.into());
         let table = [
             ("", Value::Null),

@@ -1,4 +1,5 @@
-//! Files of settings, such as a KubeletConfiguration: read as manifests are, so that a board has one reader of YAML and not two.
+//! Decoding of configuration files such as a KubeletConfiguration. It reuses the manifest parser, so that the binary
+//! contains only one YAML parser.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -7,10 +8,11 @@ use crate::raw::repeated_keys;
 use crate::typed::from_json_loosely;
 use crate::yaml;
 
-/// Reads one YAML document into a type. A file without any, and a key without a value, say nothing.
+/// Deserializes one YAML document. An empty file yields the default value, and a key without a value is treated as
+/// absent.
 ///
 /// # Errors
-/// The first mistake, with its line and its field.
+/// Returns the first error, with its line and field path.
 pub fn settings<T: DeserializeOwned + Default>(text: &str) -> Result<T, String> {
     let (documents, stop) = yaml::documents(text);
     if let Some(stop) = stop {
@@ -19,12 +21,12 @@ pub fn settings<T: DeserializeOwned + Default>(text: &str) -> Result<T, String> 
     let node = match documents.as_slice() {
         [] => return Ok(T::default()),
         [(_, node)] => node,
-        [_, (_, second), ..] => return Err(format!("line {}: a second document, and there must be one", second.line)),
+        [_, (_, second), ..] => return Err(format!("line {}: a second document is not allowed", second.line)),
     };
     let mut repeated = Vec::new();
     repeated_keys(node, "", &mut repeated);
     if let Some(path) = repeated.first() {
-        return Err(format!("line {}: {path}: it is there twice", node.line_of(path)));
+        return Err(format!("line {}: {path}: duplicate key", node.line_of(path)));
     }
     let mut json = node.to_json();
     drop_nulls(&mut json);
@@ -50,13 +52,13 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_read_as_people_write_them_and_a_mistake_has_its_line() {
+    fn decodes_leniently_and_reports_error_lines() {
         assert_eq!(settings("# nothing\n"), Ok(Sample::default()));
         assert_eq!(settings("cpu: 1\nports:\n"), Ok(Sample { cpu: "1".into(), ports: Vec::new() }));
         for (text, expected) in [
             ("cpu: a\nport: 1", "line 2: port: unknown field `port`"),
             ("ports:\n- 1\n- x", "line 3: ports[1]: invalid type"),
-            ("cpu: a\ncpu: b", "line 1: cpu: it is there twice"),
+            ("cpu: a\ncpu: b", "line 1: cpu: duplicate key"),
             ("cpu: a\n---\ncpu: b", "line 3: a second document"),
         ] {
             let error = settings::<Sample>(text).expect_err(text);

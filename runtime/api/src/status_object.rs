@@ -1,4 +1,4 @@
-//! From the core's status to the object that clients read.
+//! Conversion of the core's pod status to the API's `PodStatus`.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,24 @@ use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-/// The wall-clock time of [`Instant::ZERO`]: what a shell adds to the core's monotonic time to show it to people.
+/// The wall-clock time of [`Instant::ZERO`]. The driver adds it to the core's monotonic time to obtain timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wall(pub Timestamp);
 
 impl Wall {
-    /// The wall-clock time of an instant, in whole seconds as everywhere in the API.
+    /// Returns the wall-clock time of an instant, truncated to whole seconds like all API times.
     pub fn time(&self, instant: Instant) -> Time {
         Time(self.timestamp(instant))
     }
 
-    /// The same as a plain timestamp.
+    /// Returns the wall-clock time of an instant as a plain timestamp, truncated to whole seconds.
     pub fn timestamp(&self, instant: Instant) -> Timestamp {
         let exact = self.0.saturating_add(instant.since_epoch()).unwrap_or(Timestamp::MAX);
         Timestamp::from_second(exact.as_second()).unwrap_or(exact)
     }
 }
 
-/// `status` as clients see it.
+/// Converts the core's pod status to the API's `PodStatus`.
 pub fn status_object(status: &core_status::PodStatus, wall: &Wall) -> k8s::PodStatus {
     let containers = |statuses: &[core_status::ContainerStatus]| {
         let statuses: Vec<_> = statuses.iter().map(|status| container(status, wall)).collect();

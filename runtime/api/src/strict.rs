@@ -1,6 +1,8 @@
-//! Strict reading of one object: unknown and repeated fields, wrong types, and fields that have no effect here.
+//! Strict decoding of one object against the schema. Detects unknown and duplicate fields, wrong types, and fields that
+//! have no effect in Husk.
 //!
-//! The walk goes on after a mistake, so that one run shows them all, and gives JSON that fits the typed objects.
+//! The walk continues after an error, so that one run reports all errors. It produces JSON that the typed objects can
+//! deserialize.
 
 use std::collections::HashMap;
 
@@ -10,10 +12,10 @@ use crate::schema::{Field, Object, Runner, Support, Type};
 use crate::suggest;
 use crate::tree::{Entry, Node, Value};
 
-/// How it is said that something is not supported, before the reason.
+/// Prefix of the message for an unsupported field. The reason follows it.
 pub(crate) const NOT_SUPPORTED: &str = "it is not supported: ";
 
-/// Something found at a place.
+/// An error or a warning with its location.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) line: usize,
@@ -22,32 +24,32 @@ pub(crate) struct Found {
     pub(crate) message: String,
 }
 
-/// What was found.
+/// Category of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum What {
-    /// A field that isn't known.
+    /// An unknown field.
     Unknown,
-    /// A field that can't be honoured and mustn't be ignored.
+    /// A field that is not supported and cannot safely be ignored.
     Unsupported,
-    /// Anything else that is wrong, or worth a warning.
+    /// Any other error or warning.
     Other,
 }
 
-/// What the walk found.
+/// Errors and warnings collected by the walk.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) errors: Vec<Found>,
     pub(crate) warnings: Vec<Found>,
-    /// An error was a wrong type, so the JSON has gaps.
+    /// Whether a type error left the JSON incomplete.
     pub(crate) is_broken: bool,
 }
 
-/// Reads an object by its table of fields.
+/// Checks an object against its schema and converts it to JSON.
 pub(crate) fn read(node: &Node, object: &Object, runner: Runner, path: &str, findings: &mut Findings) -> Json {
     Walk { findings, runner, quiet: false }.object(node, object, path)
 }
 
-/// Whether a name is among those that are known: as it is, or by a part of it, after a star.
+/// Returns whether `name` matches one of the patterns. A pattern that starts with `*` matches as a substring.
 fn is_one_of(these: &[&str], name: &str) -> bool {
     these.iter().any(|known| known.strip_prefix('*').map_or(*known == name, |part| name.contains(part)))
 }
@@ -55,7 +57,7 @@ fn is_one_of(these: &[&str], name: &str) -> bool {
 struct Walk<'a> {
     findings: &'a mut Findings,
     runner: Runner,
-    /// Inside something that has been warned about: what is in it goes without saying.
+    /// Set inside a field that was already reported, to suppress reports about its children.
     quiet: bool,
 }
 
@@ -107,7 +109,7 @@ impl Walk<'_> {
         json
     }
 
-    /// Says what is done with a field; whether there was anything to say.
+    /// Reports a field that is not supported. Returns whether anything was reported.
     fn say(&mut self, support: Support, line: usize, path: &str) -> bool {
         match support {
             Support::Honoured => return false,
@@ -122,19 +124,19 @@ impl Walk<'_> {
         true
     }
 
-    /// An earlier spelling of a restart rule's condition, `onExit.exitCodes`.
+    /// Accepts `onExit.exitCodes`, the draft form of a restart rule's condition.
     fn on_exit(&mut self, entry: &Entry, object: &Object, path: &str, json: &mut serde_json::Map<String, Json>) {
-        self.warning(entry.line, path, "this spelling is of a draft; write `exitCodes` without `onExit`".into());
+        self.warning(entry.line, path, "this form is from a draft API; write `exitCodes` without `onExit`".into());
         let (Some(field), Some(codes)) = (object.field("exitCodes"), entry.value.entry("exitCodes")) else {
             return self.error(entry.line, path, "it needs `exitCodes` with `operator` and `values`".into());
         };
         for other in map_of(&entry.value).iter().filter(|other| other.key != "exitCodes") {
-            let message = "unknown field; only `exitCodes` stands here".into();
+            let message = "unknown field; only `exitCodes` is allowed here".into();
             self.found(other.line, &joined(path, &other.key), What::Unknown, message);
         }
         let value = self.value(&codes.value, &field.ty, &joined(path, "exitCodes"));
         if json.insert("exitCodes".into(), value).is_some() {
-            self.error(entry.line, path, "the rule has `exitCodes` already; remove `onExit`".into());
+            self.error(entry.line, path, "the rule already has `exitCodes`; remove `onExit`".into());
         }
     }
 
@@ -145,7 +147,7 @@ impl Walk<'_> {
             (Type::List(item), Value::List(items)) => {
                 let item = |(index, node): (usize, &Node)| {
                     let json = self.value(node, item, &format!("{path}[{index}]"));
-                    // As Go reads it: nothing in a list is the item's zero value.
+                    // As in Go, a null list item becomes the zero value of its type.
                     if node.value == Value::Null { zero(item) } else { json }
                 };
                 items.iter().enumerate().map(item).collect()
@@ -169,7 +171,7 @@ impl Walk<'_> {
             (Type::IntOrString, Value::Str(text)) => text.as_str().into(),
             (Type::Int64, Value::Int(value)) => (*value).into(),
             (Type::Int32 | Type::IntOrString, Value::Int(value)) if i32::try_from(*value).is_ok() => (*value).into(),
-            // 1.0 and 1e3 are integers for Go too.
+            // Go also accepts 1.0 and 1e3 as integers.
             (Type::Int32 | Type::Int64, Value::Float(value))
                 if value.fract() == 0.0 && value.abs() < 2_147_483_648.0 =>
             {
@@ -182,7 +184,7 @@ impl Walk<'_> {
     }
 
     fn quantity(&mut self, node: &Node, text: &str, path: &str) -> Json {
-        // Upstream, too, takes white space around it.
+        // Upstream also accepts surrounding whitespace.
         if crate::amount::parse(text.trim()).is_some() {
             return text.trim().into();
         }
@@ -197,7 +199,7 @@ impl Walk<'_> {
         self.findings.is_broken = true;
         let remedy = match node.value {
             Value::Bool(_) | Value::Int(_) | Value::Float(_) if wanted == "a string" => "; put it in quotes",
-            Value::Map(_) if wanted == "a string" => "; put a text that has a colon in it in quotes",
+            Value::Map(_) if wanted == "a string" => "; put a string that contains a colon in quotes",
             Value::Str(_) if wanted == "a list" => "; write it as [item, …] or with a dash before each item",
             Value::Str(ref text) if wanted.starts_with("an integer") && text.trim().parse::<i64>().is_ok() => {
                 "; remove the quotes"
@@ -215,7 +217,7 @@ impl Walk<'_> {
             None if object.fields.len() <= 12 => {
                 format!("unknown field; {} has {}", object.name, known().collect::<Vec<_>>().join(", "))
             }
-            None => format!("unknown field of {}; remove it or look for its right place", object.name),
+            None => format!("unknown field of {}; remove it or move it to the right object", object.name),
         };
         self.found(entry.line, &path, What::Unknown, message);
     }
@@ -224,7 +226,7 @@ impl Walk<'_> {
         let mut first = HashMap::new();
         for entry in entries {
             if let Some(line) = first.insert(entry.key.as_str(), entry.line) {
-                let message = format!("the key is repeated, it stands on line {line} too; remove one of them");
+                let message = format!("the key is repeated, it also appears on line {line}; remove one of them");
                 self.error(entry.line, &path(&entry.key), message);
             }
         }
@@ -243,7 +245,7 @@ impl Walk<'_> {
     }
 }
 
-/// `parent.field`.
+/// Returns `parent.field`.
 fn joined(parent: &str, field: &str) -> String {
     if parent.is_empty() { field.into() } else { format!("{parent}.{field}") }
 }
@@ -255,7 +257,7 @@ fn map_of(node: &Node) -> &[Entry] {
     }
 }
 
-/// A field that is empty, false, or has the value that it would have anyway, asks for nothing.
+/// Returns whether a value requests any behaviour: it is not empty, false or one of the exempt values.
 fn says_something(node: &Node, but: &[&str]) -> bool {
     match &node.value {
         Value::Null | Value::Bool(false) => false,
@@ -264,12 +266,12 @@ fn says_something(node: &Node, but: &[&str]) -> bool {
         Value::Float(_) => true,
         Value::Str(text) => !text.is_empty() && !but.contains(&text.as_str()),
         Value::List(items) => !items.is_empty(),
-        // An empty map says something for volumes: `emptyDir: {}`.
+        // An empty map is significant for volumes: `emptyDir: {}`.
         Value::Map(_) => true,
     }
 }
 
-/// What Go puts where nothing is written.
+/// Returns Go's zero value for a type.
 fn zero(ty: &Type) -> Json {
     match ty {
         Type::Bool => false.into(),

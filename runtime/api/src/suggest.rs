@@ -1,8 +1,8 @@
-//! "Did you mean …?"
+//! Spelling suggestions for "did you mean" hints.
 
-/// The candidate nearest to a misspelt word, if one is near enough to be meant.
+/// Returns the candidate closest to a misspelt word, if its edit distance is small enough.
 pub(crate) fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    // Words of any length come in, but no name is longer than this.
+    // The input can have any length, but no candidate is longer than this.
     if word.len() > 80 {
         return None;
     }
@@ -15,7 +15,7 @@ pub(crate) fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>)
         .map(|(_, candidate)| candidate)
 }
 
-/// Edits (insert, remove, replace, swap of neighbours) from one word to the other.
+/// Returns the edit distance, counting insertions, deletions, substitutions and adjacent transpositions.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut before = vec![0; b.len() + 1];
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn misspelt_fields_find_what_was_meant() {
+    fn suggests_closest_field() {
         let fields = ["livenessProbe", "readinessProbe", "image", "name", "env", "args"];
         let table = [
             ("livenesProbe", Some("livenessProbe")),

@@ -1,25 +1,25 @@
-//! A document as written: values with the lines they stand on.
+//! A parsed document tree with line numbers.
 
 /// A value and its line.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
-    /// Line in the file, from 1.
+    /// 1-based line in the file.
     pub(crate) line: usize,
-    /// What stands there.
+    /// The parsed value.
     pub(crate) value: Value,
 }
 
-/// What stands in a document.
+/// A YAML or JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
     Null,
     Bool(bool),
     Int(i64),
-    /// Also integers that do not fit 64 bits.
+    /// A float, or an integer that does not fit in 64 bits.
     Float(f64),
     Str(String),
     List(Vec<Node>),
-    /// In the order written; keys may be repeated (the strict decoder says so).
+    /// Entries in source order. Duplicate keys are kept so that the strict decoder can report them.
     Map(Vec<Entry>),
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Entry {
 }
 
 impl Node {
-    /// The value of a key.
+    /// Returns the first entry with the given key.
     pub(crate) fn entry(&self, key: &str) -> Option<&Entry> {
         match &self.value {
             Value::Map(entries) => entries.iter().find(|entry| entry.key == key),
@@ -43,7 +43,7 @@ impl Node {
         }
     }
 
-    /// The string under a key.
+    /// Returns the value of a key if it is a string.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         match &self.entry(key)?.value.value {
             Value::Str(text) => Some(text),
@@ -51,13 +51,12 @@ impl Node {
         }
     }
 
-    /// The line of a field, or of the nearest thing around it that is there: a missing field is best looked for where
-    /// its parent begins.
+    /// Returns the line of a field. If the field is absent, returns the line of its closest ancestor.
     pub(crate) fn line_of(&self, path: &str) -> usize {
         self.walk(path).0
     }
 
-    /// What stands in a field, if it is there and short enough to be shown.
+    /// Formats the value of a scalar field for a message, truncating long strings.
     pub(crate) fn shown(&self, path: &str) -> Option<String> {
         match self.walk(path) {
             (_, Some(node)) => match &node.value {
@@ -71,7 +70,7 @@ impl Node {
         }
     }
 
-    /// As far as the path leads: the last line on it, and the value if it leads to one.
+    /// Follows `path` as far as possible. Returns the last line reached and, if the whole path exists, its value.
     fn walk(&self, path: &str) -> (usize, Option<&Self>) {
         let mut node = self;
         let mut line = self.line;
@@ -90,7 +89,7 @@ impl Node {
         (line, Some(node))
     }
 
-    /// As JSON, without any knowledge of fields.
+    /// Converts the tree to JSON without a schema.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         match &self.value {
             Value::Null => serde_json::Value::Null,
@@ -107,7 +106,7 @@ impl Node {
         }
     }
 
-    /// From JSON that has no lines.
+    /// Builds a tree from JSON. All line numbers are 1.
     pub(crate) fn from_json(json: &serde_json::Value) -> Self {
         use serde_json::Value as Json;
         let value = match json {
@@ -127,7 +126,7 @@ impl Node {
         Self { line: 1, value }
     }
 
-    /// What to call it in a message.
+    /// Describes the value for an error message.
     pub(crate) fn describe(&self) -> String {
         match &self.value {
             Value::Null => "nothing".into(),
@@ -141,13 +140,13 @@ impl Node {
     }
 }
 
-/// A message is one line: long values are cut.
+/// Truncates a long value so that a message fits on one line.
 fn shortened(text: &str) -> String {
     const MAX: usize = 40;
     if text.chars().count() <= MAX { text.into() } else { text.chars().take(MAX).chain(['…']).collect() }
 }
 
-/// The steps of a path: fields, indexes and keys.
+/// Splits a path into field names, indices and keys.
 fn segments(path: &str) -> impl Iterator<Item = &str> {
     let mut rest = path;
     core::iter::from_fn(move || {

@@ -1,7 +1,8 @@
-//! From JSON to a typed object: one way for all of them, which knows at each moment where it is.
+//! A single deserializer from JSON to all typed objects, with path tracking.
 //!
-//! The types of Kubernetes are many and big, and a compiler makes their reading anew for each form that is read. Here is the only one:
-//! what layers of other deserializers would say (the path of a mistake, fields that nobody reads) it says itself.
+//! The Kubernetes types are numerous and large, and their `Deserialize` code is monomorphized for every deserializer.
+//! To limit code size this is the only one, and it reports error paths and unknown fields itself instead of relying on
+//! wrapper deserializers.
 
 use std::cell::RefCell;
 use std::fmt::{self, Display};
@@ -10,12 +11,12 @@ use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::Value;
 
-/// What does not fit, and where.
+/// A deserialization error and its field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Misfit {
-    /// As in `spec.containers[0].name`; empty for the object itself.
+    /// Field path, as in `spec.containers[0].name`. Empty for the root object.
     pub path: String,
-    /// What is wrong there.
+    /// Description of the error.
     pub message: String,
 }
 
@@ -30,23 +31,23 @@ impl Display for Misfit {
 
 impl std::error::Error for Misfit {}
 
-/// Reads a typed object. Fields that it doesn't have are passed over.
+/// Deserializes a typed object, ignoring unknown fields.
 ///
 /// # Errors
-/// A value of the wrong type, or a field that must be there and isn't.
+/// Returns an error if a value has the wrong type or a required field is missing.
 pub fn from_json<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit> {
     from_json_and_unknown(json).map(|(object, _)| object)
 }
 
-/// Reads a typed object, and says which fields it doesn't have, by their paths.
+/// Deserializes a typed object and also returns the paths of unknown fields.
 ///
 /// # Errors
-/// As [`from_json`].
+/// Same as [`from_json`].
 pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<(T, Vec<String>), Misfit> {
     read(json, Seen::default())
 }
 
-/// As [`from_json`], but a number where a text is expected is that text, as in `cpu: 1`.
+/// Like [`from_json`], but accepts a number where a string is expected, as in `cpu: 1`.
 pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit> {
     read(json, Seen { numbers_are_text: true, ..Seen::default() }).map(|(object, _)| object)
 }
@@ -61,17 +62,17 @@ fn read<'de, T: Deserialize<'de>>(json: &'de Value, seen: Seen) -> Result<(T, Ve
     }
 }
 
-/// How it is read, and what was seen on the way.
+/// Options and collected results of one deserialization.
 #[derive(Default)]
 struct Seen {
     numbers_are_text: bool,
-    /// The innermost place where something was wrong.
+    /// Innermost path at which an error occurred.
     failed: Option<String>,
-    /// Fields that nobody read.
+    /// Paths of unknown fields.
     unknown: Vec<String>,
 }
 
-/// Where a value is.
+/// Path of a value, as a linked list of segments.
 #[derive(Clone, Copy)]
 enum Place<'p> {
     Object,
@@ -90,7 +91,7 @@ impl Display for Place<'_> {
     }
 }
 
-/// A value at its place.
+/// A deserializer for one value and its path.
 #[derive(Clone, Copy)]
 struct At<'de, 'p> {
     json: &'de Value,
@@ -99,7 +100,7 @@ struct At<'de, 'p> {
 }
 
 impl<'de> At<'de, '_> {
-    /// Gives it to who wants it, and notes the place if he can't have it.
+    /// Deserializes the value with `seed` and records the path on failure.
     fn give<S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Wrong> {
         seed.deserialize(self).inspect_err(|_| self.fail())
     }
@@ -152,7 +153,7 @@ impl<'de> Deserializer<'de> for &At<'de, '_> {
         }
     }
 
-    // These three are not left to `deserialize_any`, which would be compiled with all its cases for each type.
+    // These three do not forward to `deserialize_any`, which would be instantiated with all its cases for each type.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
         let Value::Array(items) = self.json else { return Err(self.is_not(&visitor)) };
         visitor.visit_seq(&mut Items { items, next: 0, of: self })
@@ -221,7 +222,7 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
 struct Fields<'de, 'p> {
     fields: serde_json::map::Iter<'de>,
     of: &'p Place<'p>,
-    /// That of the last key.
+    /// Value of the most recent key.
     value: At<'de, 'p>,
 }
 
@@ -256,9 +257,9 @@ impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
     }
 }
 
-/// What is wrong, in words. The place is noted elsewhere.
+/// A deserialization error message. The path is recorded separately.
 #[derive(Debug)]
-#[expect(clippy::box_collection, reason = "one word is handed up at thousands of places")]
+#[expect(clippy::box_collection, reason = "keeps the error pointer-sized at thousands of return sites")]
 struct Wrong(Box<String>);
 
 impl Display for Wrong {
@@ -276,7 +277,7 @@ impl de::Error for Wrong {
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         match found {
-            // As it is written in JSON.
+            // Use the JSON name `null`.
             Unexpected::Unit => Self::custom(format_args!("invalid type: null, expected {expected}")),
             found => Self::custom(format_args!("invalid type: {found}, expected {expected}")),
         }
@@ -291,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_read_is_what_serde_json_reads() {
+    fn result_matches_serde_json() {
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": "web", "labels": {"a": "b"}, "creationTimestamp": "2026-01-01T00:00:00Z"},
@@ -307,10 +308,10 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_has_its_place() {
+    fn error_reports_field_path() {
         let of = |spec: Value| {
             let json = json!({"spec": spec});
-            from_json::<Pod>(&json).expect_err("a mistake").to_string()
+            from_json::<Pod>(&json).expect_err("an error").to_string()
         };
         assert_eq!(
             of(json!({"containers": [{"name": "a"}, {"name": 3}]})),
@@ -322,12 +323,12 @@ mod tests {
             "spec.containers[0].ports[0].containerPort: invalid value: integer `99999999999`, expected i32"
         );
         let words = json!([]);
-        let error = from_json::<ConfigMap>(&words).expect_err("a mistake");
+        let error = from_json::<ConfigMap>(&words).expect_err("an error");
         assert_eq!(error.path, "");
     }
 
     #[test]
-    fn fields_that_nobody_reads_are_named() {
+    fn unknown_fields_are_reported() {
         let json = json!({"spec": {"containers": [{"name": "a", "imag": "x"}], "nod": {"a": 1}}, "extra": null});
         let (_, mut unknown) = from_json_and_unknown::<Pod>(&json).expect("a pod");
         unknown.sort();

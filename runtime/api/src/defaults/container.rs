@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use super::has_latest_tag;
 use crate::amount;
 
-/// The fields that all three kinds of container have.
+/// Fields common to init, app and ephemeral containers.
 pub(super) struct Fields<'a> {
     pub(super) image: &'a Option<String>,
     pub(super) image_pull_policy: &'a mut Option<String>,
@@ -19,7 +19,7 @@ pub(super) struct Fields<'a> {
     pub(super) lifecycle: &'a mut Option<k8s::Lifecycle>,
 }
 
-/// Gives the common fields of a container or an ephemeral container.
+/// Borrows the common fields of a container or an ephemeral container.
 macro_rules! fields {
     ($container:expr) => {
         $crate::defaults::container::Fields {
@@ -91,12 +91,12 @@ fn http_get(action: &mut k8s::HTTPGetAction) {
     set_text(&mut action.scheme, "HTTP");
 }
 
-/// A divisor that is not given is written as 0.
+/// Canonicalizes a divisor. An unset divisor becomes 0.
 pub(super) fn divisor(divisor: &mut Option<Quantity>) {
     amount::canonical(divisor.get_or_insert_with(|| Quantity("0".into())));
 }
 
-/// Amounts are kept in milli units, rounded up.
+/// Rounds all requests and limits up to milli-units.
 pub(super) fn requirements(resources: &mut k8s::ResourceRequirements) {
     for amount in
         [&mut resources.limits, &mut resources.requests].into_iter().flatten().flat_map(|list| list.values_mut())
@@ -105,7 +105,7 @@ pub(super) fn requirements(resources: &mut k8s::ResourceRequirements) {
     }
 }
 
-/// What is limited and not requested is requested as it is limited.
+/// Defaults each missing request to the corresponding limit.
 pub(super) fn requests_from_limits(resources: &mut k8s::ResourceRequirements) {
     let Some(limits) = &resources.limits else { return };
     let requests = resources.requests.get_or_insert_default();
@@ -117,7 +117,7 @@ pub(super) fn requests_from_limits(resources: &mut k8s::ResourceRequirements) {
     }
 }
 
-/// Sets a text that is missing or empty.
+/// Sets a string to `default` if it is missing or empty.
 pub(super) fn set_text(text: &mut Option<String>, default: &str) {
     if text.as_deref().unwrap_or_default().is_empty() {
         *text = Some(default.into());

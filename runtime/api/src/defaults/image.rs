@@ -1,6 +1,6 @@
-//! Which image names mean "the newest": those without a tag, and the tag `latest`.
+//! Detection of image references with an explicit or implied `latest` tag.
 
-/// Whether the image is `NAME:latest`, written out or not. A name that is no image reference is none.
+/// Returns whether the image has the tag `latest`, explicitly or by default. Returns `false` for an invalid reference.
 pub(crate) fn has_latest_tag(image: &str) -> bool {
     let (name, has_digest) = match image.split_once('@') {
         Some((name, digest)) if is_digest(digest) => (name, true),
@@ -35,7 +35,7 @@ fn is_tag(text: &str) -> bool {
     text.len() <= 128 && text.bytes().enumerate().all(|(at, b)| word(b) || (at > 0 && matches!(b, b'.' | b'-')))
 }
 
-/// `[registry[:port]/]path/…/name`, all of it but the registry in lower case.
+/// Returns whether `text` has the form `[registry[:port]/]path/…/name`, in lower case except for the registry.
 fn is_name(text: &str) -> bool {
     let is_id = text.len() == 64 && text.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'a'..=b'f'));
     let path = match text.split_once('/') {
@@ -45,7 +45,8 @@ fn is_name(text: &str) -> bool {
     !is_id && path.len() <= 255 && path.split('/').all(is_component)
 }
 
-/// Only a name with a dot, a port or capitals, or `localhost`, is a registry; the others are the first part of a path.
+/// Returns whether the first component is a registry: `localhost`, or a name with a dot, a port or an upper-case
+/// letter.
 fn is_registry(text: &str) -> bool {
     let looks_like_one = text.contains(['.', ':']) || text == "localhost" || text.to_lowercase() != text;
     let (host, port) = text.rsplit_once(':').unwrap_or((text, "0"));
@@ -56,7 +57,7 @@ fn is_registry(text: &str) -> bool {
     looks_like_one && !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) && host.split('.').all(label)
 }
 
-/// Lower-case words with `.`, `_`, `__` or dashes between them.
+/// Returns whether `text` is a path component: lower-case alphanumerics separated by `.`, `_`, `__` or dashes.
 fn is_component(text: &str) -> bool {
     let word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_is_no_tag_or_latest() {
+    fn untagged_images_count_as_latest() {
         let digest = format!("i@sha256:{}", "a".repeat(64));
         let table = [
             ("i", true),

@@ -1,4 +1,4 @@
-//! What Kubernetes fills in where a manifest says nothing.
+//! The Kubernetes defaults for unset fields.
 
 mod container;
 mod image;

@@ -18,10 +18,10 @@ use super::{default_pod, default_template, volumes};
 use crate::Object;
 
 const ROLLING_UPDATE: &str = "RollingUpdate";
-/// Old versions of a workload that are kept.
+/// Default `revisionHistoryLimit` of a workload.
 const REVISIONS: i32 = 10;
 
-/// Fills in an object as Kubernetes does when it is created.
+/// Applies the defaults that Kubernetes sets when an object is created.
 pub fn default_object(object: &mut Object) {
     match object {
         Object::Pod(pod) => default_pod(pod),
@@ -36,8 +36,10 @@ pub fn default_object(object: &mut Object) {
     object.template_mut().into_iter().for_each(default_template);
 }
 
-/// The same for JSON, for more kinds, and without the older names that fields also have. An object of a kind without defaults comes back as it is; none if a value has
-/// the wrong type.
+/// Applies the Kubernetes defaults to an object in JSON form.
+///
+/// Supports more kinds than `default_object` and does not set deprecated field aliases. An object of a kind without
+/// defaults is returned unchanged. Returns `None` if a value has the wrong type.
 pub fn default_json(json: &Json) -> Option<Json> {
     match json["kind"].as_str().unwrap_or_default() {
         "Pod" => {
@@ -68,7 +70,7 @@ fn secret(secret: &mut k8s::Secret) {
     set_text(&mut secret.type_, "Opaque");
 }
 
-/// Claims inside a StatefulSet are written without `apiVersion` and `kind` unless they came with them.
+/// Removes `apiVersion` and `kind` from a StatefulSet's claim templates unless the input had them.
 fn without_added_types(mut object: Json, written: &Json) -> Json {
     const CLAIMS: &str = "/spec/volumeClaimTemplates";
     let written = written.pointer(CLAIMS).and_then(Json::as_array).cloned().unwrap_or_default();
@@ -95,7 +97,7 @@ fn job(job: &mut Job) {
     let policy = if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
     spec.pod_replacement_policy.get_or_insert_with(|| policy.into());
     failure_policy(spec);
-    // Labels of the template are the job's, if it has none of its own.
+    // A Job without labels inherits those of its template.
     let labels = spec.template.metadata.as_ref().and_then(|metadata| metadata.labels.clone());
     if job.metadata.labels.as_ref().is_none_or(|labels| labels.is_empty()) {
         job.metadata.labels = labels.or(job.metadata.labels.take());
@@ -116,7 +118,7 @@ fn cron_job(cron_job: &mut CronJob) {
     spec.suspend.get_or_insert(false);
     spec.successful_jobs_history_limit.get_or_insert(3);
     spec.failed_jobs_history_limit.get_or_insert(1);
-    // Jobs get theirs when they are made; only their parts are looked at now.
+    // Job-level defaults are applied when each Job is created. Only nested objects are defaulted here.
     if let Some(spec) = &mut spec.job_template.spec {
         failure_policy(spec);
         fill_template(&mut spec.template);

@@ -11,19 +11,20 @@ use super::container::{self, fields, requests_from_limits, set_text};
 use super::volumes;
 use crate::{amount, core_spec};
 
-/// Fills in a pod as Kubernetes does when it is created.
+/// Applies the defaults that Kubernetes sets when a pod is created.
 pub fn default_pod(pod: &mut k8s::Pod) {
     fill_pod(pod);
     pod.spec.iter_mut().for_each(older_names);
 }
 
-/// Fills in the template of a workload: as a pod's, but what is derived from other fields waits for the pod.
+/// Applies the defaults of a pod template. Values derived from other fields are set only on the pod itself.
 pub fn default_template(template: &mut k8s::PodTemplateSpec) {
     fill_template(template);
     template.spec.iter_mut().for_each(older_names);
 }
 
-/// The older name of the account is kept equal to the newer. Upstream does so when it converts, not when it fills in.
+/// Keeps the deprecated `serviceAccount` equal to `serviceAccountName`. Upstream does this in conversion, not in
+/// defaulting.
 fn older_names(spec: &mut k8s::PodSpec) {
     match spec.service_account_name.clone().filter(|name| !name.is_empty()) {
         Some(name) => spec.service_account = Some(name),
@@ -31,7 +32,7 @@ fn older_names(spec: &mut k8s::PodSpec) {
     }
 }
 
-/// Fills in a pod, and nothing else.
+/// Applies the pod defaults without setting deprecated field aliases.
 pub(super) fn fill_pod(pod: &mut k8s::Pod) {
     let spec = pod.spec.get_or_insert_default();
     spec.enable_service_links.get_or_insert(true);
@@ -44,12 +45,12 @@ pub(super) fn fill_pod(pod: &mut k8s::Pod) {
             }
         }
     }
-    // Sums are taken of what was written: amounts are rounded after that.
+    // Sum the original quantities. They are rounded afterwards.
     pod_resources(spec);
     fill_pod_spec(spec);
 }
 
-/// Fills in a template, and nothing else.
+/// Applies the template defaults without setting deprecated field aliases.
 pub(super) fn fill_template(template: &mut k8s::PodTemplateSpec) {
     fill_pod_spec(template.spec.get_or_insert_default());
 }
@@ -71,7 +72,7 @@ fn fill_pod_spec(spec: &mut k8s::PodSpec) {
     spec.resources.iter_mut().for_each(container::requirements);
 }
 
-/// Pod-level requests and limits that follow from those of the containers, once some are given.
+/// Derives missing pod-level requests and limits from those of the containers, if any pod-level resource is set.
 fn pod_resources(spec: &mut k8s::PodSpec) {
     let Some(resources) = &spec.resources else { return };
     let has = |list: &Option<BTreeMap<String, Quantity>>| list.as_ref().is_some_and(|list| !list.is_empty());
@@ -98,7 +99,7 @@ fn pod_resources(spec: &mut k8s::PodSpec) {
     }
 }
 
-/// The pod as the core sees it, without what is said for the pod as a whole.
+/// Converts a pod spec for the core, omitting the pod-level resources and the overhead.
 pub(crate) fn of_containers(spec: &k8s::PodSpec) -> PodSpec {
     let spec = k8s::PodSpec { resources: None, overhead: None, ..spec.clone() };
     core_spec(&k8s::Pod { spec: Some(spec), ..k8s::Pod::default() })

@@ -6,7 +6,7 @@ use super::container::{divisor, set_text};
 use super::has_latest_tag;
 use crate::amount;
 
-/// Mode of files that are made from objects: rw-r--r--.
+/// Default mode of files projected from API objects: rw-r--r--.
 const FILE_MODE: i32 = 0o644;
 
 pub(super) fn apply(volume: &mut k8s::Volume) {
@@ -43,7 +43,7 @@ pub(super) fn apply(volume: &mut k8s::Volume) {
     network_disks(volume);
 }
 
-/// Volumes of storage systems.
+/// Applies the defaults of network storage volumes.
 fn network_disks(volume: &mut k8s::Volume) {
     if let Some(iscsi) = &mut volume.iscsi {
         set_text(&mut iscsi.iscsi_interface, "default");
@@ -65,7 +65,7 @@ fn network_disks(volume: &mut k8s::Volume) {
     }
 }
 
-/// Also for the claim templates of StatefulSets.
+/// Applies the defaults of a claim spec, in an ephemeral volume or in a StatefulSet's claim template.
 pub(super) fn claim_spec(spec: &mut k8s::PersistentVolumeClaimSpec) {
     spec.volume_mode.get_or_insert_with(|| "Filesystem".into());
     if let Some(resources) = &mut spec.resources {

@@ -1,4 +1,4 @@
-//! What a pod may know about itself (META-02, META-03).
+//! The downward API (META-02, META-03).
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use crate::amount;
 use crate::quote::quote;
 use husk_core::names::is_qualified_name;
 
-/// Value of a `fieldRef`.
+/// Returns the value of a `fieldRef`.
 ///
 /// # Errors
-/// If a pod can't know that field.
+/// Returns an error if the downward API does not support the field path.
 pub fn field_value(path: &str, pod: &k8s::Pod) -> Result<String, EnvError> {
     let unsupported = || EnvError(format!("unsupported fieldPath: {path}"));
     if let Some((map, key)) = subscript(path) {
@@ -35,7 +35,7 @@ pub fn field_value(path: &str, pod: &k8s::Pod) -> Result<String, EnvError> {
         "metadata.uid" => metadata.uid.clone(),
         "metadata.annotations" => Some(lines_of(metadata.annotations.as_ref())),
         "metadata.labels" => Some(lines_of(metadata.labels.as_ref())),
-        // The second is what it was called once.
+        // `spec.host` is the legacy name of `spec.nodeName`.
         "spec.nodeName" | "spec.host" => spec.and_then(|spec| spec.node_name.clone()),
         "spec.serviceAccountName" => spec.and_then(|spec| spec.service_account_name.clone()),
         "status.hostIP" => status.and_then(|status| status.host_ip.clone()),
@@ -49,10 +49,11 @@ pub fn field_value(path: &str, pod: &k8s::Pod) -> Result<String, EnvError> {
     Ok(value.unwrap_or_default())
 }
 
-/// Value of a `resourceFieldRef`, in units of its divisor, rounded up. A limit that isn't set is all that the node has.
+/// Returns the value of a `resourceFieldRef` in units of its divisor, rounded up. An unset limit defaults to the node's
+/// allocatable amount.
 ///
 /// # Errors
-/// If there is no such container or resource.
+/// Returns an error if the container does not exist or the resource is not supported.
 pub fn resource_value(
     field: &k8s::ResourceFieldSelector,
     pod: &k8s::Pod,
@@ -76,7 +77,7 @@ pub fn resource_value(
     let amount = amounts.get(resource).filter(|a| list == "requests" || !a.is_zero()).or(node_has).cloned();
     let divisor = field.divisor.as_ref().map(amount::of).filter(|divisor| !divisor.is_zero());
     let divisor = divisor.unwrap_or(Quantity::new(1, Notation::Decimal));
-    // CPU is counted in thousandths, all else in whole units.
+    // CPU is counted in milli-units, all other resources in whole units.
     let count = |quantity: &Quantity| if resource == "cpu" { quantity.milli_value() } else { quantity.value() };
     let (amount, divisor) = (count(&amount.unwrap_or_default()), count(&divisor).max(1));
     Ok((amount / divisor + i64::from(amount % divisor != 0)).to_string())
@@ -87,12 +88,12 @@ fn named<'a>(pod: &'a k8s::Pod, name: &str) -> Option<&'a k8s::Container> {
     spec.init_containers.iter().flatten().chain(&spec.containers).find(|container| container.name == name)
 }
 
-/// `metadata.labels['key']` → `metadata.labels` and `key`.
+/// Splits `metadata.labels['key']` into `metadata.labels` and `key`.
 fn subscript(path: &str) -> Option<(&str, &str)> {
     path.strip_suffix("']")?.split_once("['").filter(|(map, _)| !map.is_empty())
 }
 
-/// `key="value"` a line, in the order of keys.
+/// Formats a map as one `key="value"` per line, sorted by key.
 fn lines_of(entries: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> =
         entries.into_iter().flatten().map(|(key, value)| format!("{key}={}", quote(value))).collect();

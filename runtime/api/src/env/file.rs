@@ -1,21 +1,21 @@
-//! Files with variables in them, for `fileKeyRef`.
+//! Parser for the environment files referenced by `fileKeyRef`.
 //!
-//! A narrow dialect: `NAME='value'`, one a line, the value in single quotes and maybe over several lines, nothing behind it
-//! but a comment. No other quoting, so that every shell reads the file in the same way.
+//! The syntax is one `NAME='value'` per line. The value is single-quoted, may span several lines, and may be followed
+//! only by a comment. No other quoting is allowed, so that every shell interprets the file in the same way.
 
 use std::fmt;
 
-/// What is wrong with a file, and where.
+/// A syntax error in an environment file, with its line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnvFileError {
     line: usize,
     problem: &'static str,
 }
 
-/// The value of the first definition of `key`, if there is one. What stands behind it isn't looked at.
+/// Returns the value of the first definition of `key`, if any. The rest of the file is not parsed.
 ///
 /// # Errors
-/// If a line before it is not in the dialect.
+/// Returns an error if there is a syntax error before or in that definition.
 pub fn env_file_value(text: &str, key: &str) -> Result<Option<String>, EnvFileError> {
     let mut reader = Reader { text, rest: text };
     while let Some((name, value)) = reader.next_definition()? {
@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
         }
         let behind = &self.rest[name_end + 1..];
         if behind.is_empty() || behind.starts_with(char::is_whitespace) {
-            // As in a shell, the variable is empty and what follows is none of its business.
+            // As in a shell, the variable is empty and the rest of the line is not part of its value.
             self.rest = behind;
             self.rest_of_line();
             return Ok((name, ""));
@@ -67,12 +67,12 @@ impl<'a> Reader<'a> {
         self.rest = after;
         let trailing = self.rest_of_line().trim();
         if !trailing.is_empty() && !trailing.starts_with('#') {
-            return Err(self.problem("something behind the value that is no comment"));
+            return Err(self.problem("unexpected text after the value"));
         }
         Ok((name, value))
     }
 
-    /// Takes what is left of the line.
+    /// Consumes and returns the rest of the line.
     fn rest_of_line(&mut self) -> &'a str {
         let (line, rest) = self.rest.split_once('\n').unwrap_or((self.rest, ""));
         self.rest = rest;
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_definition_counts_and_values_may_span_lines() {
+    fn first_definition_wins_and_values_may_span_lines() {
         let text = "# settings\nA='1\n2' # two lines\nA='3'\nB=\n";
         assert_eq!(env_file_value(text, "A"), Ok(Some("1\n2".to_owned())));
         assert_eq!(env_file_value(text, "B"), Ok(Some(String::new())));
@@ -106,9 +106,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_line() {
+    fn syntax_error_reports_its_line() {
         let error = env_file_value("A='1'\nB=2\n", "B").unwrap_err();
         assert_eq!(error.to_string(), "line 2: value not in single quotes; write NAME='value'");
-        assert_eq!(env_file_value("A='1'\nB=2\n", "A"), Ok(Some("1".to_owned())), "not looked at");
+        assert_eq!(env_file_value("A='1'\nB=2\n", "A"), Ok(Some("1".to_owned())), "later lines are not parsed");
     }
 }

@@ -18,21 +18,21 @@ pub use file::{EnvFileError, env_file_value};
 pub use probe::probe_command;
 pub use services::service_variables;
 
-/// Where a container's environment comes from beside its pod.
+/// Sources of a container's environment other than the pod itself.
 pub trait EnvSources {
-    /// A ConfigMap of the pod's namespace.
+    /// Returns a ConfigMap in the pod's namespace.
     fn config_map(&self, name: &str) -> Option<Arc<k8s::ConfigMap>>;
-    /// A Secret of the pod's namespace.
+    /// Returns a Secret in the pod's namespace.
     fn secret(&self, name: &str) -> Option<Arc<k8s::Secret>>;
-    /// Text of a file in one of the pod's volumes.
+    /// Returns the contents of a file in one of the pod's volumes.
     fn file(&self, volume: &str, path: &str) -> Option<String>;
-    /// All Services.
+    /// Returns all Services.
     fn services(&self) -> Arc<[k8s::Service]>;
-    /// What the node has to give; stands in for limits that are not set.
+    /// Returns the node's allocatable resources, which substitute for unset limits.
     fn allocatable(&self) -> &ResourceList;
 }
 
-/// There is nothing beside the pod.
+/// Provides no external sources.
 impl EnvSources for () {
     fn config_map(&self, _: &str) -> Option<Arc<k8s::ConfigMap>> {
         None
@@ -55,17 +55,19 @@ impl EnvSources for () {
     }
 }
 
-/// Why there is no environment: the container waits with `CreateContainerConfigError`.
+/// Failure to build a container's environment. The container waits with the reason `CreateContainerConfigError`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnvError(String);
 
-/// Every variable of a container in the order of its origin, each name once.
+/// Returns the environment variables of a container in order of definition, without duplicate names.
 ///
-/// Later entries win over earlier ones, `env` over `envFrom`, both over services. `$(NAME)` sees what came before, then the
-/// services; values that come from elsewhere are not expanded.
+/// Later entries override earlier ones, `env` overrides `envFrom`, and both override Service variables. `$(NAME)`
+/// resolves to an earlier variable, or else to a Service variable. Values from `valueFrom` and `envFrom` are not
+/// expanded.
 ///
 /// # Errors
-/// If something is referred to that isn't there and isn't optional, or there is more than a process can be given.
+/// Returns an error if a non-optional reference cannot be resolved or the environment exceeds the size limit for a
+/// process.
 pub fn container_env(
     pod: &k8s::Pod,
     container: &k8s::Container,
@@ -99,7 +101,7 @@ pub fn container_env(
     Ok(env.variables)
 }
 
-/// Variables in order.
+/// An insertion-ordered map of variables.
 #[derive(Default)]
 struct Env {
     variables: Vec<(String, String)>,
@@ -126,7 +128,8 @@ fn too_long(error: TooLong) -> EnvError {
     EnvError(error.to_string())
 }
 
-/// Services of the pod's own namespace unless it wants no links to them, and the API server's in any case.
+/// Returns the variables for the API server's Service and, unless `enableServiceLinks` is false, for the Services in
+/// the pod's namespace.
 fn visible_services(pod: &k8s::Pod, sources: &dyn EnvSources) -> Env {
     const MASTER: (&str, &str) = ("default", "kubernetes");
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -149,7 +152,7 @@ fn visible_services(pod: &k8s::Pod, sources: &dyn EnvSources) -> Env {
     variables
 }
 
-/// Everything that an entry of `envFrom` stands for.
+/// Returns all variables of an `envFrom` entry.
 fn all_of(source: &k8s::EnvFromSource, sources: &dyn EnvSources) -> Result<Vec<(String, String)>, EnvError> {
     if let Some(reference) = &source.config_map_ref {
         let Some(map) = sources.config_map(&reference.name) else {
@@ -167,7 +170,7 @@ fn all_of(source: &k8s::EnvFromSource, sources: &dyn EnvSources) -> Result<Vec<(
     Ok(Vec::new())
 }
 
-/// The value of an entry of `env` that has none of its own; none if it is optional and not there.
+/// Resolves the `valueFrom` of an `env` entry. Returns `None` if the reference is optional and its target is missing.
 fn from_elsewhere(
     origin: &k8s::EnvVarSource,
     pod: &k8s::Pod,

@@ -1,13 +1,14 @@
-//! Variables that tell a container where Services are.
+//! Environment variables for Service discovery.
 
 use k8s_openapi::api::core::v1 as k8s;
 
-/// `NAME_SERVICE_HOST`, `NAME_SERVICE_PORT` and so on, for every Service that has an address and a port, in order.
+/// Returns `NAME_SERVICE_HOST`, `NAME_SERVICE_PORT` and related variables for each Service that has a cluster IP and a
+/// port, in order.
 pub fn service_variables<'a>(services: impl IntoIterator<Item = &'a k8s::Service>) -> Vec<(String, String)> {
     services.into_iter().flat_map(of_service).collect()
 }
 
-/// Can the Service be reached at an address of its own?
+/// Returns whether the Service has a cluster IP.
 pub(super) fn has_address(service: &k8s::Service) -> bool {
     address_of(service).is_some()
 }
@@ -31,7 +32,7 @@ fn of_service(service: &k8s::Service) -> Vec<(String, String)> {
             variables.push((format!("{name}_SERVICE_PORT_{}", variable_name(port_name)), port.port.to_string()));
         }
     }
-    // The way that container links spelt it, long before Services; programs still read it.
+    // Docker link variables, which predate Services and which some programs still read.
     variables.push((format!("{name}_PORT"), url(address, first)));
     for port in ports {
         let protocol = protocol(port);

@@ -1,10 +1,10 @@
-//! Fields of features that are off are taken as if they had not been written.
+//! Dropping of fields whose feature gate is disabled.
 
 use k8s_openapi::api::core::v1 as k8s;
 
 use super::{Gate, Gates};
 
-/// Removes the fields of features that are off. Gives the path of each field that was there, with its gate.
+/// Removes the fields of disabled features. Returns the path and gate of each removed field.
 pub fn drop_disabled_fields(pod: &mut k8s::Pod, gates: &Gates) -> Vec<(String, Gate)> {
     let Some(spec) = &mut pod.spec else { return Vec::new() };
     let mut dropping = Dropping { gates: *gates, dropped: Vec::new() };
@@ -24,13 +24,13 @@ pub fn drop_disabled_fields(pod: &mut k8s::Pod, gates: &Gates) -> Vec<(String, G
     dropping.dropped
 }
 
-/// The gates with those on that a pod uses already: what was taken once stays.
+/// Returns `gates` plus the gates that `old` already uses, so that an update does not drop accepted fields.
 pub fn gates_with_used(old: &k8s::Pod, gates: &Gates) -> Gates {
     let dropped = drop_disabled_fields(&mut old.clone(), gates).into_iter().map(|(_, gate)| gate);
     dropped.chain(values_in_use(old)).fold(*gates, |gates, gate| gates.with(gate, true))
 }
 
-/// Gates that allow values of fields that are there without them.
+/// Returns the gates that the pod needs for particular values of ungated fields.
 fn values_in_use(pod: &k8s::Pod) -> impl Iterator<Item = Gate> {
     let empty = k8s::PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&empty);
@@ -60,7 +60,7 @@ impl Dropping {
         }
     }
 
-    /// With the places where they are mounted.
+    /// Drops image volumes and their mounts.
     fn image_volumes(&mut self, spec: &mut k8s::PodSpec) {
         if self.gates.has(Gate::ImageVolume) {
             return;

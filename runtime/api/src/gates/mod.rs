@@ -1,6 +1,6 @@
-//! Feature gates: what of Kubernetes people turn on and off (NODE-06).
+//! Kubernetes feature gates (NODE-06).
 //!
-//! Names and defaults are upstream's. A gate that Husk knows either switches something, or is fixed at what Husk always does.
+//! Names and defaults follow upstream. Each known gate is either configurable or locked to a fixed value.
 
 mod disabled;
 
@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 pub use disabled::{drop_disabled_fields, gates_with_used};
 
-/// A feature that can be turned on and off.
+/// A configurable feature gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are upstream's names; what each does stands in the table")]
+#[expect(missing_docs, reason = "these are upstream's names; `SWITCHES` describes each gate")]
 pub enum Gate {
     ClusterTrustBundleProjection,
     ContainerRestartRules,
@@ -31,15 +31,15 @@ pub enum Gate {
     UserNamespacesSupport,
 }
 
-/// A row of the table of switches.
+/// Definition of a configurable gate.
 struct Switch {
     gate: Gate,
     name: &'static str,
-    /// By default, in Kubernetes.
+    /// Default in Kubernetes.
     upstream: bool,
-    /// By default, here.
+    /// Default in Husk.
     here: bool,
-    /// What it turns on.
+    /// Description of the gated feature.
     turns_on: &'static str,
 }
 
@@ -47,12 +47,12 @@ const fn switch(gate: Gate, name: &'static str, upstream: bool, turns_on: &'stat
     Switch { gate, name, upstream, here: upstream, turns_on }
 }
 
-/// Something new in Kubernetes that has always been there in Husk.
+/// Defines a gate that is disabled by default in Kubernetes but enabled by default in Husk.
 const fn on_here(gate: Gate, name: &'static str, turns_on: &'static str) -> Switch {
     Switch { gate, name, upstream: false, here: true, turns_on }
 }
 
-/// In the order of [`Gate`].
+/// All configurable gates, in the order of [`Gate`].
 const SWITCHES: [Switch; 17] = [
     switch(
         Gate::ClusterTrustBundleProjection,
@@ -64,7 +64,7 @@ const SWITCHES: [Switch; 17] = [
         Gate::ContainerRestartRules,
         "ContainerRestartRules",
         true,
-        "`restartPolicy` and `restartPolicyRules` of containers; sidecars stay what they are",
+        "`restartPolicy` and `restartPolicyRules` of containers; sidecars are not affected",
     ),
     on_here(Gate::ContainerStopSignals, "ContainerStopSignals", "`lifecycle.stopSignal`"),
     switch(Gate::EnvFiles, "EnvFiles", true, "`fileKeyRef` in `env`"),
@@ -76,12 +76,12 @@ const SWITCHES: [Switch; 17] = [
         Gate::KubeletCrashLoopBackOffMax,
         "KubeletCrashLoopBackOffMax",
         true,
-        "`crashLoopBackOff.maxContainerRestartPeriod` of this configuration",
+        "`crashLoopBackOff.maxContainerRestartPeriod` in the agent configuration",
     ),
     on_here(
         Gate::MemoryQoS,
         "MemoryQoS",
-        "`memoryThrottlingFactor` and `memoryReservationPolicy` of this configuration",
+        "`memoryThrottlingFactor` and `memoryReservationPolicy` in the agent configuration",
     ),
     switch(Gate::PodCertificateRequest, "PodCertificateRequest", false, "`podCertificate` in projected volumes"),
     switch(Gate::PodLevelResources, "PodLevelResources", true, "`resources` of a pod"),
@@ -89,7 +89,7 @@ const SWITCHES: [Switch; 17] = [
         Gate::ReduceDefaultCrashLoopBackOffDecay,
         "ReduceDefaultCrashLoopBackOffDecay",
         false,
-        "a back-off of 1s, 2s … 60s in place of 10s, 20s … 300s",
+        "a back-off of 1s, 2s … 60s instead of 10s, 20s … 300s",
     ),
     switch(
         Gate::RestartAllContainersOnContainerExits,
@@ -112,7 +112,7 @@ const SWITCHES: [Switch; 17] = [
     switch(Gate::UserNamespacesSupport, "UserNamespacesSupport", true, "`hostUsers`"),
 ];
 
-/// Gates that people find in documents and can't change here: on if what they turn on is always there.
+/// Upstream gates that are recognized but locked, with their fixed values.
 const FIXED: [(&str, bool); 14] = [
     ("ChangeContainerStatusOnKubeletRestart", false),
     ("CompositePodGroup", false),
@@ -131,28 +131,28 @@ const FIXED: [(&str, bool); 14] = [
 ];
 
 impl Gate {
-    /// As it is written in a configuration.
+    /// Returns the name used in the `featureGates` configuration.
     pub fn name(self) -> &'static str {
         SWITCHES[self as usize].name
     }
 }
 
-/// Which features are on.
+/// The set of enabled feature gates.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Gates(u32);
 
 impl Gates {
-    /// As Kubernetes has them by default.
+    /// The Kubernetes defaults.
     pub const UPSTREAM: Self = Self::by_default(true);
 
-    /// Everything is on.
+    /// All gates enabled.
     pub const ALL: Self = Self((1 << SWITCHES.len()) - 1);
 
     const fn by_default(upstream: bool) -> Self {
         let (mut bits, mut index) = (0, 0);
         while index < SWITCHES.len() {
             let Switch { gate, upstream: there, here, .. } = &SWITCHES[index];
-            assert!(*gate as usize == index, "the table is in the order of the gates");
+            assert!(*gate as usize == index, "`SWITCHES` must be in the order of `Gate`");
             if if upstream { *there } else { *here } {
                 bits |= 1 << index;
             }
@@ -161,28 +161,29 @@ impl Gates {
         Self(bits)
     }
 
-    /// Is the feature on?
+    /// Returns whether the gate is enabled.
     pub const fn has(self, gate: Gate) -> bool {
         self.0 & (1 << gate as u32) != 0
     }
 
-    /// The same with one feature on or off.
+    /// Returns a copy with one gate enabled or disabled.
     #[must_use]
     pub const fn with(self, gate: Gate, on: bool) -> Self {
         let bit = 1 << gate as u32;
         Self(if on { self.0 | bit } else { self.0 & !bit })
     }
 
-    /// Turns on the gate of that name; false if there is none that switches something here.
+    /// Enables the named gate. Returns `false` if no configurable gate has that name.
     pub fn enable(&mut self, name: &str) -> bool {
         let found = SWITCHES.iter().find(|switch| switch.name == name);
         found.map(|switch| *self = self.with(switch.gate, true)).is_some()
     }
 
-    /// As a configuration wants them: `wishes` over the defaults. Gives what there is to warn about too.
+    /// Applies the configured gate values on top of the defaults. Also returns a warning for each attempt to change a
+    /// locked gate.
     ///
     /// # Errors
-    /// A gate that isn't known.
+    /// Returns an error if a gate is unknown.
     pub fn configured(wishes: &BTreeMap<String, bool>) -> Result<(Self, Vec<String>), String> {
         let (mut gates, mut warnings) = (Self::default(), Vec::new());
         for (name, on) in wishes {
@@ -190,7 +191,7 @@ impl Gates {
                 gates = gates.with(switch.gate, *on);
             } else if let Some((_, fixed)) = FIXED.iter().find(|(known, _)| known == name) {
                 if on != fixed {
-                    warnings.push(format!("featureGates.{name}: it stays {fixed}: Husk has it no other way"));
+                    warnings.push(format!("featureGates.{name}: ignored; the gate is locked to {fixed} in Husk"));
                 }
             } else {
                 let known = SWITCHES.iter().map(|switch| switch.name).chain(FIXED.iter().map(|(name, _)| *name));
@@ -204,7 +205,7 @@ impl Gates {
 }
 
 impl Default for Gates {
-    /// As Husk runs.
+    /// Returns Husk's defaults.
     fn default() -> Self {
         const HERE: Gates = Gates::by_default(false);
         HERE
@@ -217,7 +218,7 @@ impl std::fmt::Debug for Gates {
     }
 }
 
-/// The page of feature gates, as Markdown.
+/// Returns a Markdown page that lists the feature gates.
 pub fn gate_table_markdown() -> String {
     let word = |on: bool| if on { "on" } else { "off" };
     let mut table = String::from(HEAD);
@@ -233,13 +234,13 @@ pub fn gate_table_markdown() -> String {
 
 const HEAD: &str = "# Feature gates
 
-<!-- Made by `cargo run -p husk-api --example feature_gates > docs/feature-gates.md`; a test compares. -->
+<!-- Generated by `cargo run -p husk-api --example feature_gates > docs/feature-gates.md`; checked by a test. -->
 
-`featureGates` in the [configuration of an agent](agent.md#configuration) turns features on and off, under Kubernetes' names; the defaults of
-Kubernetes are those of 1.36. A gate that isn't here is an error. A field of a feature that is off is taken as if it had not been written, and
-the client is warned; a pod that uses it already keeps it. A change takes effect when the agent starts again.
+`featureGates` in the [agent configuration](agent.md#configuration) enables and disables features by their Kubernetes
+names. The Kubernetes defaults are those of 1.36. An unlisted gate is an error. A field of a disabled feature is dropped
+with a warning to the client, but a pod that already uses it keeps it. Changes take effect when the agent restarts.
 
-| gate | Kubernetes | Husk | turns on |
+| gate | Kubernetes | Husk | enables |
 |---|---|---|---|
 ";
 
@@ -248,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wishes_go_over_the_defaults() {
+    fn configuration_overrides_defaults() {
         let wishes = |list: &[(&str, bool)]| list.iter().map(|(name, on)| ((*name).to_owned(), *on)).collect();
         let (gates, warnings) =
             Gates::configured(&wishes(&[("EnvFiles", false), ("GenericWorkload", true)])).expect("known");
@@ -256,7 +257,7 @@ mod tests {
         assert_eq!(warnings, [""; 0]);
         let (gates, warnings) = Gates::configured(&wishes(&[("SidecarContainers", false)])).expect("known");
         assert_eq!(gates, Gates::default());
-        assert_eq!(warnings, ["featureGates.SidecarContainers: it stays true: Husk has it no other way"]);
+        assert_eq!(warnings, ["featureGates.SidecarContainers: ignored; the gate is locked to true in Husk"]);
         assert_eq!(
             Gates::configured(&wishes(&[("EnvFile", true)])),
             Err("featureGates.EnvFile: unknown feature gate; did you mean `EnvFiles`?".into())
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_sorted_and_those_of_the_gates() {
+    fn names_are_sorted_and_match_variants() {
         let names: Vec<_> = SWITCHES.iter().map(|switch| switch.name).collect();
         assert!(names.is_sorted() && FIXED.is_sorted());
         assert!(SWITCHES.iter().all(|switch| format!("{:?}", switch.gate) == switch.gate.name()));

@@ -1,6 +1,6 @@
-//! Proof that the table has every field that the typed objects have, and no other.
+//! Tests that the schema has exactly the fields of the typed objects.
 //!
-//! A deserializer asks each type for the fields it knows, follows all of them, and writes down what it met.
+//! A tracing deserializer visits every field of each type recursively and records the field names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,10 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess
 
 use super::{KINDS, Object, Type};
 
-/// Name of a type → its fields.
+/// Field names by type name.
 type Met = BTreeMap<String, BTreeSet<String>>;
 
-/// A text that is also a time.
+/// A string that also parses as a timestamp.
 const TEXT: &str = "2026-01-01T00:00:00Z";
 
 struct Tracer<'a> {
@@ -106,7 +106,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         _: &'static [&'static str],
         _: V,
     ) -> Result<V::Value, Error> {
-        Err(serde::de::Error::custom(format!("no object has an enum: {name}")))
+        Err(serde::de::Error::custom(format!("unexpected enum in an API type: {name}")))
     }
 }
 
@@ -137,7 +137,7 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
-        // The type checks these two, and they are not what is asked about.
+        // Skip these two: the type validates their values, and they are not compared.
         match self.names.find(|name| !["apiVersion", "kind"].contains(*name)) {
             Some(name) => seed.deserialize(StrDeserializer::new(name)).map(Some),
             None => Ok(None),
@@ -171,7 +171,7 @@ fn listed_type(ty: &Type, met: &mut Met) {
 }
 
 #[test]
-fn the_table_has_every_field_of_the_typed_objects_and_no_other() {
+fn schema_matches_typed_objects() {
     let mut typed = Met::new();
     trace::<PodSpec>(&mut typed);
     trace::<ObjectMeta>(&mut typed);
@@ -182,18 +182,18 @@ fn the_table_has_every_field_of_the_typed_objects_and_no_other() {
     trace::<StatefulSetSpec>(&mut typed);
     let mut table = Met::new();
     KINDS.iter().for_each(|kind| listed(kind.object, &mut table));
-    assert!(typed.len() > 100, "only {} types were met", typed.len());
-    // What is never looked into has no rows: status and the like.
+    assert!(typed.len() > 100, "only {} types were visited", typed.len());
+    // Opaque types such as the status have no schema entry.
     for (name, fields) in &table {
         if let Some(typed) = typed.get(name) {
             assert_eq!(fields, typed, "{name}");
         } else {
-            // Objects without any field are not asked for fields.
+            // The deserializer is not given a field list for types without fields.
             let is_kind = KINDS.iter().any(|kind| kind.kind == name) || name == "PersistentVolumeClaim";
-            assert!(fields.is_empty() || is_kind, "{name} is no type of an object");
+            assert!(fields.is_empty() || is_kind, "{name} is not an API type");
         }
     }
-    // Parts of status, which is not read, and of managedFields.
+    // Status types and `managedFields` entries are not decoded.
     let opaque =
         |name: &str| ["Status", "Condition"].iter().any(|end| name.ends_with(end)) || name == "ManagedFieldsEntry";
     for name in typed.keys() {

@@ -168,7 +168,7 @@ pub(super) static CONTAINER_PORT: Object = object(
 );
 pub(super) static CONTAINER_RESIZE_POLICY: Object =
     object("ContainerResizePolicy", &[field("resourceName", Str), field("restartPolicy", Str)]);
-/// Resources of which limits are enforced.
+/// Resources whose limits are enforced.
 const LIMITS: &[&str] = &["cpu", "memory", "ephemeral-storage", "husk.dev/fuel", "*.husk.dev/"];
 pub(super) static RESOURCE_REQUIREMENTS: Object = object(
     "ResourceRequirements",
@@ -197,9 +197,7 @@ pub(super) static VOLUME_MOUNT: Object = object(
         field("mountPropagation", Str).warned("mounts are not propagated").but(&["None"]),
         field("name", Str),
         field("readOnly", Bool),
-        field("recursiveReadOnly", Str)
-            .warned("a read-only mount is so all the way down")
-            .but(&["Enabled", "IfPossible"]),
+        field("recursiveReadOnly", Str).warned("read-only mounts are always recursive").but(&["Enabled", "IfPossible"]),
         field("subPath", Str),
         field("subPathExpr", Str),
     ],

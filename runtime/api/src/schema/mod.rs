@@ -1,7 +1,7 @@
-//! The one table of fields: what may be written in a manifest, with which type, and what Husk does with it.
+//! The manifest schema: every field, its type, and Husk's support for it.
 //!
-//! Strict decoding walks it ([`crate::decode`]), and so does the page of supported fields
-//! ([`crate::field_table_markdown`]), so that the page can't say anything else than the decoder does.
+//! Both strict decoding ([`crate::decode`]) and the page of supported fields ([`crate::field_table_markdown`]) use this
+//! schema, so the page cannot diverge from the decoder.
 
 #[cfg(test)]
 mod completeness;
@@ -13,17 +13,17 @@ mod security;
 mod volumes;
 mod workloads;
 
-/// A kind of object that is taken from a manifest.
+/// An object kind supported in a manifest.
 pub(crate) struct Kind {
     /// `apiVersion`.
     pub(crate) api_version: &'static str,
     /// `kind`.
     pub(crate) kind: &'static str,
-    /// Its fields.
+    /// Schema of the kind.
     pub(crate) object: &'static Object,
 }
 
-/// Every kind that is taken.
+/// All supported kinds.
 pub(crate) static KINDS: [Kind; 8] = [
     Kind { api_version: "v1", kind: "Pod", object: &pod::POD },
     Kind { api_version: "batch/v1", kind: "Job", object: &workloads::JOB },
@@ -37,14 +37,14 @@ pub(crate) static KINDS: [Kind; 8] = [
 
 /// An object with named fields.
 pub(crate) struct Object {
-    /// As in the Kubernetes API reference.
+    /// Type name, as in the Kubernetes API reference.
     pub(crate) name: &'static str,
-    /// Its fields.
+    /// Fields of the object.
     pub(crate) fields: &'static [Field],
 }
 
 impl Object {
-    /// The field of that name.
+    /// Returns the field with the given name.
     pub(crate) fn field(&self, name: &str) -> Option<&'static Field> {
         self.fields.iter().find(|field| field.name == name)
     }
@@ -52,41 +52,42 @@ impl Object {
 
 /// A field of an object.
 pub(crate) struct Field {
-    /// As written in the manifest.
+    /// Field name, as written in the manifest.
     pub(crate) name: &'static str,
-    /// What may stand there.
+    /// Type of the value.
     pub(crate) ty: Type,
-    /// What is done with it.
+    /// Husk's support for the field.
     pub(crate) support: Support,
-    /// Values that mean what happens anyway, so that there is nothing to say about them.
+    /// Values that match Husk's behaviour and therefore cause no warning or error.
     pub(crate) but: &'static [&'static str],
-    /// For maps and strings: the keys or values that are honoured, and what is done with others; all if it is not there.
+    /// For maps and strings: the supported keys or values, and the handling of all others. `None` if there is no
+    /// restriction.
     pub(crate) only: Option<(&'static [&'static str], Support)>,
 }
 
-/// What Husk does with a field.
+/// Level of support for a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Support {
-    /// It does what Kubernetes says.
+    /// The field is supported.
     Honoured,
-    /// It is taken, but has no effect; the text says what happens instead.
+    /// The field is accepted but has no effect. The text describes the actual behaviour.
     Warned(&'static str),
-    /// The same for a pod that is run without an agent; an agent does what Kubernetes says.
+    /// The field is supported by an agent, but has no effect on a pod that runs without one.
     WarnedAlone(&'static str),
-    /// A manifest with it is refused; the text says what to do instead.
+    /// A manifest that uses the field is rejected. The text suggests an alternative.
     Rejected(&'static str),
 }
 
-/// Who is to run the pod.
+/// The component that will run the pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runner {
-    /// A command, which has no node to place pods on.
+    /// A standalone command such as `husk run`, which has no node to schedule pods on.
     Alone,
     /// An agent.
     Agent,
 }
 
-/// What may stand in a field.
+/// Type of a field's value.
 pub(crate) enum Type {
     /// `true` or `false`.
     Bool,
@@ -102,22 +103,22 @@ pub(crate) enum Type {
     IntOrString,
     /// An RFC 3339 time.
     Time,
-    /// Anything.
+    /// Any value.
     Any,
     /// A list.
     List(&'static Type),
-    /// Keys that the user chooses.
+    /// A map with arbitrary keys.
     Map(&'static Type),
     /// A nested object.
     Object(&'static Object),
 }
 
 impl Type {
-    /// How the type is called in messages and in the table.
+    /// Returns the name of the type for error messages.
     pub(crate) fn noun(&self) -> &'static str {
         match self {
             Self::Bool => "true or false",
-            Self::Int32 => "an integer of 32 bits",
+            Self::Int32 => "a 32-bit integer",
             Self::Int64 => "an integer",
             Self::Str => "a string",
             Self::Quantity => "a quantity",
@@ -132,7 +133,7 @@ impl Type {
 }
 
 impl Type {
-    /// The object behind this type, in a list or not.
+    /// Returns the object type of this type or, for a list, of its items.
     pub(crate) fn nested(&self) -> Option<&'static Object> {
         match self {
             Self::Object(object) => Some(object),
@@ -141,7 +142,7 @@ impl Type {
         }
     }
 
-    /// How the type is called in the table of fields.
+    /// Returns the name of the type for the table of fields.
     pub(crate) fn column(&self) -> String {
         match self {
             Self::List(item) => format!("list of {}", item.column()),

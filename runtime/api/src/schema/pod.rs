@@ -1,4 +1,4 @@
-//! `Pod` and `PodSpec`, but for containers, volumes and security.
+//! `Pod` and `PodSpec`, except for containers, volumes and security contexts.
 
 use super::Type::*;
 use super::container::{CONTAINER, EPHEMERAL_CONTAINER, RESOURCE_REQUIREMENTS};
@@ -23,7 +23,7 @@ pub(super) static POD_SPEC: Object = object(
         field("activeDeadlineSeconds", Int64),
         field("affinity", Object(&AFFINITY)).warned_alone("placement is not evaluated: the pod runs on this node"),
         field("automountServiceAccountToken", Bool)
-            .warned("there are no service accounts: the file `namespace` is mounted, a token is not")
+            .warned("there are no service accounts: the `namespace` file is mounted, but no token")
             .but(&["false"]),
         field("containers", List(&Object(&CONTAINER))),
         field("dnsConfig", Object(&POD_DNS_CONFIG)).warned("only the pod's own names and localhost resolve"),
@@ -32,7 +32,7 @@ pub(super) static POD_SPEC: Object = object(
             .but(&["ClusterFirst", "Default"]),
         field("enableServiceLinks", Bool),
         field("ephemeralContainers", List(&Object(&EPHEMERAL_CONTAINER))),
-        field("evictionResponders", List(&Object(&EVICTION_RESPONDER))).warned("they are not asked"),
+        field("evictionResponders", List(&Object(&EVICTION_RESPONDER))).warned("eviction responders are not consulted"),
         field("hostAliases", List(&Object(&HOST_ALIAS))),
         field("hostIPC", Bool).warned("WebAssembly modules have no IPC namespace"),
         field("hostNetwork", Bool).warned("the pod keeps its own loopback address"),
@@ -45,18 +45,18 @@ pub(super) static POD_SPEC: Object = object(
         field("nodeName", Str).warned("the pod runs on this node"),
         field("nodeSelector", Map(&Str)).warned_alone("placement is not evaluated: the pod runs on this node"),
         field("os", Object(&POD_OS)),
-        field("overhead", Map(&Quantity)).warned_alone("it is not counted"),
+        field("overhead", Map(&Quantity)).warned_alone("overhead is not added to the pod's resources"),
         field("preemptionPolicy", Str).warned_alone("pods do not preempt each other").but(&["PreemptLowerPriority"]),
         field("priority", Int32).warned_alone("pods do not preempt each other"),
-        field("priorityClassName", Str).warned("there are no priority classes; an agent looks at `priority`"),
+        field("priorityClassName", Str).warned("there are no priority classes; an agent uses `priority`"),
         field("readinessGates", List(&Object(&POD_READINESS_GATE))),
         field("resourceClaims", List(&Object(&POD_RESOURCE_CLAIM))).warned("no devices are allocated"),
         field("resources", Object(&RESOURCE_REQUIREMENTS)),
         field("restartPolicy", Str),
-        field("runtimeClassName", Str).warned("there is one runtime"),
+        field("runtimeClassName", Str).warned("there is only one runtime"),
         field("schedulerName", Str).warned("the pod runs on this node").but(&["default-scheduler"]),
-        field("schedulingGates", List(&Object(&POD_SCHEDULING_GATE))).warned_alone("the pod starts at once"),
-        field("schedulingGroup", Object(&POD_SCHEDULING_GROUP)).warned("the pod starts alone"),
+        field("schedulingGates", List(&Object(&POD_SCHEDULING_GATE))).warned_alone("the pod starts immediately"),
+        field("schedulingGroup", Object(&POD_SCHEDULING_GROUP)).warned("the pod starts independently of its group"),
         field("securityContext", Object(&POD_SECURITY_CONTEXT)),
         field("serviceAccount", Str).warned("there are no service accounts"),
         field("serviceAccountName", Str).warned("there are no service accounts"),

@@ -10,7 +10,7 @@ pub(super) static POD_SECURITY_CONTEXT: Object = object(
             .warned("a WebAssembly module makes no system calls: there is nothing to confine"),
         field("fsGroup", Int64),
         field("fsGroupChangePolicy", Str)
-            .warned("volumes of the node's own are made with their group")
+            .warned("node-managed volumes are created with the right group")
             .but(&["Always", "OnRootMismatch"]),
         field("runAsGroup", Int64),
         field("runAsNonRoot", Bool),
@@ -22,10 +22,10 @@ pub(super) static POD_SECURITY_CONTEXT: Object = object(
         field("seccompProfile", Object(&SECCOMP_PROFILE)),
         field("supplementalGroups", List(&Int64)),
         field("supplementalGroupsPolicy", Str)
-            .warned("groups that an image gives its users are not looked at")
+            .warned("group memberships defined in the image are ignored")
             .but(&["Strict"]),
-        field("sysctls", List(&Object(&SYSCTL))).warned("a WebAssembly module has no kernel to set"),
-        field("windowsOptions", Object(&WINDOWS_SECURITY_CONTEXT_OPTIONS)).warned("this is no Windows node"),
+        field("sysctls", List(&Object(&SYSCTL))).warned("a WebAssembly module has no kernel parameters"),
+        field("windowsOptions", Object(&WINDOWS_SECURITY_CONTEXT_OPTIONS)).warned("this is not a Windows node"),
     ],
 );
 pub(super) static SECURITY_CONTEXT: Object = object(
@@ -44,7 +44,7 @@ pub(super) static SECURITY_CONTEXT: Object = object(
         field("seLinuxOptions", Object(&SE_LINUX_OPTIONS))
             .warned("a WebAssembly module makes no system calls: there is nothing to confine"),
         field("seccompProfile", Object(&SECCOMP_PROFILE)),
-        field("windowsOptions", Object(&WINDOWS_SECURITY_CONTEXT_OPTIONS)).warned("this is no Windows node"),
+        field("windowsOptions", Object(&WINDOWS_SECURITY_CONTEXT_OPTIONS)).warned("this is not a Windows node"),
     ],
 );
 pub(super) static APP_ARMOR_PROFILE: Object =

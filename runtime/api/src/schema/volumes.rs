@@ -204,7 +204,7 @@ pub(super) static HOST_PATH_VOLUME_SOURCE: Object = object(
         field("path", Str),
         field("type", Str).only(
             &["", "Directory", "DirectoryOrCreate", "File", "FileOrCreate"],
-            Rejected("a module mounts folders and files only; use Directory, File, or one of them with OrCreate"),
+            Rejected("only directories and files can be mounted; use Directory, File or their OrCreate forms"),
         ),
     ],
 );
@@ -242,14 +242,14 @@ pub(super) static VOLUME_PROJECTION: Object = object(
     "VolumeProjection",
     &[
         field("clusterTrustBundle", Object(&CLUSTER_TRUST_BUNDLE_PROJECTION))
-            .warned("there is no cluster that has one: the file is not there"),
+            .warned("there is no cluster to provide a trust bundle; the file is not created"),
         field("configMap", Object(&CONFIG_MAP_PROJECTION)),
         field("downwardAPI", Object(&DOWNWARD_API_PROJECTION)),
         field("podCertificate", Object(&POD_CERTIFICATE_PROJECTION))
-            .warned("there is no cluster that signs it: the file is not there"),
+            .warned("there is no cluster to sign the certificate; the file is not created"),
         field("secret", Object(&SECRET_PROJECTION)),
         field("serviceAccountToken", Object(&SERVICE_ACCOUNT_TOKEN_PROJECTION))
-            .warned("there are no service accounts: the file is not there"),
+            .warned("there are no service accounts; the file is not created"),
     ],
 );
 pub(super) static CLUSTER_TRUST_BUNDLE_PROJECTION: Object = object(

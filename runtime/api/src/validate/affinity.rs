@@ -1,4 +1,4 @@
-//! Affinity to nodes and to other pods, and the selectors they use.
+//! Validation of node affinity, pod affinity and their selectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,7 @@ fn node_requirement(requirement: &k8s::NodeSelectorRequirement, checks_values: b
     }
 }
 
-/// `In` and `NotIn` need values, `Exists` and `DoesNotExist` can't have any.
+/// Checks that `In` and `NotIn` have values and that `Exists` and `DoesNotExist` have none.
 fn set_operator(operator: &str, values: usize, path: &Path, errors: &mut Errors) {
     let values_path = path.child("values");
     match (operator, values) {
@@ -140,7 +140,7 @@ fn pod_term(term: &k8s::PodAffinityTerm, path: &Path, errors: &mut Errors) {
     errors.invalid_all(&path.child("topologyKey"), names::qualified(&term.topology_key));
 }
 
-/// Labels of the pod itself that complete a selector; also of topology spread constraints.
+/// Validates `matchLabelKeys` and `mismatchLabelKeys`. Also used for topology spread constraints.
 pub(super) fn label_keys(
     matching: &[String],
     mismatching: &[String],
@@ -162,7 +162,8 @@ pub(super) fn label_keys(
         let mut known: BTreeSet<&String> = selector.match_labels.iter().flatten().map(|(key, _)| key).collect();
         let last: BTreeMap<&String, usize> = matching.iter().enumerate().map(|(index, key)| (key, index)).collect();
         for expression in selector.match_expressions.iter().flatten() {
-            // What the keys make of the selector may be there already; a second time is too much. (The path is upstream's.)
+            // The expression generated from a key may already be present, but only once. The error path matches
+            // upstream's.
             if let Some(&index) = last.get(&expression.key) {
                 let is_known = known.contains(&expression.key);
                 errors.invalid_if(is_known, &path.index(index), "exists in both matchLabelKeys and labelSelector");
@@ -178,7 +179,7 @@ pub(super) fn label_keys(
     }
 }
 
-/// A label selector, wherever it stands.
+/// Validates a label selector.
 pub(super) fn label_selector(selector: Option<&LabelSelector>, path: &Path, errors: &mut Errors) {
     let Some(selector) = selector else { return };
     super::metadata::labels(selector.match_labels.as_ref(), &path.child("matchLabels"), errors);

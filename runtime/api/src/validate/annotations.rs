@@ -1,4 +1,4 @@
-//! Annotations of pods that mean something to Kubernetes.
+//! Validation of well-known pod annotations.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use super::pod::text;
 use super::{paths, placement};
 use crate::gates::Gates;
 
-/// Of a pod that stands in the API for a file on a node.
+/// Annotation that marks a mirror pod, the API representation of a static pod.
 pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
-/// Older ways to say what is in security contexts now; those of containers end in the container's name.
+/// Legacy annotations that security contexts replace. The per-container keys end in the container's name.
 const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
@@ -21,7 +21,7 @@ const LOCALHOST: &str = "localhost/";
 
 type Annotations = BTreeMap<String, String>;
 
-/// What holds at all times.
+/// Validates the annotations, both on creation and on update.
 pub(super) fn validate(
     annotations: &Annotations,
     spec: &k8s::PodSpec,
@@ -39,7 +39,7 @@ pub(super) fn validate(
         }
     }
     if let Some(cost) = annotations.get(DELETION_COST) {
-        // No plus, no zeros in front; what is behind a minus is not looked at.
+        // As upstream, reject a plus sign and leading zeros, but do not check for zeros after a minus sign.
         let begins_well = cost == "0" || cost.starts_with(['-', '1', '2', '3', '4', '5', '6', '7', '8', '9']);
         let is_number = begins_well && cost.parse::<i32>().is_ok();
         errors.invalid_if(!is_number, &path.key(DELETION_COST), "must be a 32bit integer");
@@ -68,7 +68,7 @@ fn seccomp(profile: &str, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// What the annotations say must be what the fields say, when a pod is made.
+/// Checks on creation that the legacy annotations agree with the security context fields.
 pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let of_pod = spec.security_context.as_ref();
     if let (Some(written), Some(profile)) =
@@ -112,7 +112,7 @@ fn same_profile(written: &str, what: &str, kind: &str, file: Option<&str>, path:
     }
 }
 
-/// What may not change.
+/// Rejects changes to immutable annotations.
 pub(super) fn changes(old: &Annotations, new: &Annotations, path: &Path, errors: &mut Errors) {
     for (key, _) in old.iter().filter(|(key, value)| new.get(*key) != Some(*value)) {
         let rule = match key.as_str() {
@@ -132,7 +132,7 @@ pub(super) fn changes(old: &Annotations, new: &Annotations, path: &Path, errors:
     }
 }
 
-/// All containers: where they stand, their names and security contexts.
+/// Returns the path, name and security context of every container.
 fn containers<'a>(
     spec: &'a k8s::PodSpec,
     path: &Path,

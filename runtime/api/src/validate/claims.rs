@@ -1,4 +1,4 @@
-//! Claims that are made for a pod: the template in an ephemeral volume.
+//! Validation of the claim template of an ephemeral volume.
 
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -37,7 +37,7 @@ pub(super) fn ephemeral(volume: &k8s::Volume, path: &Path, errors: &mut Errors) 
     data_sources(spec, &path, errors);
 }
 
-/// Only labels and annotations are taken over.
+/// Validates the template's metadata, in which only labels and annotations may be set.
 fn template_metadata(template: &ObjectMeta, path: &Path, errors: &mut Errors) {
     metadata::annotations(template.annotations.as_ref(), &path.child("annotations"), errors);
     metadata::labels(template.labels.as_ref(), &path.child("labels"), errors);

@@ -1,4 +1,4 @@
-//! Containers: what all kinds have in common, and what apps and init containers have of their own.
+//! Validation of containers: the common rules, and those specific to app and init containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +9,20 @@ use super::pod::{text, unique};
 use super::{env, ephemeral, lifecycle, mounts, names, probe, resources, restart_rules, security};
 use crate::gates::Gates;
 
-/// What the rules for a container ask of its pod.
+/// Pod-level context for validating a container.
 pub(super) struct Scope<'a> {
     pub(super) spec: &'a k8s::PodSpec,
-    /// The volumes that are sound, by name.
+    /// Valid volumes, by name.
     pub(super) volumes: &'a BTreeMap<&'a str, &'a k8s::Volume>,
     /// Names of `resourceClaims`.
     pub(super) claims: &'a BTreeSet<&'a str>,
-    /// The pod's grace, in seconds.
+    /// The pod's termination grace period in seconds.
     pub(super) grace: Option<i64>,
-    /// What is on.
+    /// Enabled feature gates.
     pub(super) gates: &'a Gates,
 }
 
-/// All containers of a pod.
+/// Validates all containers of a pod.
 pub(super) fn validate_all(scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     apps(scope, &path.child("containers"), errors);
     init(scope, &path.child("initContainers"), errors);
@@ -55,7 +55,8 @@ fn init(scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
         if !name.is_empty() || names.contains(&name) {
             unique(name, &mut names, &at.child("name"), errors);
         }
-        // They run one after the other, so each is checked on its own. (The index is upstream's.)
+        // Init containers run sequentially, so each is checked separately. The index in the error path matches
+        // upstream's.
         host_ports(std::slice::from_ref(container), path, errors);
         if container.restart_policy.as_deref() == Some("Always") {
             long_running(container, scope, &at, errors);
@@ -79,7 +80,7 @@ fn init(scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// Hooks and probes, which make sense for containers that stay.
+/// Validates the hooks and probes of an app container or a sidecar.
 fn long_running(container: &k8s::Container, scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     lifecycle::validate(container.lifecycle.as_ref(), scope, &path.child("lifecycle"), errors);
     probe::liveness(container.liveness_probe.as_ref(), &path.child("livenessProbe"), errors);
@@ -87,7 +88,7 @@ fn long_running(container: &k8s::Container, scope: &Scope<'_>, path: &Path, erro
     probe::startup(container.startup_probe.as_ref(), &path.child("startupProbe"), errors);
 }
 
-/// What holds for every container.
+/// Validates the fields common to all kinds of container.
 pub(super) fn common(container: &k8s::Container, scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     if container.name.is_empty() {
         errors.required(&path.child("name"), "");
@@ -114,7 +115,7 @@ pub(super) fn common(container: &k8s::Container, scope: &Scope<'_>, path: &Path,
     }
 }
 
-/// Of a container or an image volume.
+/// Validates the pull policy of a container or an image volume.
 pub(super) fn pull_policy(policy: Option<&str>, path: &Path, errors: &mut Errors) {
     errors.required_one_of(policy, path, &["Always", "IfNotPresent", "Never"]);
 }
@@ -146,7 +147,7 @@ pub(super) fn port_number(number: i32, path: &Path, errors: &mut Errors) {
     errors.in_range(i64::from(number), 1, 65535, path);
 }
 
-/// Two containers of a pod can't have the same port of the host.
+/// Checks that no host port is used twice.
 fn host_ports(containers: &[k8s::Container], path: &Path, errors: &mut Errors) {
     let mut known = BTreeSet::new();
     for (index, container) in containers.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Volumes of storage systems that Kubernetes names itself.
+//! Validation of the in-tree storage volume sources.
 
 use k8s_openapi::api::core::v1 as k8s;
 
@@ -24,7 +24,7 @@ pub(super) fn aws_disk(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
 }
 
 fn partition(number: Option<i32>, path: &Path, errors: &mut Errors) {
-    // 0 is the whole disk, though the rule does not say so.
+    // 0 selects the whole disk and is valid, although upstream's message omits it.
     let fits = (0..=255).contains(&number.unwrap_or_default());
     errors.invalid_if(!fits, &path.child("partition"), "must be between 1 and 255, inclusive");
 }
@@ -53,7 +53,7 @@ pub(super) fn iscsi(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// The three forms that names have in iSCSI.
+/// Validates an iSCSI name in `iqn`, `eui` or `naa` format.
 fn iscsi_name(name: &str, path: &Path, errors: &mut Errors) {
     let id = |text: &str, length| {
         let mut characters = text.chars();
@@ -70,7 +70,7 @@ fn iscsi_name(name: &str, path: &Path, errors: &mut Errors) {
     errors.invalid_if(!fits, path, "must be valid format");
 }
 
-/// `2001-04.com.example:target`.
+/// Returns whether `text` has the form `2001-04.com.example:target`.
 fn is_qualified_iscsi_name(text: &str) -> bool {
     let Some((date_and_authority, target)) = text.split_once(':') else { return false };
     let is_date = date_and_authority.bytes().take(8).enumerate().all(|(at, byte)| match at {
@@ -138,7 +138,7 @@ pub(super) fn quobyte(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
     errors.required_text(Some(&source.volume), &path.child("volume"), "");
 }
 
-/// `host:port`, `[host]:port`; either part may be empty.
+/// Returns whether `text` is `host:port` or `[host]:port`. Either part may be empty.
 fn is_host_and_port(text: &str) -> bool {
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => match rest.split_once("]:") {

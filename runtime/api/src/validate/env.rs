@@ -1,4 +1,4 @@
-//! Environment variables and where their values come from.
+//! Validation of environment variables and their sources.
 
 use husk_core::quantity::Quantity;
 use k8s_openapi::api::core::v1 as k8s;
@@ -9,7 +9,7 @@ use super::pod::text;
 use super::{names, paths};
 use crate::amount;
 
-/// Fields of a pod that its variables can show.
+/// Pod fields that an environment variable may reference.
 const FIELDS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
@@ -21,7 +21,7 @@ const FIELDS: [&str; 9] = [
     "status.podIP",
     "status.podIPs",
 ];
-/// Fields that a reference may name at all.
+/// All field paths that a `fieldRef` can name.
 const REFERABLE: [&str; 15] = [
     "metadata.annotations",
     "metadata.labels",
@@ -120,7 +120,8 @@ fn file_key(file: &k8s::FileKeySelector, path: &Path, errors: &mut Errors) {
     paths::no_backsteps(&file.path, &path.child("path"), errors);
 }
 
-/// The volume may be broken in other ways; the last of a name counts.
+/// Checks that the referenced volume is an `emptyDir`, even if it is otherwise invalid. Of duplicate names, the last is
+/// used.
 fn file_volume(file: &k8s::FileKeySelector, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     match spec.volumes.iter().flatten().rfind(|volume| volume.name == file.volume_name) {
         None => errors.not_found(path),
@@ -130,7 +131,8 @@ fn file_volume(file: &k8s::FileKeySelector, spec: &k8s::PodSpec, path: &Path, er
     }
 }
 
-/// Also for files of a downward API volume, which can show other `fields`.
+/// Validates a `fieldRef` against the allowed `fields`. Also used for downward API volumes, which allow different
+/// fields.
 pub(super) fn object_field(field: &k8s::ObjectFieldSelector, fields: &[&str], path: &Path, errors: &mut Errors) {
     let version = text(&field.api_version);
     if version.is_empty() {
@@ -155,19 +157,19 @@ pub(super) fn object_field(field: &k8s::ObjectFieldSelector, fields: &[&str], pa
     match subscripted {
         Some(("metadata.annotations", key)) => errors.invalid_all(path, names::qualified(&key.to_lowercase())),
         Some((_, key)) => errors.invalid_all(path, names::qualified(key)),
-        // The older name of the same field.
+        // `spec.host` is the legacy name of `spec.nodeName`.
         None if path_in_pod == "spec.host" => errors.one_of("spec.nodeName", &field_path, fields),
         None => errors.one_of(path_in_pod, &field_path, fields),
     }
 }
 
-/// `metadata.labels['key']` as its two parts.
+/// Splits `metadata.labels['key']` into the map path and the key.
 fn subscripted(path: &str) -> Option<(&str, &str)> {
     let (object, key) = path.strip_suffix("']")?.split_once("['")?;
     (!object.is_empty()).then_some((object, key))
 }
 
-/// Also for files of a downward API volume, which must name the container.
+/// Validates a `resourceFieldRef`. In a downward API volume it must name the container.
 pub(super) fn container_resource(
     selector: &k8s::ResourceFieldSelector,
     in_volume: bool,

@@ -1,4 +1,4 @@
-//! Ephemeral containers: like others, but without anything that would make the pod depend on them.
+//! Validation of ephemeral containers, which may not set fields that would make the pod depend on them.
 
 use std::collections::BTreeSet;
 

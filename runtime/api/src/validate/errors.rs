@@ -1,15 +1,15 @@
-//! What is wrong with an object, in the words of Kubernetes.
+//! Validation errors in the format of Kubernetes.
 
 use core::fmt;
 
-/// A field that breaks a rule.
+/// A validation error for one field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FieldError {
-    /// The field, as in `spec.containers[0].image`.
+    /// Field path, as in `spec.containers[0].image`.
     pub field: String,
-    /// What sort of rule it breaks.
+    /// Category of the error.
     pub kind: ErrorKind,
-    /// The rule; empty where the kind says all.
+    /// Description of the violated rule. Empty if the kind is sufficient.
     pub detail: String,
 }
 
@@ -20,7 +20,7 @@ impl fmt::Display for FieldError {
 }
 
 impl FieldError {
-    /// The error without the field.
+    /// Returns the message without the field path.
     pub fn message(&self) -> String {
         match self.detail.as_str() {
             "" => self.kind.label().into(),
@@ -29,20 +29,20 @@ impl FieldError {
     }
 }
 
-/// The sorts of rules.
+/// Category of a validation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ErrorKind {
-    /// Something named does not exist.
+    /// A referenced item does not exist.
     NotFound,
-    /// Something that must be there is not.
+    /// A required value is missing.
     Required,
-    /// Something stands there twice.
+    /// A value that must be unique is repeated.
     Duplicate,
     /// A malformed value.
     Invalid,
-    /// A value that is not one of a list.
+    /// A value that is not among the supported ones.
     NotSupported,
-    /// A value that must not be given here.
+    /// A value that is not allowed in this context.
     Forbidden,
     /// Too many bytes.
     TooLong,
@@ -51,7 +51,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// As in the `reason` of a status' cause, shortened.
+    /// Returns the short form of the `reason` of a `StatusCause`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotFound => "NotFound",
@@ -65,7 +65,7 @@ impl ErrorKind {
         }
     }
 
-    /// For people, as kubectl prints it.
+    /// Returns the human-readable label that kubectl prints.
     pub const fn label(self) -> &'static str {
         match self {
             Self::NotFound => "Not found",
@@ -89,23 +89,23 @@ impl Path {
         Self(root.into())
     }
 
-    /// A field of an object.
+    /// Returns the path of a child field.
     pub(super) fn child(&self, name: &str) -> Self {
         Self(format!("{}.{name}", self.0))
     }
 
-    /// An item of a list.
+    /// Returns the path of a list item.
     pub(super) fn index(&self, index: usize) -> Self {
         Self(format!("{}[{index}]", self.0))
     }
 
-    /// An entry of a map.
+    /// Returns the path of a map entry.
     pub(super) fn key(&self, key: &str) -> Self {
         Self(format!("{}[{key}]", self.0))
     }
 }
 
-/// What has been found so far.
+/// Accumulator for validation errors.
 #[derive(Debug, Default)]
 pub(super) struct Errors {
     list: Vec<FieldError>,
@@ -124,7 +124,7 @@ impl Errors {
         self.push(ErrorKind::Invalid, path, detail);
     }
 
-    /// One error per broken rule of a name.
+    /// Adds one `Invalid` error per detail.
     pub(super) fn invalid_all(&mut self, path: &Path, details: Vec<String>) {
         for detail in details {
             self.invalid(path, detail);
@@ -168,14 +168,14 @@ impl Errors {
         self.push(ErrorKind::NotSupported, path, format!("supported values: {}", quoted.join(", ")));
     }
 
-    /// A text that must be one of a list.
+    /// Checks that a string is one of `values`.
     pub(super) fn one_of(&mut self, value: &str, path: &Path, values: &[&str]) {
         if !values.contains(&value) {
             self.not_supported(path, values);
         }
     }
 
-    /// The same for a text that must be there.
+    /// Checks that a string is set and is one of `values`.
     pub(super) fn required_one_of(&mut self, value: Option<&str>, path: &Path, values: &[&str]) {
         match value.unwrap_or_default() {
             "" => self.required(path, ""),
@@ -183,31 +183,31 @@ impl Errors {
         }
     }
 
-    /// A text that must be there.
+    /// Checks that a string is set and not empty.
     pub(super) fn required_text(&mut self, value: Option<&str>, path: &Path, detail: &str) {
         if value.unwrap_or_default().is_empty() {
             self.required(path, detail);
         }
     }
 
-    /// A number that must lie in a range.
+    /// Checks that a number is within an inclusive range.
     pub(super) fn in_range(&mut self, value: i64, low: i64, high: i64, path: &Path) {
         if value < low || value > high {
             self.invalid(path, format!("must be between {low} and {high}, inclusive"));
         }
     }
 
-    /// A number that must not be negative.
+    /// Checks that a number is not negative.
     pub(super) fn not_negative(&mut self, value: i64, path: &Path) {
         self.invalid_if(value < 0, path, "must be greater than or equal to 0");
     }
 
-    /// How many there are.
+    /// Returns the number of errors.
     pub(super) fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// All, in the order of their fields.
+    /// Returns all errors, sorted by field path.
     pub(super) fn into_sorted(mut self) -> Vec<FieldError> {
         self.list.sort();
         self.list

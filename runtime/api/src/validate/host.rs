@@ -1,4 +1,4 @@
-//! What a pod shares with its host, and what it is called.
+//! Validation of host namespaces and hostnames.
 
 use k8s_openapi::api::core::v1 as k8s;
 
@@ -9,7 +9,7 @@ use crate::gates::{Gate, Gates};
 
 const MAX_HOSTNAME_OVERRIDE: usize = 64;
 
-/// On the host's network a port of the container is a port of the host.
+/// Checks that each `hostPort` equals its `containerPort` if the pod uses the host network.
 pub(super) fn host_network(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     if spec.host_network != Some(true) {
         return;
@@ -24,7 +24,7 @@ pub(super) fn host_network(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors
     }
 }
 
-/// With users of its own a pod can't share other things with its host.
+/// Checks that a pod with its own user namespace uses no host namespaces or block devices.
 pub(super) fn host_users(spec: &k8s::PodSpec, gates: &Gates, path: &Path, errors: &mut Errors) {
     if spec.host_users.unwrap_or(true) {
         return;

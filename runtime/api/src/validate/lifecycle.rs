@@ -7,7 +7,7 @@ use super::errors::{Errors, Path};
 use super::pod::text;
 use super::probe::Actions;
 
-/// Signals that a container on Linux can be stopped with, in the order that they are listed to people.
+/// Valid stop signals on Linux, in the order in which error messages list them.
 #[rustfmt::skip]
 const LINUX_SIGNALS: [&str; 65] = [
     "SIGABRT", "SIGALRM", "SIGBUS", "SIGCHLD", "SIGCLD", "SIGCONT", "SIGFPE", "SIGHUP", "SIGILL", "SIGINT", "SIGIO",
@@ -44,7 +44,7 @@ fn stop_signal(signal: &str, spec: &k8s::PodSpec, path: &Path, errors: &mut Erro
         None => errors.forbidden(path, "may not be set for containers with empty `spec.os.name`"),
         Some("windows") => errors.one_of(signal, path, &WINDOWS_SIGNALS),
         Some("linux") => errors.one_of(signal, path, &LINUX_SIGNALS),
-        // An unknown system is an error of its own.
+        // An unknown OS is reported separately.
         Some(_) => {}
     }
 }

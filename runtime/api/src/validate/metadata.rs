@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use super::errors::{Errors, Path};
 use super::names;
 
-/// Annotations are for small things.
+/// Maximum total size of an object's annotations.
 const MAX_ANNOTATION_BYTES: usize = 256 << 10;
-/// Of the name of who manages fields.
+/// Maximum length of a field manager name.
 const MAX_MANAGER_BYTES: usize = 128;
-/// Of the name of a subresource.
+/// Maximum length of a subresource name.
 const MAX_SUBRESOURCE_BYTES: usize = 256;
 const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
@@ -31,7 +31,7 @@ pub(super) fn validate(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) 
     finalizers(metadata, &path.child("finalizers"), errors);
 }
 
-/// What is looked at again in an update, on top of everything else.
+/// Validates the mutable metadata fields, which are checked again on update.
 pub(super) fn changeable(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
     labels(metadata.labels.as_ref(), &path.child("labels"), errors);
     annotations(metadata.annotations.as_ref(), &path.child("annotations"), errors);
@@ -41,7 +41,7 @@ pub(super) fn changeable(metadata: &ObjectMeta, path: &Path, errors: &mut Errors
     }
 }
 
-/// Labels, also of node selectors.
+/// Validates labels. Also used for node selectors.
 pub(super) fn labels(labels: Option<&BTreeMap<String, String>>, path: &Path, errors: &mut Errors) {
     for (key, value) in labels.into_iter().flatten() {
         errors.invalid_all(path, names::qualified(key));
@@ -87,7 +87,7 @@ fn owners(owners: &[OwnerReference], path: &Path, errors: &mut Errors) {
     }
 }
 
-/// Who wrote which fields. Nobody asks for it here, but what is stored must make sense.
+/// Validates a `managedFields` entry. Husk does not use these entries, but stores only valid ones.
 fn managed_fields(entry: &ManagedFieldsEntry, path: &Path, errors: &mut Errors) {
     let written = |text: &Option<String>| text.clone().unwrap_or_default();
     let operation = written(&entry.operation);
@@ -126,7 +126,7 @@ fn finalizers(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
     known_finalizers(metadata, path, errors);
 }
 
-/// Names without a domain are Kubernetes' own.
+/// Checks that each finalizer without a domain is a standard one.
 pub(super) fn known_finalizers(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
     for (index, finalizer) in metadata.finalizers.iter().flatten().enumerate() {
         let is_known = finalizer.contains('/') || STANDARD_FINALIZERS.contains(&finalizer.as_str());

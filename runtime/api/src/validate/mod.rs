@@ -1,7 +1,7 @@
-//! Validation: the rules of Kubernetes for pods, with its field paths and its words.
+//! The Kubernetes validation rules for pods, with upstream's field paths and messages.
 //!
-//! Every violation is reported, not only the first. The rules are for pods that have been defaulted
-//! ([`crate::default_pod`]); each concept has its file.
+//! Every violation is reported, not only the first. The rules expect a pod that has been defaulted
+//! ([`crate::default_pod`]).
 
 mod affinity;
 mod annotations;

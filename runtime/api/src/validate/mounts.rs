@@ -25,7 +25,7 @@ pub(super) fn volume_mounts(container: &k8s::Container, scope: &Scope<'_>, path:
         errors.invalid_if(names.contains(&*mount.name), &at.child("name"), "must not already exist in volumeDevices");
         let placed = places.contains(&*mount.mount_path);
         errors.invalid_if(placed, &at.child("mountPath"), "must not already exist as a path in volumeDevices");
-        // From here on upstream names the field without the index.
+        // For the following fields, upstream's error paths omit the index.
         let (sub_path, expression) = (text(&mount.sub_path), text(&mount.sub_path_expr));
         paths::descending(sub_path, &path.child("subPath"), errors);
         let both = !sub_path.is_empty() && !expression.is_empty();
@@ -36,7 +36,7 @@ pub(super) fn volume_mounts(container: &k8s::Container, scope: &Scope<'_>, path:
     }
 }
 
-/// The places, as upstream keeps them: by name, so that a later one of a name hides those before.
+/// Collects paths by volume name as upstream does, so that a later entry replaces earlier ones with the same name.
 fn last_of_names<'a>(places: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeSet<&'a str> {
     places.collect::<BTreeMap<_, _>>().into_values().collect()
 }

@@ -1,4 +1,4 @@
-//! The forms that names have: each function gives the rules that a name breaks.
+//! Validation of name formats. Each function returns the messages of the rules that a name violates.
 
 use core::net::IpAddr;
 
@@ -30,7 +30,7 @@ fn is_lower(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit()
 }
 
-/// Begins and ends with `edge`, with `edge` or one of `inner` between.
+/// Returns whether `text` starts and ends with an `edge` byte and otherwise contains only `edge` or `inner` bytes.
 fn is_word(text: &str, edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return false };
@@ -45,7 +45,7 @@ fn is_subdomain(text: &str) -> bool {
     text.split('.').all(is_label)
 }
 
-/// As in the name of a container.
+/// Validates an RFC 1123 label, such as a container name.
 pub(super) fn label(text: &str) -> Broken {
     let mut broken = longer_than(text, 63, "characters");
     if !is_label(text) {
@@ -54,7 +54,7 @@ pub(super) fn label(text: &str) -> Broken {
     broken
 }
 
-/// As in the name of a pod.
+/// Validates an RFC 1123 subdomain, such as a pod name.
 pub(super) fn subdomain(text: &str) -> Broken {
     let mut broken = longer_than(text, 253, "characters");
     if !is_subdomain(text) {
@@ -63,7 +63,7 @@ pub(super) fn subdomain(text: &str) -> Broken {
     broken
 }
 
-/// As in a DNS search path.
+/// Validates a subdomain that may contain underscores, as in a DNS search path.
 pub(super) fn subdomain_with_underscore(text: &str) -> Broken {
     let part = |part: &str| is_word(part.strip_prefix('_').unwrap_or(part), is_lower, b"-_");
     let mut broken = longer_than(text, 253, "characters");
@@ -73,7 +73,7 @@ pub(super) fn subdomain_with_underscore(text: &str) -> Broken {
     broken
 }
 
-/// As in the key of a label: a name with an optional domain before a slash.
+/// Validates a qualified name, such as a label key: a name with an optional domain prefix and slash.
 pub(super) fn qualified(text: &str) -> Broken {
     let mut broken = Broken::new();
     let parts: Vec<&str> = text.split('/').collect();
@@ -103,7 +103,7 @@ pub(super) fn qualified(text: &str) -> Broken {
     broken
 }
 
-/// The value of a label.
+/// Validates a label value.
 pub(super) fn label_value(text: &str) -> Broken {
     let mut broken = longer_than(text, 63, "bytes");
     if !text.is_empty() && !is_word(text, |byte| byte.is_ascii_alphanumeric(), b"-_.") {
@@ -112,7 +112,7 @@ pub(super) fn label_value(text: &str) -> Broken {
     broken
 }
 
-/// The name of an environment variable.
+/// Validates the name of an environment variable.
 pub(super) fn variable(text: &str) -> Broken {
     let fits = |c: char| matches!(c, ' '..='~') && c != '=';
     if text.is_empty() {
@@ -124,7 +124,7 @@ pub(super) fn variable(text: &str) -> Broken {
     }
 }
 
-/// A key of a ConfigMap or Secret.
+/// Validates a key of a ConfigMap or Secret.
 pub(super) fn config_key(text: &str) -> Broken {
     let mut broken = longer_than(text, 253, "characters");
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
@@ -140,13 +140,13 @@ pub(super) fn config_key(text: &str) -> Broken {
     broken
 }
 
-/// The name of an HTTP header.
+/// Validates the name of an HTTP header.
 pub(super) fn header(text: &str) -> Broken {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     if !text.is_empty() && text.bytes().all(fits) { Broken::new() } else { vec![HEADER.into()] }
 }
 
-/// The name of a port.
+/// Validates a port name.
 pub(super) fn port(text: &str) -> Broken {
     let mut broken = longer_than(text, 15, "characters");
     let rules = [
@@ -162,26 +162,26 @@ pub(super) fn port(text: &str) -> Broken {
     broken
 }
 
-/// The name of a kernel parameter, with dots or slashes.
+/// Returns whether `text` is a valid sysctl name, separated by dots or slashes.
 pub(super) fn is_sysctl(text: &str) -> bool {
     text.len() <= 253 && text.split(['.', '/']).all(|part| is_word(part, is_lower, b"-_"))
 }
 
-/// A name that something will be added to: a dash may end it.
+/// Validates a name prefix, which may end in a dash.
 pub(super) fn subdomain_prefix(text: &str) -> Broken {
-    // What is before the dash is not looked at, here as upstream.
+    // As upstream, the character before the dash is not checked.
     match text.strip_suffix('-').and_then(|start| start.char_indices().next_back()) {
         Some((last, _)) => subdomain(&format!("{}a", &text[..last])),
         None => subdomain(text),
     }
 }
 
-/// An IP address, as old fields take it.
+/// Validates an IP address in a legacy field.
 pub(super) fn ip(text: &str) -> Broken {
     let rule = match text.parse::<IpAddr>() {
         Ok(IpAddr::V6(address)) if address.to_ipv4_mapped().is_some() => "must not be an IPv4-mapped IPv6 address",
         Ok(_) => return Broken::new(),
-        // 010.0.0.1 was taken once, and meant different things to different programs.
+        // Leading zeros, as in 010.0.0.1, are ambiguous: some programs parse them as octal.
         Err(_) if without_leading_zeros(text).parse::<IpAddr>().is_ok() => "must not have leading 0s",
         Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
     };
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_take_what_they_should() {
+    fn formats_report_expected_violation_count() {
         type Form = fn(&str) -> Broken;
         let table: [(Form, &str, usize); 30] = [
             (label, "a-b", 0),

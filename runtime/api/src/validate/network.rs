@@ -1,4 +1,4 @@
-//! Name resolution.
+//! Validation of DNS settings and host aliases.
 
 use k8s_openapi::api::core::v1 as k8s;
 

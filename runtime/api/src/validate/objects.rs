@@ -1,4 +1,5 @@
-//! Objects other than pods: namespaces, nodes, ConfigMaps, Secrets, events, disruption budgets.
+//! Validation of objects other than pods: namespaces, nodes, ConfigMaps, Secrets, events, leases and disruption
+//! budgets.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +14,13 @@ use super::errors::{Errors, FieldError, Path};
 use super::{metadata, names, update};
 use crate::label_selector;
 
-/// All data of a ConfigMap or Secret together.
+/// Maximum total size of the data in a ConfigMap or Secret.
 const MAX_DATA_BYTES: usize = 1 << 20;
 const IMMUTABLE: &str = "field is immutable when `immutable` is set";
 
-/// What Kubernetes asks of an object of a kind.
+/// The Kubernetes validation rules for one object kind.
 pub trait ObjectRules: Sized {
-    /// Everything that keeps it from being created.
+    /// Returns the errors that prevent the object from being created.
     fn validate(&self) -> Vec<FieldError> {
         let mut errors = Errors::default();
         metadata_of(self.object_meta(), &mut errors);
@@ -27,7 +28,7 @@ pub trait ObjectRules: Sized {
         errors.into_sorted()
     }
 
-    /// Everything that keeps it from taking the place of `old`.
+    /// Returns the errors that prevent the object from replacing `old`.
     fn validate_update(&self, old: &Self) -> Vec<FieldError> {
         let mut errors = Errors::default();
         update::object_meta(old.object_meta(), self.object_meta(), &Path::new("metadata"), &mut errors);
@@ -36,20 +37,20 @@ pub trait ObjectRules: Sized {
         errors.into_sorted()
     }
 
-    /// Its metadata.
+    /// Returns the object's metadata.
     fn object_meta(&self) -> &ObjectMeta;
 
-    /// What is asked of it at all times, beyond its metadata.
+    /// Checks the kind-specific rules that apply both on creation and on update.
     fn rules(&self, _report: &mut Report<'_>) {}
 
-    /// What is asked of a change.
+    /// Checks the kind-specific rules that apply only on update.
     fn update_rules(&self, _old: &Self, _report: &mut Report<'_>) {}
 }
 
-/// Where broken rules are reported.
+/// Sink for validation errors.
 pub struct Report<'a>(&'a mut Errors);
 
-/// Objects without a namespace are as good as ones in some namespace: whether one is needed is asked by who knows the resource.
+/// Validates metadata without requiring a namespace. The caller, which knows the resource's scope, checks that.
 fn metadata_of(metadata: &ObjectMeta, errors: &mut Errors) {
     let mut metadata = metadata.clone();
     metadata.namespace.get_or_insert_with(|| crate::DEFAULT_NAMESPACE.into());
@@ -63,7 +64,7 @@ impl ObjectRules for k8s::Namespace {
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
         let name = self.metadata.name.as_deref().unwrap_or_default();
-        // What is no subdomain either was said already.
+        // A name that is not even a valid subdomain has already been reported.
         if !name.is_empty() && names::subdomain(name).is_empty() {
             errors.invalid_all(&Path::new("metadata.name"), names::label(name));
         }
@@ -174,7 +175,7 @@ impl ObjectRules for k8s::Event {
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
         let about = self.involved_object.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-        // Events about objects without a namespace stand in the default one.
+        // Events about cluster-scoped objects belong to the default namespace.
         let namespace = about.unwrap_or(crate::DEFAULT_NAMESPACE);
         let differs = self.metadata.namespace.as_deref().is_some_and(|own| own != namespace);
         errors.invalid_if(differs, &Path::new("involvedObject.namespace"), "does not match event.namespace");
@@ -232,7 +233,7 @@ fn share_rules(share: Option<&IntOrString>, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// What is empty is as good as not there.
+/// Compares two maps, treating an empty map as equal to an absent one.
 fn same<T: PartialEq>(a: &Option<BTreeMap<String, T>>, b: &Option<BTreeMap<String, T>>) -> bool {
     let full = |map: &Option<BTreeMap<String, T>>| map.as_ref().is_some_and(|map| !map.is_empty());
     if full(a) || full(b) { a == b } else { true }
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn an_immutable_config_map_keeps_its_data() {
+    fn immutable_config_map_rejects_changes() {
         let map = |rest| read::<k8s::ConfigMap>("ConfigMap", "v1", rest);
         let old = map(serde_json::json!({"immutable": true, "data": {"a": "1"}}));
         assert_eq!(told(&old.validate()), Vec::<String>::new());
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_has_what_its_type_says() {
+    fn secret_type_is_enforced() {
         let secret = |rest| read::<k8s::Secret>("Secret", "v1", rest);
         let tls = secret(serde_json::json!({"type": "kubernetes.io/tls", "data": {"tls.crt": ""}}));
         assert_eq!(told(&tls.validate()), ["data[tls.key]: Required value"]);
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_has_one_limit() {
+    fn budget_allows_only_one_valid_limit() {
         let budget = |spec| {
             read::<PodDisruptionBudget>("PodDisruptionBudget", "policy/v1", serde_json::json!({"spec": spec}))
                 .validate()
