@@ -1,39 +1,40 @@
-//! A library that a process is started with (`LD_PRELOAD`), so that a test can set its wall clock and give it another boot, without
-//! any rights and without anybody else noticing. `HUSK_TEST_WALL` names a file with the seconds that are added to the wall clock,
-//! `HUSK_TEST_BOOT` a file that is opened in place of the kernel's boot id.
+//! An `LD_PRELOAD` library with which a test can change the wall clock and boot ID of one process, without privileges
+//! and without affecting other processes. `HUSK_TEST_WALL` names a file that contains the wall clock offset in seconds.
+//! `HUSK_TEST_BOOT` names a file that is opened instead of the kernel's boot ID.
 
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::os::unix::ffi::OsStringExt;
 
 const BOOT_ID: &CStr = c"/proc/sys/kernel/random/boot_id";
 
-/// In place of the C library's.
+/// Overrides the C library's `clock_gettime`.
 ///
 /// # Safety
-/// As there.
+/// The requirements of the C library's function apply.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
-    // SAFETY: it is handed on as it came.
+    // SAFETY: the arguments are forwarded unchanged.
     let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
     if result == 0 && clock == libc::CLOCK_REALTIME {
-        // SAFETY: the kernel has just written it.
+        // SAFETY: the kernel has just written to `time`.
         unsafe { (*time).tv_sec += step() };
     }
     c_int::try_from(result).unwrap_or(-1)
 }
 
-/// In place of the C library's, which takes the mode only where it needs it: on the machines that this runs on the caller can't tell.
+/// Overrides the C library's `open64`. The original is variadic, but on the supported architectures a fixed `mode`
+/// parameter has the same calling convention.
 ///
 /// # Safety
-/// As there.
+/// The requirements of the C library's function apply.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: libc::mode_t) -> c_int {
-    // SAFETY: a path is a string.
+    // SAFETY: the caller passes a NUL-terminated path.
     let is_boot_id = unsafe { CStr::from_ptr(path) } == BOOT_ID;
     let other = std::env::var_os("HUSK_TEST_BOOT").filter(|_| is_boot_id);
     let other = other.and_then(|other| CString::new(other.into_vec()).ok());
     let path = other.as_ref().map_or(path, |other| other.as_ptr());
-    // SAFETY: it is handed on as it came, or with a path that lives until then.
+    // SAFETY: the arguments are forwarded unchanged, or with a replacement path that outlives the call.
     let result = unsafe { libc::syscall(libc::SYS_openat, libc::AT_FDCWD, path, flags, mode) };
     c_int::try_from(result).unwrap_or(-1)
 }

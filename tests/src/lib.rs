@@ -1,3 +1,3 @@
-//! Tests that judge Husk from outside: against what upstream Kubernetes answers, and through the binary.
+//! Black-box tests of Husk: comparisons with upstream Kubernetes' results, and tests of the binary.
 
 pub mod vectors;

@@ -4,7 +4,7 @@ use libfuzzer_sys::{fuzz_crossover, fuzz_mutator, fuzz_target, fuzzer_mutate};
 
 fuzz_target!(|text: &str| husk_fuzz::manifest(text));
 
-// Every other change keeps JSON what it is, so that also what lies behind the parser is reached.
+// Every second mutation preserves valid JSON, so that the code behind the parser is reached too.
 fuzz_mutator!(|data: &mut [u8], size: usize, max_size: usize, seed: u32| {
     match husk_fuzz::mutated(&data[..size], seed).filter(|text| seed.is_multiple_of(2) && text.len() <= max_size) {
         Some(text) => {

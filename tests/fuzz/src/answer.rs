@@ -1,8 +1,9 @@
-//! What the world answers to an order.
+//! Simulated driver responses to the core's actions.
 
 use husk_core::io::{Action, Input, Outcome, ProbeOutcome};
 
-/// An answer, a good or a bad one; none if the order has none or if a bad world doesn't give it.
+/// Returns the input that reports success (`well`) or failure of an action. Returns `None` if the action has no
+/// response, or if it fails by getting none.
 pub(crate) fn answer(order: Action, well: bool) -> Option<Input> {
     let message = || "as drawn".to_owned();
     Some(match order {

@@ -1,9 +1,10 @@
-//! The serial line of a microcontroller. The tests of boards send what is in this target's corpus to the firmware.
+//! Fuzzes the microcontroller serial protocol. The board tests also send this target's corpus to the firmware.
 
 use husk_mcu_wire::frame::{self, Frame, MAX_FRAME, Reader, VERSION};
 use husk_mcu_wire::message::{Request, Response};
 
-/// The bytes as noise, and then as the message of a frame: that arrives whatever was before it, and a request in it is sent as itself.
+/// Feeds the bytes to a reader as noise, then as the payload of a frame. The frame must be received despite the noise,
+/// and a request in it must round-trip.
 pub fn frames(bytes: &[u8]) {
     let (mut reader, mut line) = (Reader::default(), [0; MAX_FRAME]);
     for byte in bytes {
@@ -14,7 +15,7 @@ pub fn frames(bytes: &[u8]) {
     assert_eq!(arrived(&mut reader, sent), frame);
     let _ = frame.read::<Response<'_>>();
     if let Some(request) = frame.read::<Request<'_>>() {
-        let sent = frame::write(0, &request, &mut line).expect("no longer than it was");
+        let sent = frame::write(0, &request, &mut line).expect("a re-encoded request fits in a frame");
         assert_eq!(arrived(&mut reader, sent).read(), Some(request));
     }
 }

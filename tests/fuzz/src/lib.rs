@@ -1,7 +1,7 @@
-//! What the fuzz targets do with their bytes: each file of `fuzz_targets/` is one line that calls a function here.
+//! Bodies of the fuzz targets. Each file in `fuzz_targets/` is one line that calls a function of this crate.
 //!
-//! A target panics if something that must hold doesn't. The rest is found by libFuzzer itself: a panic, a loop without end
-//! (`-timeout`), memory without bound (`-rss_limit_mb`, `-malloc_limit_mb`).
+//! A target panics if an invariant is violated. libFuzzer itself detects other panics, infinite loops (`-timeout`) and
+//! unbounded memory use (`-rss_limit_mb`, `-malloc_limit_mb`).
 
 mod answer;
 mod frames;

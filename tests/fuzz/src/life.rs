@@ -1,24 +1,26 @@
-//! What happens in the life of a node that a fuzzer draws.
+//! Fuzzer-generated sequences of operations on a node.
 
 use arbitrary::{Arbitrary, Unstructured};
 
 use crate::shape::{Change, PodShape};
 
-/// Longer lives show nothing that shorter ones don't.
+/// Maximum length of a sequence. Longer sequences reveal nothing that shorter ones do not.
 const MOST_OPERATIONS: usize = 500;
 
-/// A life.
+/// A sequence of operations on one node.
 #[derive(Clone, Debug)]
 pub struct Life {
-    /// Updates are any specs, also those that validation would refuse: nothing is expected but that the node bears it.
+    /// Whether updates may be arbitrary specs, including ones that validation would reject. The node is then only
+    /// expected to survive them.
     pub(crate) wild: bool,
-    /// `terminated-pod-gc-threshold` is small.
+    /// Whether `terminated-pod-gc-threshold` is small.
     pub(crate) collects: bool,
     pub(crate) operations: Vec<Operation>,
 }
 
 impl<'a> Arbitrary<'a> for Life {
-    /// As many operations as there are bytes for: a derived one would end each list after one or two.
+    /// Generates operations until the input is exhausted. A derived implementation would end each list after one or two
+    /// elements.
     fn arbitrary(drawn: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
         let (wild, collects) = (drawn.ratio(1, 8)?, drawn.ratio(1, 4)?);
         let mut operations = Vec::new();
@@ -29,48 +31,48 @@ impl<'a> Arbitrary<'a> for Life {
     }
 }
 
-/// Something that happens. Numbers choose among what there is at that moment.
+/// One operation on the node. Numeric fields index into the pods, actions or instances that exist at that moment.
 #[derive(Clone, Debug, Arbitrary)]
 pub(crate) enum Operation {
-    /// A pod is created; if there is one already it is updated, or (`again`) another one with its name comes.
+    /// Creates a pod. An existing pod is updated or, with `again`, replaced by a new pod of the same name.
     Apply {
         pod: u8,
         again: bool,
         shape: PodShape,
     },
-    /// A pod is changed.
+    /// Updates a pod.
     Update {
         pod: u8,
         change: Change,
     },
-    /// An order is answered, well or badly.
+    /// Completes a pending action with success or failure.
     Answer {
         order: u8,
         well: bool,
     },
-    /// All open orders are answered, and those that follow.
+    /// Completes all pending actions and all actions that result from them.
     AnswerAll,
-    /// An order is answered as if it were of another attempt.
+    /// Responds to an action with a stale attempt number.
     Stale {
         order: u8,
         attempt: u8,
     },
-    /// An instance ends by itself.
+    /// An instance exits on its own.
     Exit {
         instance: u8,
         code: u8,
     },
-    /// It traps for want of memory.
+    /// An instance traps because it is out of memory.
     OutOfMemory {
         instance: u8,
     },
-    /// Time passes, but not beyond the next wake-up.
+    /// Advances time, but not past the next wake-up.
     Wait {
         millis: u16,
     },
-    /// Time passes to the next wake-up.
+    /// Advances time to the next wake-up.
     Wake,
-    /// Time passes, whatever is due.
+    /// Advances time regardless of pending wake-ups.
     Jump {
         seconds: u16,
     },
@@ -110,15 +112,15 @@ pub(crate) enum Operation {
     GroupGone {
         composite: bool,
     },
-    /// The agent ends, or the board, and goes on from what was persisted.
+    /// Restarts the agent or reboots the machine, then restores the persisted state.
     Interrupt {
         reboot: bool,
     },
-    /// Another node takes over; from now on it has to do what the first one does.
+    /// Hands the state over to a second node, which must then behave exactly like the first.
     HandOver,
 }
 
-/// What a node has and is.
+/// Generated capacity, taint and labels of a node.
 #[derive(Clone, Copy, Debug, Arbitrary)]
 pub(crate) struct NodeShape {
     pub(crate) limited: bool,

@@ -1,4 +1,4 @@
-//! Manifests: any text is read, or it is said what is wrong with it; what is valid runs.
+//! Fuzzes manifests. Any text must either decode or produce usable errors, and a valid pod must run.
 
 use std::fmt::Debug;
 
@@ -11,17 +11,17 @@ use jiff::Timestamp;
 use crate::answer::answer;
 
 const FILE: &str = "fuzz.yaml";
-/// Several times as much as any message needs.
+/// Limit on the length of a diagnostic, several times what any real one needs.
 const LONGEST_MESSAGE: usize = 20_000;
 
-/// Any text.
+/// Decodes, checks and runs arbitrary text as a manifest.
 pub fn manifest(text: &str) {
     let decoded = husk_api::decode(text, FILE);
     said(&decoded, text);
     let checked = husk_api::check(text, FILE);
     said(&checked, text);
     assert_eq!(checked.documents.len(), decoded.documents.len());
-    assert!(checked.errors.len() >= decoded.errors.len(), "a check says less than a reading");
+    assert!(checked.errors.len() >= decoded.errors.len(), "`check` reports fewer errors than `decode`");
     for document in &decoded.documents {
         object(document, checked.errors.is_empty());
     }
@@ -31,9 +31,9 @@ pub fn manifest(text: &str) {
     }
 }
 
-/// Every problem is one that a person can find: with its place and a message of one line.
+/// Checks that every diagnostic has a one-line message and, if it has a line number, one within the file.
 fn said(decoded: &Decoded, text: &str) {
-    // YAML ends a line by either of them.
+    // YAML treats both characters as line breaks.
     let lines = text.matches(['\n', '\r']).count() + 2;
     for problem in decoded.errors.iter().chain(&decoded.warnings) {
         assert!(!problem.message.is_empty() && !problem.message.contains('\n'), "{problem:?}");
@@ -50,7 +50,7 @@ fn object(document: &Document, valid: bool) {
     husk_api::default_pod(&mut pod);
     let once = pod.clone();
     husk_api::default_pod(&mut pod);
-    same(&once, &pod, "defaults of what has its defaults");
+    same(&once, &pod, "a pod defaulted twice");
     for gates in [Gates::default(), Gates::UPSTREAM] {
         let errors = husk_api::validate_pod_with(&pod, &gates);
         assert!(!valid || gates != Gates::default() || errors.is_empty(), "a checked pod has {errors:?}");
@@ -63,7 +63,7 @@ fn object(document: &Document, valid: bool) {
     let doors = [Subresource::None, Subresource::EphemeralContainers, Subresource::Resize];
     for door in doors {
         let errors = husk_api::validate_pod_update(&known, &known, door, &Gates::default());
-        assert!(!valid || door != Subresource::None || errors.is_empty(), "no change is refused: {errors:?}");
+        assert!(!valid || door != Subresource::None || errors.is_empty(), "no-op update rejected: {errors:?}");
     }
     look_at(&pod);
     if valid {
@@ -73,21 +73,21 @@ fn object(document: &Document, valid: bool) {
     }
 }
 
-/// An object keeps everything on its way through JSON.
+/// Checks that an object survives a JSON round trip.
 fn written_and_read_again(object: &Object) {
     let Object::Pod(pod) = object else { return };
-    let json = serde_json::to_value(pod).unwrap_or_else(|error| panic!("not written: {error}"));
+    let json = serde_json::to_value(pod).unwrap_or_else(|error| panic!("cannot serialize: {error}"));
     match husk_api::pod_from_json(&json) {
-        Ok(again) => same(&**pod, &again, "a pod that was written and read"),
-        Err(problem) => panic!("{json} is not read: {problem}"),
+        Ok(again) => same(&**pod, &again, "a pod after a JSON round trip"),
+        Err(problem) => panic!("cannot decode {json}: {problem}"),
     }
 }
 
 fn same<T: PartialEq + Debug>(before: &T, after: &T, what: &str) {
-    assert!(before == after, "{what} is another one: {before:?} {after:?}");
+    assert!(before == after, "{what} differs: {before:?} {after:?}");
 }
 
-/// What is computed from a pod, valid or not.
+/// Computes everything that is derived from a pod, whether or not the pod is valid.
 fn look_at(pod: &k8s::Pod) {
     let _ = husk_api::hostname(pod, "cluster.local");
     let _ = PodRow::of(pod, Timestamp::UNIX_EPOCH);
@@ -98,7 +98,7 @@ fn look_at(pod: &k8s::Pod) {
     }
 }
 
-/// A valid pod is taken by a node and its life begins and ends.
+/// Runs a valid pod on a node, deletes it and checks that it is removed.
 fn run(pod: &k8s::Pod) {
     let mut meta = husk_api::core_meta(pod);
     meta.uid = "u".into();
@@ -127,5 +127,5 @@ fn run(pod: &k8s::Pod) {
             node.advance(now);
         }
     }
-    assert!(gone, "a deleted pod is still there: {:?}", node.status(&uid));
+    assert!(gone, "deleted pod was not removed: {:?}", node.status(&uid));
 }

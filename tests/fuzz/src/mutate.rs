@@ -1,8 +1,8 @@
-//! Changes of JSON documents that leave them JSON: bytes changed at random are mostly no document any more.
+//! Structure-aware mutations of JSON documents. Random byte mutations rarely produce valid JSON.
 
 use serde_json::{Map, Value as Json};
 
-/// Values that mean something somewhere.
+/// String values that are meaningful in some field.
 const WORDS: &[&str] = &[
     "",
     "a",
@@ -81,7 +81,7 @@ const WORDS: &[&str] = &[
     "OrderedReady",
     "Parallel",
 ];
-/// Fields that are not in every document.
+/// Names of optional fields.
 const FIELDS: &[&str] = &[
     "restartPolicy",
     "restartPolicyRules",
@@ -161,7 +161,7 @@ const FIELDS: &[&str] = &[
     "action",
 ];
 
-/// A small generator of numbers: the mutation must follow from the seed alone.
+/// A small pseudo-random number generator. A mutation must depend on the seed alone.
 struct Drawn(u64);
 
 impl Drawn {
@@ -190,7 +190,7 @@ impl Drawn {
     }
 }
 
-/// The text with some changes, if it is JSON.
+/// Returns the text with a few mutations applied, or `None` if it is not JSON.
 pub fn mutated(text: &[u8], seed: u32) -> Option<Vec<u8>> {
     let mut json: Json = serde_json::from_slice(text).ok()?;
     let mut drawn = Drawn(seed.into());
@@ -203,7 +203,7 @@ pub fn mutated(text: &[u8], seed: u32) -> Option<Vec<u8>> {
     serde_json::to_vec(&json).ok()
 }
 
-/// The first text with something of the second at the same kind of place, if both are JSON.
+/// Returns the first document with some object members copied from the second, or `None` if either is not JSON.
 pub fn crossed(first: &[u8], second: &[u8], seed: u32) -> Option<Vec<u8>> {
     let mut first: Json = serde_json::from_slice(first).ok()?;
     let mut second: Json = serde_json::from_slice(second).ok()?;
@@ -248,7 +248,7 @@ fn change(place: &mut Json, other: Json, drawn: &mut Drawn) {
     }
 }
 
-/// How many values there are in one, itself counted.
+/// Returns the number of values in `json`, including itself.
 fn count(json: &Json) -> usize {
     1 + match json {
         Json::Array(items) => items.iter().map(count).sum(),
@@ -257,7 +257,7 @@ fn count(json: &Json) -> usize {
     }
 }
 
-/// One of them.
+/// Returns the `n`th value in pre-order.
 fn nth(json: &mut Json, n: usize) -> &mut Json {
     if n == 0 {
         return json;
@@ -275,5 +275,5 @@ fn nth(json: &mut Json, n: usize) -> &mut Json {
         }
         left -= size;
     }
-    unreachable!("there are as many as were counted")
+    unreachable!("`n` is less than `count(json)`")
 }

@@ -1,4 +1,4 @@
-//! Operations on a node: whatever happens in whatever order, what is promised of a pod's life holds.
+//! Fuzzes operations on a node. The pod lifecycle invariants must hold for any operations in any order.
 
 mod check;
 mod world;
@@ -6,7 +6,7 @@ mod world;
 use crate::life::Life;
 use world::World;
 
-/// Plays a life to its end.
+/// Performs all operations, then deletes all pods and checks that nothing remains.
 pub fn operations(life: Life) {
     let mut world = World::new(life.wild, life.collects);
     for operation in life.operations {
@@ -15,7 +15,7 @@ pub fn operations(life: Life) {
     world.finish();
 }
 
-/// The records of a life's pods, as they are before it ends.
+/// Performs all operations and returns the persisted pod records, without deleting the pods.
 pub(crate) fn records(life: Life) -> Vec<Vec<u8>> {
     let mut world = World::new(life.wild, life.collects);
     for operation in life.operations {

@@ -1,8 +1,8 @@
-//! Quantities: any text is an error or an amount that is printed and read again without loss.
+//! Fuzzes quantities. Any text must either be rejected or parse to a quantity that round-trips without loss.
 
 use husk_core::quantity::Quantity;
 
-/// Two quantities, separated by a line break; without one it is the same twice.
+/// Checks two quantities separated by a newline. Without a newline, the text is used for both.
 pub fn quantity(text: &str) {
     let (first, second) = text.split_once('\n').unwrap_or((text, text));
     let (Some(first), Some(second)) = (read(first), read(second)) else { return };
@@ -29,11 +29,11 @@ fn read(text: &str) -> Option<Quantity> {
     let quantity = Quantity::parse(text).ok()?;
     let printed = shown(&quantity);
     let again = Quantity::parse(&printed).unwrap_or_else(|error| panic!("{text:?} is printed as {printed:?}: {error}"));
-    assert_eq!(again.to_string(), printed, "what was printed is printed differently");
+    assert_eq!(again.to_string(), printed, "formatting is not stable across a round trip");
     Some(quantity)
 }
 
-/// Everything that looks at a quantity; its printed form.
+/// Exercises every accessor of a quantity and returns its formatted form.
 fn shown(quantity: &Quantity) -> String {
     let (whole, milli) = (quantity.value(), quantity.milli_value());
     if !quantity.is_negative() {
@@ -41,7 +41,7 @@ fn shown(quantity: &Quantity) -> String {
     }
     assert_eq!(quantity.is_zero(), quantity.signum() == 0);
     let printed = quantity.to_string();
-    // Zeros in front stay as they were typed.
+    // Leading zeros of the input are preserved.
     assert!(printed.trim_start_matches(['+', '-', '0']).len() < 64, "{printed}");
     if let Ok(again) = Quantity::parse(&printed) {
         assert_eq!(&again, quantity, "printed as {printed}");

@@ -1,4 +1,4 @@
-//! Persisted records: any bytes are an error or the record of a pod that a node can go on with.
+//! Fuzzes persisted records. Any bytes must either be rejected or decode to a pod record that a node can restore.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use husk_core::time::Instant;
 use crate::answer::answer;
 use crate::life::Life;
 
-/// Says that a record's own bytes follow.
+/// Marker for an input whose remaining bytes are a raw record.
 const RAW: u8 = 0xff;
-/// Lives that records are taken from.
+/// Number of operation sequences that supply the base records.
 const LIVES: u32 = 24;
-/// More orders than this at one instant are orders without end.
+/// Number of actions at one instant above which the node is assumed to loop forever.
 const MOST_ORDERS: usize = 10_000;
 
-/// Three bytes that choose what happened, how the world answers, and a record of a node's life; then changes of that record. Or the
-/// bytes of a record, if the third byte is [`RAW`].
+/// Decodes and restores a record. The first three bytes select the interruption, the driver's responses and a base
+/// record; the rest are mutations of that record. If the third byte is [`RAW`], the rest is the record itself.
 pub fn record(bytes: &[u8]) {
     let [choice, answers, base, rest @ ..] = bytes else { return };
     let changed = match *base {
@@ -38,14 +38,15 @@ pub fn record(bytes: &[u8]) {
         }
     };
     let written = record.to_bytes();
-    let again = PodRecord::from_bytes(&written).unwrap_or_else(|error| panic!("not read again: {error}"));
-    assert_eq!(again.to_bytes(), written, "written differently when read again");
+    let again = PodRecord::from_bytes(&written).unwrap_or_else(|error| panic!("round trip failed: {error}"));
+    assert_eq!(again.to_bytes(), written, "encoding is not stable across a round trip");
     let after = [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot][usize::from(choice % 3)];
     let now = if choice & 0x80 == 0 { record.saved_at() } else { Instant::from_secs(1_000) };
     live_on(record, now, after, *answers);
 }
 
-/// Records from lives that are the same each time. They are made and not stored, so that they are always of this version.
+/// Returns records from fixed operation sequences. They are generated instead of stored, so that they always have the
+/// current format version.
 fn bases() -> &'static [Vec<u8>] {
     static BASES: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     BASES.get_or_init(|| {
@@ -58,10 +59,10 @@ fn bases() -> &'static [Vec<u8>] {
     })
 }
 
-/// Where, what, and two bytes for it.
+/// Applies one four-byte mutation: a position, a kind and two parameter bytes.
 fn changed(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
     let [at, what, low, value] = *change else { return bytes };
-    // The version stays, or nothing of the rest would be read.
+    // Keep the version byte, or the rest would not be decoded.
     let at = 1 + (usize::from(at) << 3 | usize::from(low & 7)) % bytes.len().max(2);
     if at >= bytes.len() {
         return bytes;
@@ -77,14 +78,14 @@ fn changed(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Gives a node the answers that it wants, and lets time pass, for a while; then the pod is deleted.
+/// Restores the record, completes the node's actions and advances time for a while, then deletes the pod.
 fn live_on(record: PodRecord, mut now: Instant, after: Interruption, answers: u8) {
     let uid = record.uid().clone();
     let mut node = Node::default();
     node.handle(now, Input::Restored { record: Box::new(record), after });
     for step in 0..40_u32 {
         for order in orders(&mut node) {
-            // An answer that nobody waits for changes nothing; it must do no harm either.
+            // An unexpected response changes nothing and must be harmless.
             let well = answers.rotate_left(step) & 1 == 0;
             if let Some(input) = answer(order, well) {
                 node.handle(now, input);
@@ -100,7 +101,7 @@ fn live_on(record: PodRecord, mut now: Instant, after: Interruption, answers: u8
         }
         orders(&mut node);
         if let Some(wake) = node.next_wake() {
-            assert!(wake > now, "something is due and isn't done");
+            assert!(wake > now, "a due timer was not processed");
             now = wake.min(now + Duration::from_secs(1_000));
             node.advance(now);
         }
@@ -109,14 +110,14 @@ fn live_on(record: PodRecord, mut now: Instant, after: Interruption, answers: u8
 
 fn orders(node: &mut Node) -> Vec<Action> {
     let orders: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(MOST_ORDERS).collect();
-    assert!(orders.len() < MOST_ORDERS, "orders without end");
+    assert!(orders.len() < MOST_ORDERS, "endless stream of actions");
     orders
 }
 
 fn look_at(node: &Node, uid: &PodUid) {
     if let Some(record) = node.record(uid) {
         let bytes = record.to_bytes();
-        let read = PodRecord::from_bytes(&bytes).unwrap_or_else(|error| panic!("its own record: {error}"));
+        let read = PodRecord::from_bytes(&bytes).unwrap_or_else(|error| panic!("invalid record: {error}"));
         assert_eq!(read.to_bytes(), bytes);
     }
     if let Some(status) = node.status(uid) {

@@ -1,4 +1,5 @@
-//! Scenario files: any text is an error that says where, or a scenario that is written and read without loss and can be played.
+//! Fuzzes scenario files. Any text must either produce an error with a location, or parse to a scenario that
+//! round-trips without loss and can be simulated.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -6,16 +7,16 @@ use std::time::Duration;
 use husk_core::{Action, Input, Instant, Node};
 use husk_sim::{Scenario, Subject, Watch};
 
-/// The pods of the scenarios that are shown to people, so that those are seeds.
+/// Manifests of the example scenarios, so that those scenarios work as seeds.
 const MANIFESTS: [&str; 2] = [
     include_str!("../../../examples/pods/day-in-the-life.yaml"),
     include_str!("../../../examples/pods/crash-loop.yaml"),
 ];
 const UNTIL: Duration = Duration::from_secs(600);
-/// The largest scenario that is played; larger ones are only read.
+/// Size in bytes of the largest scenario that is simulated. Larger ones are only parsed.
 const LONGEST: usize = 4096;
 
-/// Any text.
+/// Parses and simulates arbitrary text as a scenario.
 pub fn scenario(text: &str) {
     let pods = pods();
     let scenario = match Scenario::parse(text, pods) {
@@ -28,12 +29,12 @@ pub fn scenario(text: &str) {
     let written = scenario.to_yaml();
     match Scenario::parse(&written, pods) {
         Ok(again) => assert_eq!(again, scenario, "written as {written}"),
-        Err(error) => panic!("written as {written} and not read: {error:#}"),
+        Err(error) => panic!("cannot parse the serialized scenario {written}: {error:#}"),
     }
     if text.len() <= LONGEST
         && let Err(error) = husk_sim::play(pods, &scenario, UNTIL, &mut Nobody)
     {
-        panic!("not played: {error:#}");
+        panic!("simulation failed: {error:#}");
     }
 }
 
@@ -50,7 +51,7 @@ fn pods() -> &'static [Subject] {
     })
 }
 
-/// Looks on without an interest.
+/// An observer that ignores everything.
 struct Nobody;
 
 impl Watch for Nobody {

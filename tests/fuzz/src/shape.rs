@@ -1,4 +1,4 @@
-//! Pods that a fuzzer draws: all fields within what validation lets through.
+//! Fuzzer-generated pods. Every field stays within what validation accepts.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use husk_core::spec::{
     RestartAction, RestartPolicy, RestartRule,
 };
 
-/// The longest grace of anything.
+/// Maximum of every generated grace period.
 pub(crate) const MOST_GRACE_SECONDS: u8 = 60;
-/// The most containers of one list.
+/// Maximum number of containers in one list.
 const MOST_CONTAINERS: usize = 3;
 
-/// A pod.
+/// Parameters of a generated pod.
 #[derive(Clone, Debug, Arbitrary)]
 pub(crate) struct PodShape {
     policy: Policy,
@@ -98,20 +98,20 @@ pub(crate) struct AmountsShape {
     limited: bool,
 }
 
-/// A change of a pod that may be made.
+/// A permitted pod update.
 #[derive(Clone, Debug, Arbitrary)]
 pub(crate) enum Change {
-    /// Other resources of a container.
+    /// Changes a container's resources.
     Resize(u8, AmountsShape),
-    /// Another image.
+    /// Changes a container's image.
     Image(u8),
-    /// An ephemeral container more.
+    /// Adds an ephemeral container.
     Debug,
-    /// Another deadline.
+    /// Sets or lowers `activeDeadlineSeconds`.
     Deadline(u8),
-    /// No scheduling gates any more.
+    /// Removes all scheduling gates.
     Ungate,
-    /// Nothing.
+    /// Changes nothing.
     Same,
 }
 
@@ -185,11 +185,11 @@ impl PodShape {
 
 impl ContainerShape {
     fn spec(&self, name: String, init: bool) -> ContainerSpec {
-        // Only Always makes sense for an init container without rules.
+        // For an init container without rules, only `Always` is meaningful.
         let policy = self.policy.filter(|policy| !init || matches!(policy, Policy::Always) || !self.rules.is_empty());
         let is_sidecar = init && matches!(policy, Some(Policy::Always));
         let lives_on = !init || is_sidecar;
-        // Rules need a policy of the container's own, and sidecars have none.
+        // Rules require a container-level restart policy and are not allowed on sidecars.
         let rules = self.rules.iter().take(2).filter(|_| policy.is_some() && !is_sidecar);
         let [liveness, readiness, startup] =
             self.probes.map(|probe| probe.filter(|_| lives_on).map(|probe| (probe, probe.spec())));
@@ -234,7 +234,7 @@ impl Change {
                 spec.ephemeral_containers.push(ephemeral(spec.ephemeral_containers.len()));
             }
             Self::Deadline(seconds) => {
-                // It may be set, and lowered.
+                // The deadline may only be set or lowered.
                 let seconds = i64::from(*seconds) + 1;
                 let least = spec.active_deadline_seconds.map_or(seconds, |before| before.min(seconds));
                 spec.active_deadline_seconds = Some(least);
@@ -249,7 +249,7 @@ fn ephemeral(n: usize) -> ContainerSpec {
     ContainerSpec { name: format!("e{n}"), image: "i".into(), hash: 1, ..ContainerSpec::default() }
 }
 
-/// At least a second: a pod's own grace of 0 counts as 1.
+/// Maps a byte to a grace period of at least one second, because a grace period of 0 in a pod spec counts as 1.
 pub(crate) fn grace(drawn: u8) -> i64 {
     i64::from(drawn % MOST_GRACE_SECONDS) + 1
 }

@@ -1,5 +1,5 @@
-//! The small languages: selectors, field selectors, budgets, `$(NAME)`, environment files. Any text is an error or means something, and
-//! what is printed again means the same.
+//! Fuzzes the small parsers: label selectors, field selectors, disruption budgets, `$(NAME)` expansion and environment
+//! files. Any text must either be rejected or parse to a value that keeps its meaning when formatted and parsed again.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use husk_core::field_selector::FieldSelector;
 use husk_core::pdb::Share;
 use husk_core::selector::{Labels, Selector};
 
-/// Any text.
+/// Passes arbitrary text to every parser.
 pub fn words(text: &str) {
     selector(text);
     field_selector(text);

@@ -1,4 +1,4 @@
-//! `vectors [--dir DIR] [--show N] [--pack] [FAMILY…]`: asks Husk's decisions what upstream's were asked.
+//! `vectors [--dir DIR] [--show N] [--pack] [FAMILY…]`: runs upstream's test vectors against Husk.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,16 +7,16 @@ use anyhow::{Context, ensure};
 use clap::Parser;
 use husk_tests::vectors::{Exclusions, FAMILIES, Source, pack, run};
 
-/// Compare Husk's decisions with what upstream Kubernetes answers.
+/// Compare Husk's results with test vectors recorded from upstream Kubernetes.
 #[derive(Parser)]
 struct Options {
     /// Read FAMILY.json (JSON Lines) from this directory instead of the packed copy.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// How many differences to print per family.
+    /// Number of differences to print per family.
     #[arg(long, default_value_t = 3)]
     show: usize,
-    /// Renew the packed copy from --dir first.
+    /// Regenerate the packed copy from --dir first.
     #[arg(long, requires = "dir")]
     pack: bool,
     /// Families to run; all if none is given.
@@ -26,12 +26,12 @@ struct Options {
 fn main() -> anyhow::Result<ExitCode> {
     let options = Options::parse();
     let unknown = options.families.iter().find(|name| !FAMILIES.iter().any(|(family, _)| family == name));
-    ensure!(unknown.is_none(), "no family {}: known are {}", unknown.map_or("", |name| name), known());
+    ensure!(unknown.is_none(), "unknown family {}; expected one of {}", unknown.map_or("", |name| name), known());
     let source = options.dir.clone().map_or(Source::Packed, Source::Directory);
     let exclusions = Exclusions::load()?;
     let wanted = |family: &str| options.families.is_empty() || options.families.iter().any(|name| name == family);
 
-    // A panic is one failed case here; its trace would bury the table.
+    // A panic counts as one failed case. Its backtrace would drown out the table.
     std::panic::set_hook(Box::new(|_| {}));
     println!("{:<20}{:>8}{:>8}{:>10}", "family", "passed", "failed", "excluded");
     let mut total = [0; 3];

@@ -1,4 +1,4 @@
-//! Families `restart_actions`, `restart_all_trigger` and `resize_actions`: what a look at a pod says has to be done.
+//! Families `restart_actions`, `restart_all_trigger` and `resize_actions`: the actions that one pod sync computes.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::objects::{self, flag, list};
 
-/// Answers `restart_actions`.
+/// Evaluates a `restart_actions` case.
 pub(super) fn answer(input: &Value) -> Value {
     let spec = objects::pod_spec(&input["spec"]);
     let runtime = runtime(input);
@@ -34,7 +34,7 @@ pub(super) fn answer(input: &Value) -> Value {
     })
 }
 
-/// Answers `restart_all_trigger`.
+/// Evaluates a `restart_all_trigger` case.
 pub(super) fn answer_trigger(input: &Value) -> Value {
     let spec = objects::pod_spec(&input["spec"]);
     let runtime = runtime(input);
@@ -45,7 +45,7 @@ pub(super) fn answer_trigger(input: &Value) -> Value {
     })
 }
 
-/// Answers `resize_actions`.
+/// Evaluates a `resize_actions` case.
 pub(super) fn answer_resize(input: &Value) -> Value {
     let spec = objects::pod_spec(&input["spec"]);
     let mut runtime = runtime(input);
@@ -70,13 +70,14 @@ pub(super) fn answer_resize(input: &Value) -> Value {
     })
 }
 
-/// Resources as the product reads them: those of a container.
+/// Converts resources the way Husk converts those of a container.
 fn resources_of(resources: &Value) -> Resources {
     let mut spec = objects::pod_spec(&json!({"containers": [{"name": "a", "resources": resources}]}));
     spec.containers.pop().unwrap_or_default().resources
 }
 
-/// Upstream never asks about a pod that is being deleted: who else would start then doesn't matter.
+/// Removes the init and ephemeral containers to start if the pod is being deleted. Upstream never computes actions for
+/// such a pod, so they are irrelevant.
 pub(super) fn ignore(input: &Value, out: &mut Value) {
     if let (true, Some(out)) = (flag(&input["deleting"]), out.as_object_mut()) {
         out.remove("initContainersToStart");

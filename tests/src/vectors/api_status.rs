@@ -1,4 +1,4 @@
-//! Family `api_status`: the whole status from the runtime's view.
+//! Family `api_status`: the complete pod status, generated from the runtime status.
 
 use husk_core::api_status::{StartFailure, StatusInput, generate};
 use husk_core::runtime::{Instance, RuntimeStatus, Sandbox, Verdict, Verdicts};
@@ -45,7 +45,7 @@ fn instance(instance: &Value, results: &Value) -> Instance {
     };
     Instance {
         verdicts: Verdicts { liveness: None, readiness: verdict("readiness"), startup: verdict("startup") },
-        // What the cases' runtime is called.
+        // The container runtime in the test vectors is named `t`.
         id: format!("t://{id}"),
         ..objects::instance(instance)
     }

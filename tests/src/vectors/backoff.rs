@@ -1,4 +1,4 @@
-//! Family `backoff`: when may a container start again?
+//! Family `backoff`: the delay before a container may restart.
 
 use husk_core::Instant;
 use husk_core::backoff::{Backoff, BackoffConfig, message};
@@ -14,7 +14,8 @@ pub(super) fn answer(input: &Value) -> Value {
     }
 }
 
-/// The container starts, runs so long, and is restarted as early as it may.
+/// Returns the back-off delay after each run, for a container that runs for the given durations and restarts as early
+/// as allowed.
 fn delays(runs: &Value, config: &BackoffConfig) -> Vec<u64> {
     let (mut backoff, mut now) = (Backoff::default(), 0);
     let mut delays = Vec::new();

@@ -1,4 +1,4 @@
-//! Where cases come from: a directory of JSON Lines, or the packed copy in this package.
+//! Sources of test cases: a directory of JSON Lines files, or the packed copy in this package.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
@@ -9,20 +9,20 @@ use flate2::{Compression, GzBuilder};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// One question and upstream's answer.
+/// One input and upstream's output for it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Case {
-    /// Unique in its family.
+    /// Identifier that is unique within the family.
     pub id: String,
-    /// The question.
+    /// Input to the function under test.
     #[serde(rename = "in", default)]
     pub input: Value,
-    /// The answer.
+    /// Upstream's output.
     #[serde(default)]
     pub out: Value,
 }
 
-/// A place to read cases from.
+/// Location from which cases are read.
 #[derive(Clone, Debug)]
 pub enum Source {
     /// `tests/vectors/*.json.gz`.
@@ -32,16 +32,17 @@ pub enum Source {
 }
 
 impl Source {
-    /// All cases of a family.
+    /// Returns all cases of a family.
     ///
     /// # Errors
-    /// If the file is not there or not readable as cases; the message names it.
+    /// Fails if the file is missing or malformed. The error names the file.
     pub fn cases(&self, family: &str) -> anyhow::Result<Vec<Case>> {
         let path = match self {
             Self::Packed => packed(family),
             Self::Directory(dir) => dir.join(format!("{family}.json")),
         };
-        let file = File::open(&path).with_context(|| format!("no cases of family {family}: {}", path.display()))?;
+        let file = File::open(&path)
+            .with_context(|| format!("cannot open the cases of family {family}: {}", path.display()))?;
         let text: Box<dyn Read> = match self {
             Self::Packed => Box::new(flate2::read::GzDecoder::new(file)),
             Self::Directory(_) => Box::new(file),
@@ -55,10 +56,10 @@ impl Source {
     }
 }
 
-/// Copies a family from a directory into this package, compressed. The same cases give the same bytes.
+/// Copies a family from a directory into this package and compresses it. The output is deterministic.
 ///
 /// # Errors
-/// If the family can't be read or the copy not be written.
+/// Fails if the family cannot be read or the copy cannot be written.
 pub fn pack(family: &str, dir: &Path) -> anyhow::Result<()> {
     let path = dir.join(format!("{family}.json"));
     let text = fs::read(&path).with_context(|| path.display().to_string())?;
@@ -69,7 +70,7 @@ pub fn pack(family: &str, dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The folder of the packed copies.
+/// Returns the directory of the packed copies.
 pub(super) fn packed_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("vectors")
 }

@@ -1,4 +1,4 @@
-//! Family `conditions`: the conditions that the node sets, each on its own.
+//! Family `conditions`: the pod conditions that the node sets, each computed separately.
 
 use husk_core::conditions::{self, ConditionInput};
 use husk_core::runtime::{RuntimeStatus, Sandbox};

@@ -1,4 +1,4 @@
-//! Families `container_env`, `env_file`, `service_env` and `downward_api`: what a container's environment says.
+//! Families `container_env`, `env_file`, `service_env` and `downward_api`: a container's environment variables.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::objects::{list, quantity, text};
 
-/// The pod p in d, its ConfigMaps and its Secret: the same in all cases.
+/// Evaluates a `container_env` case. All cases use pod `p` in namespace `d`, with the same ConfigMaps and Secret.
 pub(super) fn answer(input: &Value) -> Value {
     let pod: k8s::Pod = read(json!({
         "apiVersion": "v1",
@@ -122,5 +122,5 @@ fn service(written: &Value, ports: &Value) -> k8s::Service {
 }
 
 fn read<T: DeserializeOwned>(json: Value) -> T {
-    serde_json::from_value(json).expect("an object of the case")
+    serde_json::from_value(json).expect("the case has a valid object")
 }

@@ -1,4 +1,4 @@
-//! Family `defaults`: what is filled in where an object says nothing.
+//! Family `defaults`: the default values of unset fields.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Family `deletion`: what does a request to delete a pod do?
+//! Family `deletion`: the effect of a request to delete a pod.
 
 use husk_core::Instant;
 use husk_core::deletion::{Deletion, Target, Verdict, decide};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::objects::{flag, phase, seconds};
 
-/// Late enough that everything that happened before is after the epoch.
+/// Current time, large enough that all earlier events in a case fall after the epoch.
 const NOW_SECONDS: u64 = 10_000;
 
 pub(super) fn answer(input: &Value) -> Value {

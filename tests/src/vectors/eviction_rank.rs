@@ -1,4 +1,4 @@
-//! Family `eviction_rank`: who has to go first?
+//! Family `eviction_rank`: the order in which pods are evicted.
 
 use husk_core::eviction::{Candidate, Pressure, rank_in_groups};
 use husk_core::quantity::{Notation, Quantity};

@@ -1,4 +1,5 @@
-//! Cases that Husk answers otherwise than upstream, each with its reason: `tests/vectors/exclusions.txt`.
+//! Cases in which Husk deliberately differs from upstream. `tests/vectors/exclusions.txt` lists them with their
+//! reasons.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,15 +8,15 @@ use anyhow::{Context, ensure};
 
 use super::cases::packed_dir;
 
-/// Family → case → reason.
+/// Reasons for exclusion, by family and case ID.
 #[derive(Clone, Debug, Default)]
 pub struct Exclusions(BTreeMap<String, BTreeMap<String, String>>);
 
 impl Exclusions {
-    /// Reads the file: one `family id reason` a line; `#` begins a comment.
+    /// Reads the file, which has one `family id reason` entry per line. `#` starts a comment.
     ///
     /// # Errors
-    /// If it is not readable, or a line lacks its reason.
+    /// Fails if the file cannot be read or a line has no reason.
     pub fn load() -> anyhow::Result<Self> {
         let path = packed_dir().join("exclusions.txt");
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -23,14 +24,14 @@ impl Exclusions {
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let mut words = line.splitn(3, ' ');
             let (family, id, reason) = (words.next(), words.next(), words.next());
-            ensure!(reason.is_some(), "{}: an exclusion is `family id reason`, not `{line}`", path.display());
+            ensure!(reason.is_some(), "{}: expected `family id reason`, found `{line}`", path.display());
             let of_family = all.0.entry(family.unwrap_or_default().to_owned()).or_default();
             of_family.insert(id.unwrap_or_default().to_owned(), reason.unwrap_or_default().to_owned());
         }
         Ok(all)
     }
 
-    /// Why a case is excluded, if it is.
+    /// Returns the reason why a case is excluded, if it is.
     pub fn reason(&self, family: &str, id: &str) -> Option<&str> {
         self.0.get(family)?.get(id).map(String::as_str)
     }

@@ -1,4 +1,4 @@
-//! Families `kill_grace` and `effective_grace`: how long may something take to stop?
+//! Families `kill_grace` and `effective_grace`: the termination grace periods of containers and pods.
 
 use husk_core::grace::{container_grace_seconds, pod_grace, stop_timeout_seconds};
 use husk_core::runtime::StopReason;

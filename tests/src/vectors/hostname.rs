@@ -1,4 +1,4 @@
-//! Family `hostname`: the name of a pod on its network.
+//! Family `hostname`: a pod's hostname and domain.
 
 use husk_api::{hostname, k8s};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ pub(super) fn answer(input: &Value) -> Value {
             "hostnameOverride": input["hostnameOverride"],
         },
     }))
-    .expect("a pod of the case");
+    .expect("the case has a valid pod");
     match hostname(&pod, "cluster.local") {
         Ok(hostname) => json!({"hostname": hostname.name, "domain": hostname.domain}),
         Err(_) => json!({"error": true}),

@@ -1,7 +1,8 @@
-//! Judged from outside: the same questions that upstream's own functions were asked, put to the functions that Husk runs.
+//! Differential tests: inputs and outputs recorded from upstream's functions are compared with Husk's functions.
 //!
-//! A family is a file of cases, one JSON object `{"id", "in", "out"}` a line. To answer one more family: write a file with an
-//! `answer` function next to this one, add it to [`FAMILIES`], and pack the cases with `vectors --dir DIR --pack FAMILY`.
+//! A family is a file with one case per line, as a JSON object `{"id", "in", "out"}`. To add a family, create a module
+//! with an `answer` function next to this one, add it to [`FAMILIES`], and pack the cases with
+//! `vectors --dir DIR --pack FAMILY`.
 
 mod actions;
 mod api_status;
@@ -39,13 +40,13 @@ pub use cases::{Case, Source, pack};
 pub use exclusions::Exclusions;
 pub use report::{Difference, Report};
 
-/// Answers a case's `in`; what it gives is compared with the case's `out`.
+/// Function that evaluates a case's `in`. Its result is compared with the case's `out`.
 pub type Answer = fn(&Value) -> Value;
 
-/// Removes from an answer what does not count, given the case's `in`.
+/// Function that removes the irrelevant parts of an output, given the case's `in`.
 type Ignore = fn(&Value, &mut Value);
 
-/// Every family that is answered, by the name of its file.
+/// All supported families, by file name.
 pub const FAMILIES: &[(&str, Answer)] = &[
     ("api_status", api_status::answer),
     ("backoff", backoff::answer),
@@ -78,13 +79,13 @@ pub const FAMILIES: &[(&str, Answer)] = &[
     ("validation_update", validation_update::answer),
 ];
 
-/// What upstream computes but nobody asks for: removed from both sides of a case before they are compared.
+/// Outputs that upstream computes but never uses. They are removed from both sides before the comparison.
 const DONT_CARE: &[(&str, Ignore)] = &[("restart_actions", actions::ignore)];
 
-/// Puts all cases of a family to the function that answers it.
+/// Evaluates all cases of a family and compares the results with upstream's.
 ///
 /// # Errors
-/// If the cases can't be read.
+/// Fails if the cases cannot be read.
 pub fn run(family: &str, answer: Answer, source: &Source, exclusions: &Exclusions) -> anyhow::Result<Report> {
     let ignore = DONT_CARE.iter().find(|(name, _)| *name == family).map(|(_, ignore)| *ignore);
     let mut report = Report::default();
@@ -104,7 +105,8 @@ pub fn run(family: &str, answer: Answer, source: &Source, exclusions: &Exclusion
     Ok(report)
 }
 
-/// Absent means default in the vectors: false, 0, "", null and empty are the same as not there.
+/// Removes default values. In the vectors, `false`, `0`, `""`, `null` and empty collections are equivalent to an absent
+/// field.
 fn drop_defaults(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(drop_defaults),
@@ -123,7 +125,7 @@ fn is_default(key: &str, value: &Value) -> bool {
         Value::Number(number) => number.as_f64() == Some(0.0),
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
-        // `{"waiting": {}}` says something, as does every member that is one of several alternatives.
+        // An empty object is significant if it selects one of several alternatives, as in `{"waiting": {}}`.
         Value::Object(members) => members.is_empty() && !["waiting", "running", "terminated"].contains(&key),
     }
 }

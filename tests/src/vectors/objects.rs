@@ -1,4 +1,4 @@
-//! Kubernetes objects of the cases, cut down to what matters, to and from the core's types.
+//! Conversions between the abridged Kubernetes objects of the cases and the core's types.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use husk_core::status::{Condition, ConditionStatus, ContainerState, ContainerSta
 use k8s_openapi::api::core::v1 as k8s;
 use serde_json::{Value, json};
 
-/// A pod spec, by way of the objects that Husk reads; the default one if it isn't there.
+/// Converts a pod spec through Husk's own API conversion. Returns the default spec if it is absent.
 pub(super) fn pod_spec(spec: &Value) -> PodSpec {
     let spec: Option<k8s::PodSpec> = serde_json::from_value(spec.clone()).expect("the case has a pod spec");
     husk_api::core_spec(&k8s::Pod { spec, ..k8s::Pod::default() })
 }
 
-/// A container, by the same way.
+/// Converts a container through Husk's own API conversion.
 pub(super) fn container(container: Value) -> ContainerSpec {
     pod_spec(&json!({"containers": [container]})).containers.remove(0)
 }
 
-/// A probe, by the same way.
+/// Converts a probe through Husk's own API conversion.
 pub(super) fn probe(probe: &Value) -> Probe {
-    container(json!({"livenessProbe": probe})).liveness_probe.expect("it was just given")
+    container(json!({"livenessProbe": probe})).liveness_probe.expect("the probe was set above")
 }
 
-/// An instance as the runtime reports it.
+/// Converts a container instance as the runtime reports it.
 pub(super) fn instance(instance: &Value) -> Instance {
     Instance {
         name: text(&instance["name"]),
@@ -156,7 +156,7 @@ fn terminated_json(end: &Terminated) -> Value {
     })
 }
 
-/// The items of a list; none if it isn't there.
+/// Converts the items of a list. Returns an empty list if it is absent.
 pub(super) fn list<T>(items: &Value, read: impl Fn(&Value) -> T) -> Vec<T> {
     items.as_array().into_iter().flatten().map(read).collect()
 }
@@ -173,7 +173,7 @@ fn code(value: &Value) -> i32 {
     value.as_i64().unwrap_or_default() as i32
 }
 
-/// A quantity; zero if it isn't there.
+/// Parses a quantity. Returns zero if it is absent.
 pub(super) fn quantity(value: &Value) -> Quantity {
     value.as_str().map(|text| Quantity::parse(text).expect("the case has a quantity")).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Family `pdb`: how many pods may be evicted?
+//! Family `pdb`: the number of disruptions that a PodDisruptionBudget allows.
 
 use husk_core::Instant;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::objects::{flag, list, text};
 
-/// Late enough that everything that happened before is after the epoch.
+/// Current time, large enough that all earlier events in a case fall after the epoch.
 const NOW_SECONDS: u64 = 10_000;
 
 pub(super) fn answer(input: &Value) -> Value {

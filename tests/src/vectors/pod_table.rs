@@ -1,4 +1,4 @@
-//! Family `pod_table`: the columns of the table of pods.
+//! Family `pod_table`: the columns of the pod table.
 
 use husk_api::PodRow;
 use k8s_openapi::api::core::v1::Pod;

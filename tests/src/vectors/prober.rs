@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::objects::{container, flag, phase, pod_spec, probe, seconds, text};
 
-/// Late enough that everything that happened before is after the epoch.
+/// Current time, large enough that all earlier events in a case fall after the epoch.
 const NOW_SECONDS: u64 = 100_000;
 
 pub(super) fn answer(input: &Value) -> Value {
@@ -37,7 +37,7 @@ struct Worker {
 
 impl Worker {
     fn new(input: &Value) -> Self {
-        // Rules need a policy of the container's own; the cases take Never, so that only the rules restart it.
+        // Rules require a container-level policy. The cases use `Never`, so that only the rules cause restarts.
         let own_policy = match (flag(&input["sidecar"]), input["restartPolicyRules"].is_array()) {
             (true, _) => Some("Always"),
             (false, true) => Some("Never"),
@@ -61,7 +61,7 @@ impl Worker {
     }
 
     fn step(&mut self, step: &Value) -> Value {
-        // Nobody asks a prober about a pod that isn't there.
+        // The prober is never run for an unknown pod.
         if flag(&step["podUnknown"]) {
             return json!({"result": result(self.prober.published())});
         }

@@ -1,4 +1,4 @@
-//! What came of a family.
+//! Results of running one family.
 
 use std::fmt;
 
@@ -6,27 +6,27 @@ use serde_json::Value;
 
 use super::Case;
 
-/// Figures of one family, and what differs.
+/// Case counts and mismatches of one family.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Cases answered as upstream does.
+    /// Number of cases that match upstream.
     pub passed: usize,
-    /// Cases answered otherwise for a stated reason.
+    /// Number of cases that differ for a documented reason.
     pub excluded: usize,
-    /// Cases answered otherwise.
+    /// Cases that differ without an exclusion, or that match despite one.
     pub failed: Vec<Difference>,
 }
 
-/// One case that is answered otherwise than upstream does.
+/// A failed case.
 #[derive(Clone, Debug)]
 pub struct Difference {
-    /// The case.
+    /// The case that failed.
     pub case: Case,
-    /// What upstream says, without defaults.
+    /// Upstream's output, without default values.
     pub expected: Value,
-    /// What Husk says, without defaults.
+    /// Husk's output, without default values.
     pub got: Value,
-    /// It is excluded although it passes.
+    /// Whether the case is excluded although it passes.
     pub needlessly_excluded: bool,
 }
 
@@ -35,7 +35,7 @@ impl Report {
         match (expected == got, excluded) {
             (true, false) => self.passed += 1,
             (false, true) => self.excluded += 1,
-            // An excuse that isn't needed any more hides the next mistake.
+            // A stale exclusion would hide the next regression.
             (equal, _) => self.failed.push(Difference { case, expected, got, needlessly_excluded: equal }),
         }
     }

@@ -1,4 +1,4 @@
-//! Family `scheduling`: may a pod run on a node?
+//! Family `scheduling`: taints, tolerations and node affinity.
 
 use husk_api::{k8s, node_demand, taint, toleration};
 use husk_core::scheduling::first_untolerated;
@@ -31,5 +31,5 @@ fn affinity(input: &Value) -> Value {
 }
 
 fn read<T: DeserializeOwned>(json: &Value) -> T {
-    serde_json::from_value(json.clone()).expect("an object of the case")
+    serde_json::from_value(json.clone()).expect("the case has a valid object")
 }

@@ -1,4 +1,4 @@
-//! Family `selectors`: what do label and field selectors match?
+//! Family `selectors`: parsing and matching of label and field selectors.
 
 use husk_api::label_selector;
 use husk_core::field_selector::FieldSelector;
@@ -6,12 +6,12 @@ use husk_core::selector::{Labels, Selector};
 use serde_json::{Value, json};
 
 pub(super) fn answer(input: &Value) -> Value {
-    // Only field selectors have dots in their keys, or are nothing but commas; the cases don't say which kind they are.
+    // The cases do not specify the kind of selector. Only field selectors have dots in their keys or consist of commas.
     match input.as_str() {
         Some(text) if is_field_selector(text) => by_field(text),
         Some(text) => by_label(Selector::parse(text)),
         None => {
-            let selector = serde_json::from_value::<Option<_>>(input.clone()).expect("a label selector of the case");
+            let selector = serde_json::from_value::<Option<_>>(input.clone()).expect("the case has a valid selector");
             by_label(label_selector(selector.as_ref()))
         }
     }

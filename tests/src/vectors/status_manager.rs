@@ -1,4 +1,4 @@
-//! Family `status_manager`: the end of a status, what may change, and what gets published.
+//! Family `status_manager`: terminating a status, legal transitions, and merging before publication.
 
 use husk_core::spec::PodMeta;
 use husk_core::status_manager::{check_transition, merge, terminate};

@@ -1,4 +1,4 @@
-//! Family `termination_order`: who waits for whom when a pod stops?
+//! Family `termination_order`: the order in which a pod's containers are stopped.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,14 @@ pub(super) fn answer(input: &Value) -> Value {
     json!({"waitsFor": order, "waves": waves(&order)})
 }
 
-/// In each wave everybody ends who has nobody left to wait for.
+/// Groups containers into waves. A wave contains the containers whose dependencies have all exited.
 fn waves<'a>(order: &BTreeMap<&'a str, Vec<&'a str>>) -> Vec<Vec<&'a str>> {
     let mut left = order.clone();
     let mut waves = Vec::new();
     while !left.is_empty() {
         let free = |others: &Vec<&str>| !others.iter().any(|other| left.contains_key(other));
         let wave: Vec<&str> = left.iter().filter(|(_, others)| free(others)).map(|(name, _)| *name).collect();
-        assert!(!wave.is_empty(), "they wait for each other: {left:?}");
+        assert!(!wave.is_empty(), "dependency cycle: {left:?}");
         left.retain(|name, _| !wave.contains(name));
         waves.push(wave);
     }

@@ -1,4 +1,4 @@
-//! Family `validation_update`: everything that is wrong with a change of a pod.
+//! Family `validation_update`: all validation errors of a pod update.
 
 use husk_api::{Gates, Subresource, default_pod, pod_from_json, validate_pod_update};
 use serde_json::{Value, json};

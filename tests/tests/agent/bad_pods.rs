@@ -1,4 +1,5 @@
-//! Pods that can't run, and files that are none: each is told where it belongs, and the others run.
+//! Pods that cannot run and files that are not manifests. Each failure is reported in the right place, and other pods
+//! still run.
 
 use serde_json::json;
 
@@ -6,11 +7,11 @@ use crate::static_pods::{MANIFEST, write};
 use crate::world::{World, shell};
 
 #[test]
-fn a_module_that_is_none_is_the_fault_of_its_pod_alone() {
+fn invalid_module_affects_only_its_pod() {
     let mut world = World::without_agent(&[]);
     let junk = world.path("junk.wasm");
     std::fs::write(&junk, b"\x7fELF and so on, which is no Wasm").expect("written");
-    // Half of a module: what is left of it after a power cut, or a copy that went wrong.
+    // A truncated module, as left by a power loss or an interrupted copy.
     let torn = world.path("torn.wasm");
     std::fs::write(&torn, b"\0asm\x01\0\0\0\x01\x7f\x60").expect("written");
     world.start();
@@ -29,14 +30,14 @@ fn a_module_that_is_none_is_the_fault_of_its_pod_alone() {
         assert!(["ErrImagePull", "ImagePullBackOff", "CreateContainerError"].contains(&reason), "{waiting}");
         assert_eq!(pod["status"]["phase"], "Pending");
     }
-    // Put right where it is, it runs.
+    // The pod runs once the file is repaired in place.
     std::fs::write(&torn, r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#)
         .expect("written");
     world.running("torn");
 }
 
 #[test]
-fn a_host_path_on_a_missing_disk_keeps_its_pod_waiting_until_it_appears() {
+fn pod_waits_for_missing_host_path() {
     let mut world = World::new(&[]);
     let missing = world.path("usb");
     let mut spec = shell("cat /usb/greeting; sleep 100000");
@@ -47,10 +48,10 @@ fn a_host_path_on_a_missing_disk_keeps_its_pod_waiting_until_it_appears() {
     let told = world.event("reader", "FailedMount", "hostPath type check failed");
     assert!(told.contains(&missing.display().to_string()), "{told}");
     world.running("web");
-    std::fs::create_dir(&missing).expect("a folder");
+    std::fs::create_dir(&missing).expect("a directory");
     std::fs::write(missing.join("greeting"), "hello\n").expect("written");
     world.running("reader");
-    let log = world.until("a line", |world| {
+    let log = world.until("a log line", |world| {
         Some(world.get("/api/v1/namespaces/default/pods/reader/log")?.body).filter(|log| !log.is_empty())
     });
     assert_eq!(log, "hello\n");
@@ -58,7 +59,7 @@ fn a_host_path_on_a_missing_disk_keeps_its_pod_waiting_until_it_appears() {
 
 // spec: META-12
 #[test]
-fn ten_thousand_junk_files_keep_no_pod_from_running() {
+fn ten_thousand_junk_files_do_not_block_pods() {
     let mut world = World::without_agent(&[]);
     let junk: [&[u8]; 8] = [
         b"",
@@ -85,7 +86,7 @@ fn ten_thousand_junk_files_keep_no_pod_from_running() {
     assert!(lines < 200, "{lines} lines:\n{}", world.log());
     let memory = world.peak_memory();
     assert!(memory < 200 << 20, "{memory} bytes");
-    // Changes are still seen, and told.
+    // Changes are still detected and reported.
     std::fs::write(manifests.join("junk-1.yaml"), MANIFEST.replace("beacon", "late")).expect("written");
     world.running("late-edge-7");
     std::fs::remove_file(manifests.join("beacon.yaml")).expect("removed");

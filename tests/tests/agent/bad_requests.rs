@@ -1,4 +1,4 @@
-//! Requests of clients that are mistaken or mean no good.
+//! Malformed and malicious API requests.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,14 +12,14 @@ use crate::world::{PODS, World, shell};
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const GIGABYTE: u64 = 1 << 30;
 
-/// Sends a ConfigMap as long as that, in one piece or in chunks. The first line of the answer, if one can be had.
+/// Sends a 1 GiB ConfigMap, with a content length or chunked. Returns the status line of the response, if there is one.
 fn send_long(world: &World, chunked: bool) -> String {
-    let mut stream = UnixStream::connect(world.path("husk.sock")).expect("it listens");
+    let mut stream = UnixStream::connect(world.path("husk.sock")).expect("the agent is listening");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     let length = if chunked { "Transfer-Encoding: chunked".into() } else { format!("Content-Length: {GIGABYTE}") };
     let head =
         format!("POST {CONFIG_MAPS} HTTP/1.1\r\nHost: husk\r\nContent-Type: application/json\r\n{length}\r\n\r\n");
-    stream.write_all(head.as_bytes()).expect("the head is taken");
+    stream.write_all(head.as_bytes()).expect("the headers are written");
     let mut piece = br#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"long"},"data":{"a":""#.to_vec();
     let mut sent = 0;
     while sent < GIGABYTE {
@@ -28,21 +28,21 @@ fn send_long(world: &World, chunked: bool) -> String {
             true => [format!("{:x}\r\n", piece.len()).as_bytes(), &piece, b"\r\n"].concat(),
             false => piece.clone(),
         };
-        // Whoever has said no needs not listen.
+        // The server may stop reading once it has rejected the request.
         if stream.write_all(&framed).is_err() {
             break;
         }
         sent += piece.len() as u64;
         piece.clear();
     }
-    assert!(sent < GIGABYTE / 4, "it listened to {sent} bytes");
+    assert!(sent < GIGABYTE / 4, "the server read {sent} bytes");
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8_lossy(&answer).lines().next().unwrap_or_default().to_owned()
 }
 
 #[test]
-fn a_config_map_of_a_gigabyte_is_refused_and_costs_nothing() {
+fn gigabyte_config_map_is_rejected_in_bounded_memory() {
     let mut world = World::new(&[]);
     world.create("web", &shell("sleep 100000"));
     world.running("web");
@@ -53,8 +53,8 @@ fn a_config_map_of_a_gigabyte_is_refused_and_costs_nothing() {
     }
     let long = world.path("manifests/long.yaml");
     let file = std::fs::File::create(&long).expect("a file");
-    file.set_len(GIGABYTE).expect("a hole");
-    world.until("the file is told", |world| world.log().contains("long.yaml").then_some(()));
+    file.set_len(GIGABYTE).expect("a sparse file");
+    world.until("the file is logged", |world| world.log().contains("long.yaml").then_some(()));
     let mut apply = command();
     apply.args(["apply", "-f"]).arg(&long).arg("--socket").arg(world.path("husk.sock"));
     let applied = apply.output().expect("husk starts");
@@ -62,12 +62,12 @@ fn a_config_map_of_a_gigabyte_is_refused_and_costs_nothing() {
     assert!(matches!(applied.status.code(), Some(BAD_INPUT | FAILED)), "{said}");
     assert!(said.contains("long.yaml") && said.contains("longer than"), "{said}");
     let more = world.peak_memory() - before;
-    assert!(more < 64 << 20, "{more} bytes more");
+    assert!(more < 64 << 20, "peak memory grew by {more} bytes");
     world.running("web");
 }
 
 #[test]
-fn names_lead_nowhere_else() {
+fn names_cannot_traverse_paths() {
     let mut world = World::new(&[]);
     let long = "x".repeat(70_000);
     let names = ["../x", "..", ".", "a/../../x", "/etc/x", "a\0b", "-", "A", "a b", "ä", &long[..300], &long[..60_000]];
@@ -81,7 +81,7 @@ fn names_lead_nowhere_else() {
             ),
             ("/api/v1/namespaces", json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})),
         ] {
-            // Keys of a ConfigMap may be more than names may.
+            // ConfigMap keys allow more characters than names do.
             let is_key = !object["data"].is_null() && ["-", "A"].contains(&name);
             let answer = world.send("POST", path, &object);
             let expected: &[u16] = if is_key { &[201, 409] } else { &[400, 422] };
@@ -98,13 +98,14 @@ fn names_lead_nowhere_else() {
         for (method, body) in [("GET", None), ("DELETE", None), ("PUT", Some(())), ("PATCH", Some(()))] {
             let body = body.map(|()| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}}));
             let path = format!("{CONFIG_MAPS}/{path}");
-            let answer = crate::client::ask(&world.path("husk.sock"), method, &path, body.as_ref()).expect("an answer");
+            let answer =
+                crate::client::ask(&world.path("husk.sock"), method, &path, body.as_ref()).expect("a response");
             assert!((400..500).contains(&answer.code), "{method} {path}: {answer:?}");
         }
     }
-    let log = world.get(&format!("{PODS}/..%2f..%2fstate/log?container=..%2fx")).expect("an answer");
+    let log = world.get(&format!("{PODS}/..%2f..%2fstate/log?container=..%2fx")).expect("a response");
     assert_eq!(log.code, 404);
-    // A client has no say in what names folders.
+    // A client cannot choose the UID, which is used as a directory name.
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "spec": shell("sleep 100000"),
         "metadata": {"name": "web", "uid": "../../../escaped"},

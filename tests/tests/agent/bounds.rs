@@ -1,4 +1,5 @@
-//! What no manifest has a limit for: the node's configuration has one, and who meets it is told which.
+//! Limits that come from the node's configuration instead of the manifest. Reaching one produces a message that names
+//! it.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -9,7 +10,7 @@ use crate::world::{World, shell};
 
 // spec: RES-06
 #[test]
-fn a_log_has_a_size_and_a_rate() {
+fn log_size_and_rate_are_limited() {
     let mut world = World::configured("{containerLogMaxSize: 4Ki, husk: {containerLogRate: 8Ki}}");
     world.create("talker", &shell(&format!("while true; do echo {}; done", "x".repeat(1000))));
     world.event("talker", "LogThrottled", "more than 8192 bytes a second");
@@ -18,7 +19,7 @@ fn a_log_has_a_size_and_a_rate() {
 
 // spec: RES-06
 #[test]
-fn arguments_and_environment_have_a_size() {
+fn argument_and_environment_size_is_limited() {
     let mut world = World::configured("husk: {guestArgumentsSize: 4Ki}");
     for (name, bytes) in [("modest", 1000), ("wordy", 2100)] {
         let mut spec = shell(&format!("sleep 1000 # {}", "x".repeat(bytes)));
@@ -35,7 +36,7 @@ fn arguments_and_environment_have_a_size() {
 
 // spec: RES-06
 #[test]
-fn so_many_processes_run_in_a_container_and_its_probes_beside_them() {
+fn exec_limit_does_not_apply_to_probes() {
     let mut world = World::configured("husk: {guestExecs: 1}");
     let mut spec = shell("sleep 1000");
     spec["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["cat", "/tmp/here"]}, "periodSeconds": 1});
@@ -51,6 +52,6 @@ fn so_many_processes_run_in_a_container_and_its_probes_beside_them() {
         !second.status.success() && String::from_utf8_lossy(&second.stderr).contains("husk.guestExecs"),
         "{second:?}"
     );
-    assert!(first.wait().expect("it ends with its input").success());
+    assert!(first.wait().expect("it exits when stdin closes").success());
     assert_eq!(world.husk_says(&["exec", "busy", "--", "echo", "again"]).trim(), "again");
 }

@@ -1,4 +1,4 @@
-//! Bundles that are dropped into a folder of the device.
+//! Bundles that are placed in the node's bundle directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::husk::command;
 use crate::world::{World, is_ready, sleeper};
 
-/// A world with a key, and a device that trusts it. `more` is added to its configuration.
+/// Creates a signing key and a node that trusts it. `more` is appended to the `husk` section of the configuration.
 fn world(more: &str) -> World {
     let mut world = World::without_agent(&[]);
     husk(&world, &["bundle", "keygen", "release"]);
@@ -22,7 +22,7 @@ fn husk(world: &World, args: &[&str]) {
     assert!(said.status.success(), "{args:?}: {}", String::from_utf8_lossy(&said.stderr));
 }
 
-/// Makes a bundle called `edge` of these pods, each of an image and a module of its own.
+/// Builds a bundle named `edge` from these pods, each with its own image and module.
 fn build(world: &World, to: &str, pods: &[&str], more: &[&str]) -> PathBuf {
     let mut args = vec!["bundle".to_owned(), "build".into(), "--name".into(), "edge".into(), "-o".into(), to.into()];
     for pod in pods {
@@ -42,7 +42,7 @@ fn sign(world: &World, bundle: &Path) {
     husk(world, &["bundle", "sign", "--key", "release.pem", &bundle.to_string_lossy()]);
 }
 
-/// As a person does, or a program that writes it beside first.
+/// Copies a bundle into the bundle directory under a hidden name, then renames it.
 fn drop_in(world: &World, bundle: &Path, name: &str) {
     let folder = world.data.join("bundles");
     fs::create_dir_all(&folder).expect("made");
@@ -55,13 +55,13 @@ fn taken(world: &World) -> usize {
     world.log().matches("bundle edge (sha256:").count()
 }
 
-/// Files with code that was compiled here.
+/// Returns the number of modules that were compiled on the node.
 fn compiled(world: &World) -> usize {
     fs::read_dir(world.data.join("modules")).map_or(0, Iterator::count)
 }
 
 #[test]
-fn a_bundle_is_taken_at_the_start_and_its_native_code_runs() {
+fn bundle_is_imported_at_startup_with_native_code() {
     let mut world = world("");
     let bundle = build(&world, "edge.tar", &["web"], &["--target", std::env::consts::ARCH]);
     sign(&world, &bundle);
@@ -69,10 +69,10 @@ fn a_bundle_is_taken_at_the_start_and_its_native_code_runs() {
     world.start();
     let pod = world.running("web-edge-7");
     assert_eq!(pod["metadata"]["annotations"]["husk.dev/config.file"], "bundles/edge.yaml");
-    assert_eq!(compiled(&world), 0, "what came with it was taken");
+    assert_eq!(compiled(&world), 0, "the bundled native code is used");
     let message = world.event("edge-7", "BundleTaken", "bundle edge (sha256:");
     assert!(message.contains("1 image, 1 pod; signed by key sha256:"), "{message}");
-    // Once, however often the agent starts.
+    // The bundle is imported only once, even across restarts.
     world.kill();
     world.start();
     let again = world.running("web-edge-7");
@@ -82,7 +82,7 @@ fn a_bundle_is_taken_at_the_start_and_its_native_code_runs() {
 }
 
 #[test]
-fn code_that_nobody_signed_is_compiled_here() {
+fn unsigned_bundle_is_compiled_on_the_node() {
     let mut world = world("");
     let bundle = build(&world, "edge.tar", &["web"], &["--target", std::env::consts::ARCH]);
     drop_in(&world, &bundle, "edge.tar");
@@ -91,7 +91,7 @@ fn code_that_nobody_signed_is_compiled_here() {
     assert_eq!(compiled(&world), 1);
     let message = world.event("edge-7", "BundleTaken", "not signed");
     assert!(message.contains("is left out: it is taken of bundles that a trusted key signed"), "{message}");
-    // By hand it comes as well while the agent runs.
+    // A manual import also works while the agent runs.
     let second = build(&world, "second.tar", &["other"], &[]);
     let data = world.data.clone();
     husk(&world, &["bundle", "import", &second.to_string_lossy(), "--data-dir", &data.to_string_lossy()]);
@@ -100,7 +100,7 @@ fn code_that_nobody_signed_is_compiled_here() {
 }
 
 #[test]
-fn one_that_comes_later_replaces_the_one_before() {
+fn later_bundle_replaces_earlier_one() {
     let mut world = world("");
     world.start();
     let first = build(&world, "first.tar", &["one", "two"], &[]);
@@ -111,25 +111,29 @@ fn one_that_comes_later_replaces_the_one_before() {
     drop_in(&world, &second, "second.tar");
     world.running("three-edge-7");
     world.gone("one-edge-7");
-    assert_eq!(world.running("two-edge-7")["metadata"]["uid"], two["metadata"]["uid"], "what stayed the same goes on");
-    // Both are still there, and after a start the second still counts.
+    assert_eq!(
+        world.running("two-edge-7")["metadata"]["uid"],
+        two["metadata"]["uid"],
+        "an unchanged pod keeps running"
+    );
+    // Both files still exist, and the second stays in effect after a restart.
     world.kill();
     world.start();
     world.running("three-edge-7");
     assert_eq!(taken(&world), 2);
     assert!(world.pod("one-edge-7").is_none());
-    // Who puts the first there once more wants it.
+    // Removing the first bundle and adding it again imports it again.
     fs::remove_file(world.data.join("bundles/first.tar")).expect("removed");
     world.signal("HUP");
     let index = world.data.join("images/index.json");
-    world.until("it is forgotten", |_| (!fs::read_to_string(&index).ok()?.contains("first.tar")).then_some(()));
+    world.until("it leaves the index", |_| (!fs::read_to_string(&index).ok()?.contains("first.tar")).then_some(()));
     drop_in(&world, &first, "first.tar");
     assert_eq!(world.running("one-edge-7")["metadata"]["uid"], one["metadata"]["uid"]);
     world.gone("three-edge-7");
 }
 
 #[test]
-fn a_bad_one_is_told_once_and_changes_nothing() {
+fn invalid_bundle_is_reported_once_and_ignored() {
     let mut world = world("");
     let good = build(&world, "good.tar", &["web"], &[]);
     drop_in(&world, &good, "good.tar");
@@ -141,20 +145,20 @@ fn a_bad_one_is_told_once_and_changes_nothing() {
     drop_in(&world, &cut, "cut.tar");
     let message = world.event("edge-7", "BundleRefused", "cut.tar");
     assert!(message.starts_with("nothing of the bundle is taken, and nothing was changed: "), "{message}");
-    // It is not looked into again and again: what comes later is, and it is told nothing more of this one.
+    // Later scans import new bundles, but neither read nor report this one again.
     let last = build(&world, "last.tar", &["web", "last"], &[]);
     drop_in(&world, &last, "last.tar");
     world.running("last-edge-7");
     assert_eq!(world.log().matches("cut.tar").count(), 1, "{}", world.log());
     world.running("web-edge-7");
-    // A whole one in its place is another one.
+    // A complete file under the same name counts as a new bundle.
     fs::write(&cut, whole).expect("written");
     drop_in(&world, &cut, "cut.tar");
     world.running("other-edge-7");
 }
 
 #[test]
-fn a_key_that_is_trusted_later_counts_with_hup() {
+fn new_trusted_key_applies_on_sighup() {
     let mut world = world(", requireSignedBundles: true");
     let key = world.path("release.pub.pem");
     fs::rename(&key, world.path("away.pem")).expect("moved");
@@ -174,13 +178,13 @@ fn a_key_that_is_trusted_later_counts_with_hup() {
 }
 
 #[test]
-fn a_stick_is_looked_at_when_it_is_there() {
+fn usb_drive_is_scanned_when_present() {
     let mut world = World::without_agent(&[]);
     let stick = world.path("stick");
     world.configure(&format!("husk: {{bundlesPath: {stick:?}}}\n"));
     world.start();
-    assert!(!stick.exists(), "nothing is made where a stick will be");
-    // An unpacked one.
+    assert!(!stick.exists(), "the agent must not create the mount point");
+    // The bundle is an unpacked directory.
     let bundle = build(&world, "edge", &["web"], &[]);
     fs::create_dir(world.path("mounted")).expect("made");
     fs::rename(bundle, world.path("mounted/edge")).expect("moved");
@@ -194,7 +198,7 @@ fn a_stick_is_looked_at_when_it_is_there() {
 }
 
 #[test]
-fn a_device_that_wants_signatures_runs_nothing_else() {
+fn required_signatures_block_unsigned_images() {
     let mut world = world("");
     fs::write(world.path("plain.wat"), sleeper("plain")).expect("written");
     let plain = world.path("plain.wat");
@@ -225,7 +229,7 @@ fn a_device_that_wants_signatures_runs_nothing_else() {
         let message = held["status"]["containerStatuses"][0]["state"]["waiting"]["message"].to_string();
         assert!(message.contains(why) && message.contains("husk.requireSignedBundles"), "{message}");
     }
-    // What the configuration itself says, and what came with the program.
+    // Images from the configuration, built-in guests and signed images are allowed.
     for (name, image) in [("own", "own"), ("guest", "pause"), ("signed", "registry.example/web:1")] {
         world.create(name, &pod(image));
         world.running(name);
@@ -242,11 +246,11 @@ fn a_device_that_wants_signatures_runs_nothing_else() {
 }
 
 #[test]
-fn a_pod_is_replaced_when_something_else_is_in_its_image() {
+fn pod_is_replaced_when_image_content_changes() {
     let mut world = world("");
     world.start();
     build(&world, "first.tar", &["new", "own", "same"], &[]);
-    // One has a uid of its own, which tells nothing of what it is.
+    // One pod has a fixed UID, which therefore does not reflect its content.
     let own = fs::read_to_string(world.path("own.yaml")).expect("read").replace("{name: own}", "{name: own, uid: u}");
     fs::write(world.path("own.yaml"), own).expect("written");
     let update = |world: &World, more: &str| {
@@ -270,7 +274,7 @@ fn a_pod_is_replaced_when_something_else_is_in_its_image() {
 }
 
 #[test]
-fn one_that_was_taken_is_taken_again_when_it_has_come_to_be_trusted() {
+fn bundle_is_reimported_once_trusted() {
     for key_comes_later in [false, true] {
         let mut world = world("");
         let (key, away) = (world.path("release.pub.pem"), world.path("away.pem"));
@@ -295,7 +299,7 @@ fn one_that_was_taken_is_taken_again_when_it_has_come_to_be_trusted() {
 }
 
 #[test]
-fn one_that_was_refused_does_not_replace_one_that_came_later() {
+fn rejected_bundle_does_not_replace_later_one() {
     let mut world = world(", requireSignedBundles: true");
     drop_in(&world, &build(&world, "first.tar", &["one"], &[]), "first.tar");
     world.start();
@@ -305,7 +309,7 @@ fn one_that_was_refused_does_not_replace_one_that_came_later() {
     drop_in(&world, &second, "second.tar");
     world.running("two-edge-7");
     world.kill();
-    // Now nothing stands against the first. When what came last is told of, the others were looked into.
+    // The first bundle becomes acceptable. Once the third is reported, the other two have been scanned.
     world.configure("husk: {requireSignedBundles: false}\n");
     drop_in(&world, &world.path("one.yaml"), "third.tar");
     world.start();

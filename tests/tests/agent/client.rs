@@ -1,4 +1,4 @@
-//! Asks the API over the agent's socket, with nothing but HTTP/1.1.
+//! A minimal HTTP/1.1 client for the API on the agent's socket.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// What the server said.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) code: u16,
-    /// Lines before the body.
+    /// Status line and headers.
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
 impl Answer {
-    /// What the server warns about.
+    /// Returns the values of the `Warning` headers.
     pub(crate) fn warnings(&self) -> Vec<&str> {
         self.head.lines().filter_map(|line| line.split_once(": ")).filter(is_warning).map(|(_, text)| text).collect()
     }
 
-    /// The body of a success.
+    /// Asserts that the request succeeded and returns the JSON body.
     pub(crate) fn ok(self) -> Value {
         assert!((200..300).contains(&self.code), "{self:?}");
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.body))
@@ -33,14 +33,14 @@ fn is_warning((name, _): &(&str, &str)) -> bool {
     name.eq_ignore_ascii_case("warning")
 }
 
-/// One request. None if no server answers.
+/// Sends one request. Returns `None` if no server responds.
 pub(crate) fn ask(socket: &Path, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
     let stream = UnixStream::connect(socket).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     ask_by(stream, "", method, path, body)
 }
 
-/// The same by any connection, with more lines in its head.
+/// Sends one request over any connection. `more` contains additional header lines.
 pub(crate) fn ask_by(
     mut stream: impl Read + Write,
     more: &str,

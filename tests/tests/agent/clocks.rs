@@ -1,4 +1,4 @@
-//! Clocks that are set, and boards that begin again: what people's clocks say is shown, and decides nothing.
+//! Wall clock changes and reboots. The wall clock is used for display only and affects no decision.
 
 use std::path::{Path, PathBuf};
 
@@ -11,14 +11,14 @@ use crate::world::{World, restarts, shell};
 const DAY: i64 = 86_400;
 const YEAR: i64 = 365 * DAY;
 
-/// The library that sets the clock of a process: tests/examples/clock.rs.
+/// Returns the path of the library that overrides a process's clock, built from `tests/examples/clock.rs`.
 pub(crate) fn clock() -> PathBuf {
     let library = Path::new(command().get_program()).with_file_name("examples").join("libclock.so");
     assert!(library.exists(), "{} is missing: run `cargo build --workspace --examples` first", library.display());
     library
 }
 
-/// An agent whose wall clock can be set and whose board can be started again.
+/// Starts an agent whose wall clock and boot ID the test controls.
 fn world() -> World {
     let mut world = World::without_agent(&[]);
     let (wall, boot) = (world.path("wall"), world.path("boot"));
@@ -29,14 +29,14 @@ fn world() -> World {
     world
 }
 
-/// At once, as a reader sees it.
+/// Replaces a file atomically.
 fn replace(path: &Path, text: &str) {
     let new = path.with_extension("new");
     std::fs::write(&new, text).expect("written");
     std::fs::rename(new, path).expect("renamed");
 }
 
-/// Sets the wall clock to so many seconds from what it really is.
+/// Offsets the wall clock from the real time by `seconds`.
 fn set_wall(world: &World, seconds: i64) {
     replace(&world.path("wall"), &seconds.to_string());
 }
@@ -49,13 +49,13 @@ fn container(pod: &Value) -> &Value {
     &pod["status"]["containerStatuses"][0]
 }
 
-/// Seconds since 1970.
+/// Parses a timestamp into seconds since the Unix epoch.
 fn time(text: &Value) -> i64 {
-    let text = text.as_str().unwrap_or_else(|| panic!("{text}: no time"));
+    let text = text.as_str().unwrap_or_else(|| panic!("{text} is not a timestamp"));
     text.parse::<k8s_openapi::jiff::Timestamp>().expect("a time").as_second()
 }
 
-/// How long the container waited before it was started again, as its pod's status has it.
+/// Returns the seconds between the container's last exit and its restart, according to the pod status.
 fn waited(pod: &Value) -> i64 {
     let container = container(pod);
     time(&container["state"]["running"]["startedAt"]) - time(&container["lastState"]["terminated"]["finishedAt"])
@@ -63,7 +63,7 @@ fn waited(pod: &Value) -> i64 {
 
 // spec: RESTART-12
 #[test]
-fn edge_36_a_wall_clock_that_is_set_changes_no_delay() {
+fn edge_36_wall_clock_jump_changes_no_delay() {
     let mut world = world();
     let mut bounded = shell("sleep 100000");
     bounded["activeDeadlineSeconds"] = 5000.into();
@@ -83,8 +83,8 @@ fn edge_36_a_wall_clock_that_is_set_changes_no_delay() {
         let pod = world.pod_until("loops", is_back);
         let shown =
             time(&container(&pod)["state"]["running"]["startedAt"]) - k8s_openapi::jiff::Timestamp::now().as_second();
-        assert!((shown - step).abs() < DAY, "what is shown follows: {pod}");
-        // 10 s, 20 s.
+        assert!((shown - step).abs() < DAY, "timestamps follow the wall clock: {pod}");
+        // The back-off is 10 s, then 20 s.
         let (waited, least) = (waited(&pod), 10 << (count - 2));
         assert!((least - 1..=2 * least).contains(&waited), "{waited} s before restart {count}: {pod}");
         for (name, before) in [("bounded", &bounded), ("probed", &probed)] {
@@ -93,7 +93,7 @@ fn edge_36_a_wall_clock_that_is_set_changes_no_delay() {
             assert_eq!(restarts(&after), 0);
         }
     }
-    // A file of another time is a pod all the same, and who is deleted ends.
+    // A manifest with a modification time in the future still runs, and a deleted pod still terminates.
     set_wall(&world, -2 * YEAR);
     write(&world, "beacon.yaml", MANIFEST);
     world.running("beacon-edge-7");
@@ -109,7 +109,7 @@ fn edge_36_a_wall_clock_that_is_set_changes_no_delay() {
 
 // spec: RESTART-12, TERM-11
 #[test]
-fn an_agent_that_starts_with_another_time_goes_on_as_it_was() {
+fn agent_resumes_after_wall_clock_change() {
     let mut world = world();
     world.create("web", &shell("sleep 100000"));
     let mut deaf = shell("trap '' TERM; while true; do sleep 1; done");
@@ -129,8 +129,8 @@ fn an_agent_that_starts_with_another_time_goes_on_as_it_was() {
         let state = container(&after);
         let (ended, started) = (&state["lastState"]["terminated"], &state["state"]["running"]["startedAt"]);
         assert!(time(&ended["startedAt"]) <= time(&ended["finishedAt"]) && time(&ended["finishedAt"]) <= time(started));
-        // It waits for the rest of its back-off, no less and no more.
-        let after_loops = world.pod("loops").expect("it is there");
+        // The container waits for exactly the remainder of its back-off.
+        let after_loops = world.pod("loops").expect("the pod exists");
         assert!(restarts(&after_loops) <= restarts(&loops) + 1, "{after_loops}");
         (before, loops) = (after, after_loops);
     }
@@ -140,7 +140,7 @@ fn an_agent_that_starts_with_another_time_goes_on_as_it_was() {
 
 // spec: INIT-06, STATE-04
 #[test]
-fn a_board_that_starts_again_runs_init_containers_once_more() {
+fn reboot_reruns_init_containers() {
     let mut world = world();
     let mut spec = shell("sleep 100000");
     let data = json!([{"name": "data", "mountPath": "/data"}]);

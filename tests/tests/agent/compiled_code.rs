@@ -1,4 +1,4 @@
-//! Compiled code on the disk: it is made once, has its limit, and is made again if it is damaged.
+//! The on-disk code cache: modules are compiled once, the cache size is limited, and corrupt entries are recompiled.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 
 use crate::world::{World, shell, sleeper};
 
-/// Files with compiled code: what they contain, and which file it is. What is compiled again is another file.
+/// Returns the content and inode of each cache file. A recompiled module has a different inode.
 fn kept(world: &World) -> BTreeMap<String, (Vec<u8>, u64)> {
-    let files = fs::read_dir(world.data.join("modules")).expect("a folder").map(|entry| entry.expect("readable"));
+    let files = fs::read_dir(world.data.join("modules")).expect("a directory").map(|entry| entry.expect("readable"));
     let file = |entry: fs::DirEntry| {
-        let inode = entry.metadata().expect("it stays").ino();
-        (entry.file_name().to_string_lossy().into_owned(), (fs::read(entry.path()).expect("it stays"), inode))
+        let inode = entry.metadata().expect("it exists").ino();
+        (entry.file_name().to_string_lossy().into_owned(), (fs::read(entry.path()).expect("it exists"), inode))
     };
     files.map(file).collect()
 }
 
-/// A pod with a module of its own.
+/// Returns the spec of a pod with its own module.
 fn pod(world: &World, name: &str) -> Value {
     let path = world.path(&format!("{name}.wat"));
     fs::write(&path, sleeper(name)).expect("written");
@@ -39,12 +39,12 @@ fn nothing_is_compiled_twice() {
         }
         world.start();
         world.running("web");
-        assert!(kept(&world) == first, "it is the same file with the same code");
+        assert!(kept(&world) == first, "the cache file was rewritten");
     }
 }
 
 #[test]
-fn damaged_code_is_told_and_compiled_again() {
+fn corrupt_code_is_logged_and_recompiled() {
     let mut world = World::without_code(&[]);
     world.create("web", &shell("sleep 100000"));
     world.running("web");
@@ -61,20 +61,20 @@ fn damaged_code_is_told_and_compiled_again() {
         world.running("web");
         let log = world.log().split_off(before);
         assert!(log.contains(name.as_str()) && log.contains("it is built again"), "{log}");
-        // The same module is the same code.
-        assert_eq!(fs::read(&path).expect("it is there again").len(), code.len());
-        assert!(fs::read(&path).expect("it is there again") == *code);
+        // Compilation is deterministic.
+        assert_eq!(fs::read(&path).expect("the file was recreated").len(), code.len());
+        assert!(fs::read(&path).expect("the file was recreated") == *code);
     }
 }
 
 #[test]
-fn code_is_kept_up_to_the_limit_and_the_longest_unused_goes_first() {
+fn cache_limit_evicts_least_recently_used_code() {
     let mut world = World::without_code(&[]);
     world.create("first", &pod(&world, "first"));
     world.running("first");
     let before = kept(&world);
     let (oldest, (code, _)) = before.first_key_value().expect("a file");
-    // Room for two.
+    // Set a limit that fits two modules.
     world.kill();
     let limit = code.len() * 5 / 2;
     world.configure(&format!("husk: {{compiledCodeLimit: {limit}}}\n"));
@@ -87,7 +87,7 @@ fn code_is_kept_up_to_the_limit_and_the_longest_unused_goes_first() {
     let now = kept(&world);
     assert_eq!(now.len(), 2, "{:?}", now.keys());
     assert!(!now.contains_key(oldest) && now.values().map(|(code, _)| code.len()).sum::<usize>() <= limit);
-    // What runs doesn't need its file, and what starts again makes a new one.
+    // A running container does not need its cache file, and a restarted one recreates it.
     world.running("first");
     world.kill();
     world.start();

@@ -1,4 +1,4 @@
-//! What the configuration file changes, and when.
+//! Effects of the configuration file, and when they apply.
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn named(name: &str, spec: &Value) -> Value {
 
 // spec: NODE-06
 #[test]
-fn a_gate_that_is_off_drops_its_field_with_a_warning_and_changes_nothing_else() {
+fn disabled_gate_drops_its_field_with_a_warning() {
     let mut world = World::configured("featureGates: {HostnameOverride: false}\n");
     let mut spec = shell("hostname; sleep 1000");
     spec["hostnameOverride"] = "other.example".into();
@@ -30,9 +30,9 @@ fn a_gate_that_is_off_drops_its_field_with_a_warning_and_changes_nothing_else() 
     assert!(created.warnings().iter().any(|warning| warning.contains(said)), "{created:?}");
     let pod = created.ok();
     assert_eq!(pod["spec"].get("hostnameOverride"), None);
-    assert_eq!(pod["spec"]["containers"][0]["lifecycle"]["stopSignal"], "SIGTERM", "another gate's field stays");
+    assert_eq!(pod["spec"]["containers"][0]["lifecycle"]["stopSignal"], "SIGTERM", "other gates are unaffected");
     assert_eq!(log_of(&mut world, "web"), "web\n");
-    // The same for a pod from a file.
+    // The same applies to a static pod.
     let mut of_file = named("beacon", &spec);
     of_file["spec"]["containers"][0]["command"] = json!(["sh", "-c", "hostname; sleep 1000"]);
     std::fs::write(world.path("manifests/beacon.json"), of_file.to_string()).expect("written");
@@ -43,14 +43,14 @@ fn a_gate_that_is_off_drops_its_field_with_a_warning_and_changes_nothing_else() 
 
 // spec: NODE-06
 #[test]
-fn what_a_gate_allows_is_allowed_by_every_door() {
+fn gates_apply_to_api_static_pods_and_apply() {
     let mut world =
         World::configured("featureGates: {TaintTolerationComparisonOperators: true, PodLevelResources: false}\n");
     let mut spec = shell("sleep 1000");
     spec["tolerations"] = json!([{"key": "k", "operator": "Gt", "value": "5", "effect": "NoSchedule"}]);
     spec["resources"] = json!({"limits": {"cpu": "1", "memory": "64Mi"}});
     let pod = world.create("web", &spec);
-    // What follows from a field that was not taken doesn't follow either.
+    // A dropped field does not affect derived values such as the QoS class.
     assert_eq!((pod["spec"].get("resources"), &pod["status"]["qosClass"]), (None, &json!("BestEffort")));
     world.running("web");
     std::fs::write(world.path("manifests/beacon.json"), named("beacon", &spec).to_string()).expect("written");
@@ -65,7 +65,7 @@ fn what_a_gate_allows_is_allowed_by_every_door() {
 
 // spec: NODE-06
 #[test]
-fn what_a_pod_uses_already_stays_when_its_gate_is_turned_off() {
+fn field_in_use_survives_disabling_its_gate() {
     let mut world = World::configured("featureGates: {GenericWorkload: true}\n");
     let mut spec = shell("hostname; sleep 1000");
     spec["hostnameOverride"] = "other.example".into();
@@ -87,7 +87,7 @@ fn what_a_pod_uses_already_stays_when_its_gate_is_turned_off() {
 }
 
 #[test]
-fn hang_up_reads_the_configuration_again() {
+fn sighup_reloads_the_configuration() {
     let mut world = World::configured("maxPods: 7\n");
     let allocatable = |world: &World, what: &str| {
         let node = world.get("/api/v1/nodes/edge-7")?.ok();
@@ -97,27 +97,27 @@ fn hang_up_reads_the_configuration_again() {
     let memory = allocatable(&world, "memory");
     world.configure("maxPods: 9\nsystemReserved: {memory: 64Mi}\nstaticPodPath: /elsewhere\n");
     world.signal("HUP");
-    world.until("there is room for more", |world| (allocatable(world, "pods")? == "9").then_some(()));
-    assert_ne!(allocatable(&world, "memory"), memory, "64Mi are not for pods any more");
-    world.until("it says what becomes of it", |world| {
+    world.until("maxPods is raised", |world| (allocatable(world, "pods")? == "9").then_some(()));
+    assert_ne!(allocatable(&world, "memory"), memory, "64Mi are reserved");
+    world.until("both changes are logged", |world| {
         let log = world.log();
         let line = |field: &str, said: &str| log.lines().any(|line| line.contains(field) && line.contains(said));
         (line("maxPods", "takes effect now") && line("staticPodPath", "when the agent starts again")).then_some(())
     });
-    // A mistake changes nothing.
+    // An invalid configuration changes nothing.
     world.configure("maxPods: many\n");
     world.signal("HUP");
-    world.until("it says what is wrong", |world| {
+    world.until("the error is logged", |world| {
         let log = world.log();
         let (_, wrong) = log.split_once("the configuration stays as it was")?;
         (wrong.contains("config.yaml") && wrong.contains("line 1: maxPods: invalid type: string \"many\""))
             .then_some(())
     });
     assert_eq!(allocatable(&world, "pods").as_deref(), Some("9"));
-    // New names of images count for the next container.
+    // New image aliases apply to the next container.
     world.configure("maxPods: 9\nhusk: {images: {nowhere: /nowhere/at/all.wasm}}\n");
     world.signal("HUP");
-    world.until("it says so", |world| world.log().contains("husk.images").then_some(()));
+    world.until("the change is logged", |world| world.log().contains("husk.images").then_some(()));
     let mut spec = shell("sleep 1000");
     spec["containers"][0]["image"] = "nowhere".into();
     world.create("lost", &spec);
@@ -128,7 +128,7 @@ fn hang_up_reads_the_configuration_again() {
 }
 
 #[test]
-fn as_many_files_may_be_open_as_the_system_allows() {
+fn open_file_limit_is_raised_to_hard_limit() {
     let mut world = World::without_agent(&[]);
     world.under = &["sh", "-c", "ulimit -Sn 120 && ulimit -Hn 300 && exec \"$0\" \"$@\""];
     world.configure("maxPods: 30\n");
@@ -136,23 +136,23 @@ fn as_many_files_may_be_open_as_the_system_allows() {
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", world.pid())).expect("it runs");
     let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("a limit");
     assert_eq!(line.split_whitespace().skip(3).take(2).collect::<Vec<_>>(), ["300", "300"]);
-    world.until("it says that this is little", |world| {
+    world.until("the low limit is logged", |world| {
         let log = world.log();
         let said = |line: &str| line.contains("30 pods may need") && line.contains("the hard limit is 300");
         log.lines().any(said).then_some(())
     });
-    // And what there is is enough for some.
+    // The limit still suffices for a few pods.
     world.create("web", &shell("sleep 1000"));
     world.running("web");
 }
 
 // spec: META-03
 #[test]
-fn a_resource_without_a_limit_is_what_the_node_has_for_pods() {
+fn missing_limit_resolves_to_node_allocatable() {
     let mut world = World::configured(
         "systemReserved: {memory: 100Mi}\nkubeReserved: {memory: 28Mi}\nevictionHard: {memory.available: 72Mi}\n",
     );
-    let node = world.get("/api/v1/nodes/edge-7").expect("an answer").ok();
+    let node = world.get("/api/v1/nodes/edge-7").expect("a response").ok();
     let mut spec = shell("echo $MEMORY; cat /etc/about/memory; sleep 1000");
     let memory = json!({"containerName": "app", "resource": "limits.memory", "divisor": "1Ki"});
     spec["containers"][0]["env"] = json!([{"name": "MEMORY", "valueFrom": {"resourceFieldRef": memory}}]);
@@ -172,7 +172,7 @@ fn a_resource_without_a_limit_is_what_the_node_has_for_pods() {
 
 // spec: TERM-09
 #[test]
-fn of_the_pods_that_have_ended_the_oldest_go_first() {
+fn oldest_terminated_pods_are_collected_first() {
     let mut world = World::configured("husk: {terminatedPodGCThreshold: 2}\n");
     let mut spec = shell("exit 0");
     spec["restartPolicy"] = "Never".into();
@@ -184,7 +184,7 @@ fn of_the_pods_that_have_ended_the_oldest_go_first() {
     world.gone("first");
     world.pod_until("third", |pod| pod["status"]["phase"] == "Succeeded");
     assert!(world.pod("second").is_some());
-    // As many as that stay over a restart, too.
+    // The threshold also holds across a restart.
     world.kill();
     world.start();
     world.create("fourth", &spec);
@@ -198,7 +198,7 @@ const MARKS: [&str; 4] =
     ["kubernetes.io/config.source", "kubernetes.io/config.mirror", "kubernetes.io/config.hash", "husk.dev/config.file"];
 
 #[test]
-fn a_client_makes_no_pod_that_comes_from_a_file() {
+fn client_cannot_set_static_pod_annotations() {
     let mut world = World::new(&[]);
     for mark in MARKS {
         let mut pod = named("web", &shell("sleep 1000"));
@@ -213,7 +213,7 @@ fn a_client_makes_no_pod_that_comes_from_a_file() {
         let change = json!({"metadata": {"annotations": {mark: "file"}}});
         assert_eq!(world.send("PATCH", &format!("{PODS}/web"), &change).code, 422);
     }
-    assert_eq!(world.pod("web").expect("it is there")["metadata"]["uid"], pod["metadata"]["uid"]);
+    assert_eq!(world.pod("web").expect("the pod exists")["metadata"]["uid"], pod["metadata"]["uid"]);
     world.delete("web");
     world.gone("web");
 }

@@ -1,4 +1,4 @@
-//! kill -9, SIGTERM, and what is there afterwards.
+//! State that survives SIGKILL and SIGTERM of the agent.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::world::{PODS, World, is_ready, restarts, shell};
 
 // spec: TERM-11, STATE-04, NODE-04
 #[test]
-fn a_pod_goes_on_after_kill_9_as_it_was() {
+fn pod_resumes_after_sigkill() {
     let mut world = World::new(&[]);
     let mut spec = shell("sleep 1000");
     spec["initContainers"] = json!([{
@@ -21,7 +21,7 @@ fn a_pod_goes_on_after_kill_9_as_it_was() {
     world.send("POST", "/api/v1/namespaces/default/configmaps", &config).ok();
     let mut before = world.running("web");
     for round in 1..=3 {
-        // What is shown is on the disk: no matter when the power goes.
+        // Any reported status is already on disk, so the power may fail at any time.
         let count = restarts(&before);
         world.kill();
         world.start();
@@ -39,13 +39,13 @@ fn a_pod_goes_on_after_kill_9_as_it_was() {
     let count =
         std::fs::read_to_string(world.path(&format!("data/pods/{uid}/volumes/data/count"))).expect("the volume");
     assert_eq!(count, "done\n", "the init container ran once");
-    let config = world.get("/api/v1/namespaces/default/configmaps/c").expect("an answer").ok();
+    let config = world.get("/api/v1/namespaces/default/configmaps/c").expect("a response").ok();
     assert_eq!(config["data"]["a"], "1");
 }
 
 // spec: TERM-11
 #[test]
-fn a_pod_that_has_ended_takes_its_address_from_nobody() {
+fn restored_terminal_pod_does_not_reclaim_its_ip() {
     let mut world = World::new(&[]);
     let mut spec = shell("exit 0");
     spec["restartPolicy"] = "Never".into();
@@ -56,17 +56,17 @@ fn a_pod_that_has_ended_takes_its_address_from_nobody() {
         world.create(&format!("web-{n}"), &shell("sleep 1000"));
         world.running(&format!("web-{n}"))
     });
-    let web = others.find(|pod| ip(pod) == ip(&once)).expect("an address that is free is used again");
+    let web = others.find(|pod| ip(pod) == ip(&once)).expect("a released address is reused");
     let name = web["metadata"]["name"].as_str().expect("a name").to_owned();
     world.kill();
     world.start();
     assert_eq!(ip(&world.running(&name)), ip(&web));
-    assert_eq!(ip(&world.pod("once").expect("it stays")), ip(&once), "it still says which one it had");
+    assert_eq!(ip(&world.pod("once").expect("the pod exists")), ip(&once), "the status keeps the old address");
 }
 
 // spec: TERM-07
 #[test]
-fn a_deletion_goes_on_after_kill_9() {
+fn deletion_resumes_after_sigkill() {
     let mut world = World::new(&[]);
     let mut spec = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
     spec["terminationGracePeriodSeconds"] = 60.into();
@@ -76,13 +76,13 @@ fn a_deletion_goes_on_after_kill_9() {
     world.pod_until("web", |pod| !pod["metadata"]["deletionTimestamp"].is_null());
     world.kill();
     world.start();
-    // Nothing of it runs any more, and nothing begins again.
+    // No container is running or restarted, so the pod is removed at once.
     world.gone("web");
 }
 
 // spec: TERM-07, TERM-11
 #[test]
-fn what_was_asked_for_in_the_last_moment_is_done() {
+fn requests_just_before_a_crash_take_effect() {
     let mut world = World::new(&[]);
     let mut spec = shell("trap '' TERM; while true; do sleep 1; done");
     spec["terminationGracePeriodSeconds"] = 600.into();
@@ -94,7 +94,7 @@ fn what_was_asked_for_in_the_last_moment_is_done() {
     }
     let image = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["image"].clone();
     let change = |world: &World, name: &str| {
-        let mut pod = world.pod(name).expect("it is there");
+        let mut pod = world.pod(name).expect("the pod exists");
         pod["spec"]["containers"][0]["image"] = "alpine".into();
         world.send("PUT", &format!("{PODS}/{name}"), &pod).ok();
     };
@@ -112,14 +112,14 @@ fn what_was_asked_for_in_the_last_moment_is_done() {
     world.kill();
     world.start();
     for n in 0..5 {
-        // Nothing of it is begun again, to end in its own time.
+        // The containers are not restarted just to wait out the grace period.
         world.gone(&format!("leaves-{n}"));
     }
 }
 
 // spec: TERM-07, PHASE-08
 #[test]
-fn edge_24_a_terminated_pod_that_a_finalizer_holds_is_not_begun_again() {
+fn edge_24_terminated_pod_with_finalizer_is_not_restarted() {
     let mut world = World::new(&[]);
     let mut spec = shell("echo once; exit 0");
     spec["restartPolicy"] = "Never".into();
@@ -132,7 +132,7 @@ fn edge_24_a_terminated_pod_that_a_finalizer_holds_is_not_begun_again() {
     world.delete("held");
     let is_over = |pod: &serde_json::Value| pod["metadata"]["deletionGracePeriodSeconds"] == 0;
     let before = world.pod_until("held", is_over);
-    // But for times, which are rounded.
+    // Times are left out because they are rounded.
     let ended = |pod: &serde_json::Value| {
         let status = &pod["status"];
         let container = &status["containerStatuses"][0];
@@ -143,12 +143,12 @@ fn edge_24_a_terminated_pod_that_a_finalizer_holds_is_not_begun_again() {
     for _ in 0..2 {
         world.kill();
         world.start();
-        let after = world.pod("held").expect("it is held");
+        let after = world.pod("held").expect("the finalizer keeps the pod");
         assert_eq!(ended(&before), ended(&after), "{after}");
     }
     world.create("web", &shell("sleep 1000"));
     world.running("web");
-    let after = world.pod("held").expect("it is held");
+    let after = world.pod("held").expect("the finalizer keeps the pod");
     assert_eq!(ended(&before), ended(&after));
     let free = json!({"metadata": {"finalizers": null}});
     world.send("PATCH", &format!("{PODS}/held"), &free).ok();
@@ -156,7 +156,7 @@ fn edge_24_a_terminated_pod_that_a_finalizer_holds_is_not_begun_again() {
     world.end();
     let boot = husk_store::Boot { id: "a test".into(), uptime: std::time::Duration::ZERO };
     let options = husk_store::Options::new(boot);
-    let opened = husk_store::Store::open(&world.data.join("state.redb"), options).expect("nobody has it");
+    let opened = husk_store::Store::open(&world.data.join("state.redb"), options).expect("the store is unlocked");
     let records: Vec<_> = opened.records.iter().map(|record| record.uid().0.to_string()).collect();
     assert!(!records.iter().any(|uid| before["metadata"]["uid"] == **uid), "{records:?}");
 }
@@ -174,9 +174,9 @@ fn shutdown_with_grace_period_fails_pods_and_recreates_them() {
     assert_eq!(world.end(), Some(0), "{}", world.log());
     world.start();
     let after = world.running("web");
-    assert_ne!(before["metadata"]["uid"], after["metadata"]["uid"], "it is another pod");
+    assert_ne!(before["metadata"]["uid"], after["metadata"]["uid"], "the pod is recreated");
     assert_eq!(restarts(&after), 0);
-    let ended = world.pod("once").expect("it stays");
+    let ended = world.pod("once").expect("the pod exists");
     assert_eq!((&ended["status"]["phase"], &ended["status"]["reason"]), (&json!("Failed"), &json!("Terminated")));
     let conditions = ended["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let target = conditions.iter().find(|condition| condition["type"] == "DisruptionTarget").cloned();
@@ -194,7 +194,7 @@ fn every_pod_has_a_status_right_after_a_crash() {
         }
         world.kill();
         world.start();
-        let pods = world.get(PODS).expect("an answer").ok();
+        let pods = world.get(PODS).expect("a response").ok();
         let pods = pods["items"].as_array().expect("items");
         assert_eq!(pods.len(), 20 * (round + 1));
         for pod in pods {
@@ -204,7 +204,7 @@ fn every_pod_has_a_status_right_after_a_crash() {
 }
 
 #[test]
-fn a_second_agent_is_refused() {
+fn second_agent_is_rejected() {
     let world = World::new(&[]);
     let (data, other) = (world.path("data"), world.path("other.sock"));
     let refused =

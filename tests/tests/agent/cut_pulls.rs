@@ -1,4 +1,4 @@
-//! Pulls that don't end as they should: connections that break off, content that is another one, registries that say nothing.
+//! Failing image pulls: dropped connections, content that does not match its digest, and unresponsive registries.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use crate::pulls::{image, insecure, pod_of, said, waits};
 use crate::registry::{Careless, Fault, Image, digest};
 use crate::world::World;
 
-/// Bytes of a layer that is fetched in parts.
+/// Size in bytes of a layer that is downloaded in several parts.
 const BIG: u32 = 3 << 20;
 
 fn world(registry: &Careless, more: &str) -> World {
     World::configured(&insecure(&[&registry.host], more))
 }
 
-/// What is there of blobs that are fetched.
+/// Returns the sizes of the partially downloaded blobs.
 fn partial(world: &World) -> Vec<u64> {
     let entries = fs::read_dir(world.data.join("images/partial")).into_iter().flatten().flatten();
     entries.map(|entry| entry.metadata().map_or(0, |metadata| metadata.len())).filter(|bytes| *bytes > 0).collect()
@@ -30,7 +30,7 @@ fn layer_requests(registry: &Careless, image: &Image) -> Vec<String> {
 
 // spec: STATE-02
 #[test]
-fn a_pull_that_breaks_off_goes_on_where_it_was() {
+fn interrupted_pull_resumes_at_its_offset() {
     let image = Image::big("cut", BIG);
     let registry = Careless::start(&image, Fault::Cut { after: 1 << 20, times: 2 });
     let mut world = world(&registry, "");
@@ -44,7 +44,7 @@ fn a_pull_that_breaks_off_goes_on_where_it_was() {
 
 // spec: STATE-02
 #[test]
-fn who_ignores_ranges_is_asked_for_all_of_it() {
+fn pull_succeeds_when_registry_ignores_ranges() {
     let image = Image::big("all", BIG);
     let registry = Careless::start(&image, Fault::CutWithoutRanges { after: 1 << 20 });
     let mut world = world(&registry, "");
@@ -56,17 +56,17 @@ fn who_ignores_ranges_is_asked_for_all_of_it() {
 // spec: STATE-02
 // spec: NODE-05
 #[test]
-fn a_pull_goes_on_behind_kill_9_and_what_the_power_cut_spoilt_is_fetched_again() {
+fn pull_resumes_after_sigkill_and_refetches_corrupt_data() {
     let image = Image::big("power", BIG);
     let registry = Careless::start(&image, Fault::Stalled { after: 2 << 20 });
     let mut world = world(&registry, "");
     world.create("app", &pod_of(&registry.name("app:1"), ""));
-    world.until("the half is there", |world| (partial(world) == [2 << 20]).then_some(()));
+    world.until("2 MiB are downloaded", |world| (partial(world) == [2 << 20]).then_some(()));
     world.kill();
     registry.set(Fault::None);
-    // What was not on the disk yet is not what it was.
+    // Simulate data that had not reached the disk before the power loss.
     let folder = world.data.join("images/partial");
-    let file = fs::read_dir(&folder).expect("a folder").find_map(|entry| Some(entry.ok()?.path())).expect("a file");
+    let file = fs::read_dir(&folder).expect("a directory").find_map(|entry| Some(entry.ok()?.path())).expect("a file");
     let mut bytes = fs::read(&file).expect("read");
     bytes[(1 << 20)..].fill(0);
     fs::write(&file, bytes).expect("written");
@@ -79,7 +79,7 @@ fn a_pull_goes_on_behind_kill_9_and_what_the_power_cut_spoilt_is_fetched_again()
 
 // spec: STATE-02
 #[test]
-fn who_says_nothing_is_given_up_and_the_agent_goes_on_meanwhile() {
+fn silent_registry_times_out_without_blocking_agent() {
     let image = Image::big("silent", BIG);
     let registry = Careless::start(&image, Fault::Silent);
     let mut world = world(&registry, "\"imagePullProgressTimeout\": \"1s\"");
@@ -96,7 +96,7 @@ fn who_says_nothing_is_given_up_and_the_agent_goes_on_meanwhile() {
 
 // spec: STATE-02
 #[test]
-fn what_nobody_needs_any_more_is_not_pulled_to_its_end() {
+fn pull_is_cancelled_when_its_pod_is_deleted() {
     let image = Image::big("unwanted", BIG);
     let registry = Careless::start(&image, Fault::Stalled { after: 1000 });
     let mut world = world(&registry, "");
@@ -109,19 +109,19 @@ fn what_nobody_needs_any_more_is_not_pulled_to_its_end() {
         if pod == "volume" {
             world.create("volume", &volume);
         }
-        world.until("it is half there", |_| (layer_requests(&registry, &image).len() > n).then_some(()));
-        // Others of the node do not wait for it.
+        world.until("the download has started", |_| (layer_requests(&registry, &image).len() > n).then_some(()));
+        // Other pods on the node do not wait for the pull.
         world.create(&format!("other-{n}"), &pod_of("busybox", ""));
         world.event(&format!("other-{n}"), "Started", "Container started");
         world.delete(pod);
         world.gone(pod);
-        world.until("nobody listens any more", |_| (registry.deserted() > n).then_some(()));
+        world.until("the connection is closed", |_| (registry.deserted() > n).then_some(()));
     }
 }
 
 // spec: STATE-02
 #[test]
-fn images_are_pulled_one_after_the_other_unless_that_is_configured() {
+fn pulls_are_serialized_by_default() {
     let (slow, fast) = (Image::big("slow", BIG), Image::sleeper("fast"));
     let registry = Careless::start(&slow, Fault::Stalled { after: 1000 });
     let other = Careless::start(&fast, Fault::None);
@@ -138,18 +138,18 @@ fn images_are_pulled_one_after_the_other_unless_that_is_configured() {
 
     world.configure(&format!("serializeImagePulls: false\n{config}"));
     world.signal("HUP");
-    world.until("it was read", |world| world.log().contains("serializeImagePulls").then_some(()));
+    world.until("the configuration is reloaded", |world| world.log().contains("serializeImagePulls").then_some(()));
     world.create("slow-again", &pod_of(&registry.name("app:2"), ""));
     world.until("it is being pulled", |_| (layer_requests(&registry, &slow).len() == 2).then_some(()));
     world.create("beside", &pod_of(&other.name("app:2"), ""));
     world.running("beside");
 }
 
-/// A disk of 5 MiB.
+/// A 5 MiB tmpfs.
 struct Disk(PathBuf);
 
 impl Disk {
-    /// None where nobody may mount one.
+    /// Mounts the file system. Returns `None` if mounting is not permitted.
     fn new(place: &Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=5m,mode=0700", "husk-test"]).arg(place);
@@ -160,7 +160,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Whatever still uses it.
+        // Unmount lazily, because it may still be in use.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).output();
     }
 }
@@ -168,11 +168,11 @@ impl Drop for Disk {
 // spec: STATE-02
 // spec: NODE-05
 #[test]
-fn an_image_that_the_disk_has_no_room_for_is_not_begun() {
+fn pull_does_not_start_without_disk_space() {
     let image = Image::big("wide", 6 << 20);
     let registry = Careless::start(&image, Fault::None);
     let mut world = World::without_agent(&[]);
-    fs::create_dir(&world.data).expect("a folder");
+    fs::create_dir(&world.data).expect("a directory");
     let Some(_disk) = Disk::new(&world.data) else { return };
     world.configure(&insecure(&[&registry.host], ""));
     world.start();
@@ -185,7 +185,7 @@ fn an_image_that_the_disk_has_no_room_for_is_not_begun() {
 
 // spec: STATE-02
 #[test]
-fn what_is_another_one_than_its_digest_says_is_refused() {
+fn digest_mismatch_is_rejected() {
     let image = Image::sleeper("changed");
     let registry = Careless::start(&image, Fault::WrongLayer);
     let mut world = world(&registry, "");
@@ -203,7 +203,7 @@ fn what_is_another_one_than_its_digest_says_is_refused() {
 
 // spec: STATE-02
 #[test]
-fn what_a_registry_answers_is_told_in_words() {
+fn registry_errors_have_readable_messages() {
     let image = Image::sleeper("words");
     let registry = Careless::start(&image, Fault::None);
     let world = World::without_agent(&[]);
@@ -233,7 +233,7 @@ fn what_a_registry_answers_is_told_in_words() {
         assert_eq!(pulled.status.code(), Some(1), "{pulled:?}");
         assert!(said(&pulled).contains(words), "{status} {body}: {}", said(&pulled));
     }
-    // One that can't be pulled keeps no other one away.
+    // A failed pull does not prevent the next one.
     registry.set(Fault::None);
     let both = self::image(&world, &["pull", "127.0.0.1:9/app:1", &registry.name("app:1"), "--insecure"]);
     assert_eq!(both.status.code(), Some(1));
@@ -244,7 +244,7 @@ fn what_a_registry_answers_is_told_in_words() {
 
 // spec: STATE-02
 #[test]
-fn a_manifest_without_an_end_takes_no_memory_of_the_agent() {
+fn endless_manifest_does_not_exhaust_agent_memory() {
     let registry = Careless::start(&Image::sleeper("x"), Fault::EndlessManifest);
     let mut world = world(&registry, "");
     world.create("app", &pod_of(&registry.name("app:1"), ""));

@@ -1,10 +1,10 @@
-//! Ephemeral containers that look into another one (EPH-04).
+//! Ephemeral containers that inspect a target container (EPH-04).
 
 use serde_json::{Value, json};
 
 use crate::world::{PODS, World};
 
-/// Waits until a container has written such a line.
+/// Waits until a container has logged this line.
 fn says(world: &mut World, container: &str, line: &str) {
     world.until(line, |world| {
         let log = world.get(&format!("{PODS}/web/log?container={container}"))?;
@@ -20,9 +20,9 @@ fn debugger(name: &str, script: &str) -> Value {
 
 // spec: EPH-04
 #[test]
-fn a_debugger_sees_volumes_environment_logs_and_the_process_of_its_target() {
+fn debugger_sees_target_volumes_environment_logs_and_process() {
     let mut world = World::new(&[]);
-    // It ends when it is told to by a file, and isn't restarted.
+    // The target exits when the file `/data/end` appears, and is not restarted.
     let app = "echo of-the-app > /data/file; echo first; while [ ! -e /data/end ]; do sleep 0.1; done; echo last";
     world.create(
         "web",
@@ -50,7 +50,7 @@ fn a_debugger_sees_volumes_environment_logs_and_the_process_of_its_target() {
     for line in ["green", "of-the-app", "1", "sh", &format!("sh -c {app} "), "COLOUR=green"] {
         says(&mut world, "debugger", line);
     }
-    // What the target writes comes, and when it has ended it has no process.
+    // New output of the target is visible, and its process disappears when it exits.
     for line in ["log-seen", "end-seen", "process-gone", "read-only"] {
         says(&mut world, "debugger", line);
     }

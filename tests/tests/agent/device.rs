@@ -1,17 +1,17 @@
-//! Pods of the API: from their creation to their end.
+//! Pods created through the API, from creation to deletion.
 
 use serde_json::json;
 
 use crate::world::{World, shell};
 
 #[test]
-fn a_pod_lives_and_is_seen() {
+fn pod_lifecycle_shows_in_logs_events_and_metrics() {
     let mut world = World::new(&[]);
     world.create("web", &shell("echo up; sleep 1000"));
     let pod = world.running("web");
     assert_eq!(pod["spec"]["nodeName"], "edge-7");
     assert!(pod["status"]["podIP"].as_str().is_some_and(|ip| ip.starts_with("127.")), "{pod}");
-    let log = world.until("a line", |world| {
+    let log = world.until("a log line", |world| {
         let log = world.get("/api/v1/namespaces/default/pods/web/log")?;
         (log.code == 200 && !log.body.is_empty()).then_some(log.body)
     });
@@ -29,7 +29,7 @@ fn a_pod_lives_and_is_seen() {
     for wanted in ["Scheduled", "Pulled", "Created", "Started"] {
         assert!(reasons.iter().any(|reason| reason == wanted), "{wanted}: {reasons:?}");
     }
-    let metrics = world.get("/metrics").expect("an answer");
+    let metrics = world.get("/metrics").expect("a response");
     assert_eq!(metrics.code, 200);
     for line in ["kubelet_running_pods 1", "kubelet_running_containers{container_state=\"running\"} 1"] {
         assert!(metrics.body.lines().any(|known| known == line), "{line}: {}", metrics.body);
@@ -40,7 +40,7 @@ fn a_pod_lives_and_is_seen() {
 }
 
 #[test]
-fn conditions_of_clients_count_for_readiness() {
+fn client_conditions_satisfy_readiness_gates() {
     let mut world = World::new(&[]);
     let mut spec = shell("sleep 1000");
     spec["readinessGates"] = json!([{"conditionType": "example.com/open"}]);
@@ -53,9 +53,9 @@ fn conditions_of_clients_count_for_readiness() {
 
 // spec: NODE-01
 #[test]
-fn the_node_shows_what_it_has_and_is_told_what_people_want() {
+fn node_reports_capacity_and_can_be_cordoned() {
     let mut world = World::new(&[]);
-    let node = world.get("/api/v1/nodes/edge-7").expect("an answer").ok();
+    let node = world.get("/api/v1/nodes/edge-7").expect("a response").ok();
     assert_eq!(node["metadata"]["labels"]["kubernetes.io/hostname"], "edge-7");
     assert_eq!(node["status"]["allocatable"]["pods"], "1k");
     assert!(node["status"]["capacity"]["memory"].is_string(), "{node}");
@@ -72,8 +72,8 @@ fn the_node_shows_what_it_has_and_is_told_what_people_want() {
 }
 
 #[test]
-fn bad_configurations_are_refused_with_what_to_do() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn invalid_configurations_are_rejected_with_a_remedy() {
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("config.yaml");
     for (text, said) in [
         ("staticPodPaths: /x\n", "staticPodPaths"),

@@ -1,5 +1,5 @@
-//! Devices that pods claim (RES-14), as far as a machine without any goes: outputs and converters that are files, a serial port that is a
-//! pseudo-terminal. Pins and buses are tried on boards, and by the engine's own tests.
+//! Peripherals that pods claim (RES-14), tested without hardware: the PWM output and the ADC are files, and the serial
+//! port is a pseudo-terminal. Pins and buses are covered by the board tests and the engine's own tests.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -12,14 +12,14 @@ use crate::static_pods::write;
 use crate::world::{World, shell};
 
 const FAN: &str = "pwm.husk.dev/fan";
-/// Nanoseconds of a millisecond in which the fan is on.
+/// Duty cycle of the fan in its safe state, in nanoseconds per 1 ms period.
 const SAFE: u64 = 200_000;
 
-/// A place for an agent with a fan and a converter, and this configuration beside.
+/// Prepares an agent with a fan and an ADC, without starting it. `more` is appended to its configuration.
 fn world(more: &str) -> World {
     let mut world = World::without_agent(&[]);
     for channel in ["pwmchip0/pwm0", "iio"] {
-        fs::create_dir_all(world.path(channel)).expect("a folder");
+        fs::create_dir_all(world.path(channel)).expect("a directory");
     }
     for file in ["duty_cycle", "period", "enable"] {
         fs::write(world.path("pwmchip0/pwm0").join(file), "0\n").expect("written");
@@ -45,7 +45,7 @@ fn duty(world: &World) -> u64 {
     text.trim().parse().unwrap_or(0)
 }
 
-/// Puts a pipe in the place of the converter's value: who reads it waits for somebody who writes.
+/// Replaces the ADC's value file with a FIFO, so that reading it blocks.
 fn hang_converter(world: &World) -> PathBuf {
     let (pipe, raw) = (world.path("pipe"), world.path("iio/in_voltage0_raw"));
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo runs").success());
@@ -53,7 +53,7 @@ fn hang_converter(world: &World) -> PathBuf {
     raw
 }
 
-/// A container that does this with what it claims.
+/// Returns a `device-tool` container with these claims and arguments.
 fn tool(name: &str, claims: &[&str], words: &[&str]) -> Value {
     let limits: serde_json::Map<_, _> = claims.iter().map(|claim| ((*claim).to_owned(), json!("1"))).collect();
     json!({"name": name, "image": "device-tool", "args": words, "resources": {"limits": limits}})
@@ -64,10 +64,10 @@ fn pod(containers: Vec<Value>) -> Value {
 }
 
 fn node(world: &World) -> Value {
-    world.get("/api/v1/nodes/edge-7").expect("an answer").ok()["status"].clone()
+    world.get("/api/v1/nodes/edge-7").expect("a response").ok()["status"].clone()
 }
 
-/// Why a pod waits.
+/// Waits until a pod is unschedulable and returns the message.
 fn waits(world: &mut World, pod: &str) -> String {
     let pod = world.pod_until(pod, |pod| {
         pod["status"]["conditions"].as_array().is_some_and(|all| all.iter().any(|c| c["reason"] == "Unschedulable"))
@@ -79,7 +79,7 @@ fn waits(world: &mut World, pod: &str) -> String {
 
 // spec: RES-14
 #[test]
-fn a_node_has_the_devices_that_are_there() {
+fn only_present_peripherals_are_allocatable() {
     let mut world = world(
         "    i2c.husk.dev/bus0: {path: /dev/i2c-99}
     gpio.husk.dev/relay-1: {chip: gpiochip99, line: 3, direction: output}
@@ -112,14 +112,14 @@ fn a_node_has_the_devices_that_are_there() {
         (duty(&world), fs::read_to_string(world.path("pwmchip0/pwm0/period")).expect("a file")),
         (SAFE, "1000000".into())
     );
-    // The rest of the node goes on, and who claims what isn't there waits for it.
+    // Other pods still run, and a pod that claims a missing peripheral waits for it.
     world.create("web", &shell("sleep 1000"));
     world.running("web");
     world.create("reader", &pod(vec![tool("app", &["i2c.husk.dev/bus0"], &["names"])]));
     assert_eq!(waits(&mut world, "reader"), "0/1 nodes are available: 1 Insufficient i2c.husk.dev/bus0.");
-    // A converter that goes and comes back.
+    // The ADC disappears and reappears.
     let raw = world.path("iio/in_voltage0_raw");
-    fs::remove_file(&raw).expect("it was there");
+    fs::remove_file(&raw).expect("removed");
     world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light");
     world.create("meter", &pod(vec![tool("app", &["adc.husk.dev/light"], &["adc", "light"])]));
     assert_eq!(waits(&mut world, "meter"), "0/1 nodes are available: 1 Insufficient adc.husk.dev/light.");
@@ -131,18 +131,18 @@ fn a_node_has_the_devices_that_are_there() {
 
 // spec: RES-14
 #[test]
-fn a_device_is_one_containers_at_a_time() {
+fn peripheral_is_exclusive_to_one_container() {
     let mut world = world("");
     world.start();
     world.create("first", &pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "say", "blows", "forever"])]));
-    world.until("it blows", |world| (duty(world) > 700_000).then_some(()));
+    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
     world.create("second", &pod(vec![tool("app", &[FAN], &["names", "forever"])]));
     world.create("twice", &pod(vec![tool("one", &[FAN], &["names"]), tool("other", &[FAN], &["names"])]));
     world.create("unknown", &pod(vec![tool("app", &["gpio.husk.dev/relay-9"], &["names"])]));
     for (pod, device) in [("second", FAN), ("twice", FAN), ("unknown", "gpio.husk.dev/relay-9")] {
         assert_eq!(waits(&mut world, pod), format!("0/1 nodes are available: 1 Insufficient {device}."), "{pod}");
     }
-    // A pod from a file doesn't wait: it is refused, as upstream's are.
+    // A static pod does not wait. It is rejected, as in upstream.
     let manifest = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "beacon"},
         "spec": pod(vec![tool("app", &[FAN], &["names"])]),
@@ -150,7 +150,7 @@ fn a_device_is_one_containers_at_a_time() {
     write(&world, "beacon.json", &manifest.to_string());
     let refused = world.pod_until("beacon-edge-7", |pod| pod["status"]["phase"] == "Failed");
     assert_eq!(refused["status"]["reason"], format!("OutOf{FAN}"));
-    // Who looks into the first one has what that has; who claims nothing has nothing.
+    // An exec process shares its container's peripherals. A container without claims has none.
     let exec = world.husk_says(&["exec", "first", "--", "device-tool", "names"]);
     assert_eq!(exec, format!("{FAN}\n"));
     world.create("bystander", &pod(vec![tool("app", &[], &["names", "say", "nothing", "pwm", "fan", "100"])]));
@@ -161,12 +161,14 @@ fn a_device_is_one_containers_at_a_time() {
         "{said}"
     );
     assert!(duty(&world) > 700_000);
-    // When the first is gone it is the turn of the second.
+    // The second pod gets the fan when the first is gone.
     world.delete("first");
     world.gone("first");
-    world.until("the second has it", |world| (world.written_by("second", "app")? == format!("{FAN}\n")).then_some(()));
+    world.until("the second pod has the fan", |world| {
+        (world.written_by("second", "app")? == format!("{FAN}\n")).then_some(())
+    });
     assert_eq!(duty(&world), SAFE);
-    // More than there is is nobody's, however long he waits.
+    // A claim for more than the capacity is never satisfied.
     let mut many = pod(vec![tool("app", &[FAN], &["names"])]);
     many["containers"][0]["resources"]["limits"][FAN] = "2".into();
     world.create("many", &many);
@@ -179,7 +181,7 @@ fn a_device_is_one_containers_at_a_time() {
 // spec: RES-14
 // spec: INIT-08
 #[test]
-fn a_device_is_the_init_containers_and_then_the_apps() {
+fn peripheral_passes_from_init_to_app_containers() {
     let mut world = world("");
     world.start();
     let mut spec = pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "say", "blows", "forever"])]);
@@ -194,16 +196,16 @@ fn a_device_is_the_init_containers_and_then_the_apps() {
     ));
     world.create("web", &spec);
     world.running("web");
-    world.until("it blows", |world| (duty(world) > 700_000).then_some(()));
+    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
     let said = |world: &World, container: &str| world.written_by("web", container).expect("a log");
     assert_eq!(said(&world, "first"), format!("adc.husk.dev/light\n{FAN}\n2048 1024\n"));
     assert_eq!(said(&world, "second"), format!("{FAN}\n"));
-    world.until("it has looked", |world| (said(world, "beside") == "nothing\n").then_some(()));
+    world.until("it has listed its peripherals", |world| (said(world, "beside") == "nothing\n").then_some(()));
 }
 
 // spec: RES-14
 #[test]
-fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
+fn peripheral_is_safe_after_any_container_exit() {
     let mut world = world("");
     let raw = world.path("iio/in_voltage0_raw");
     world.start();
@@ -213,7 +215,7 @@ fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
         spec["containers"][0]["resources"]["limits"]["memory"] = "32Mi".into();
         spec
     };
-    let blows = |world: &mut World| world.until("it blows", |world| (duty(world) > 700_000).then_some(()));
+    let blows = |world: &mut World| world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
     for (name, words, code) in [
         ("done", &["exit", "0"][..], 0),
         ("failed", &["exit", "3"], 3),
@@ -227,7 +229,7 @@ fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
         assert_eq!(ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], code, "{name}");
         assert_eq!(duty(&world), SAFE, "{name}");
     }
-    // Told to end, and then killed for not doing so.
+    // A container that is deleted gracefully, then one that has to be killed.
     world.create("deleted", &blow(&["forever"]));
     blows(&mut world);
     world.delete("deleted");
@@ -237,13 +239,13 @@ fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
     blows(&mut world);
     let at_once = json!({"gracePeriodSeconds": 0});
     world.send("DELETE", "/api/v1/namespaces/default/pods/killed", &at_once).ok();
-    world.until("it is safe", |world| (duty(world) == SAFE).then_some(()));
-    // The agent ends in good order.
+    world.until("the fan is in its safe state", |world| (duty(world) == SAFE).then_some(()));
+    // The agent shuts down gracefully.
     world.create("shut-down", &blow(&["forever"]));
     blows(&mut world);
     world.end();
     assert_eq!(duty(&world), SAFE);
-    // It doesn't: then with the next one, before anything else is said of it.
+    // The agent is killed. The next agent restores the safe state before anything else uses the fan.
     world.start();
     let switch = |on: bool| fs::write(&raw, if on { "1\n" } else { "0\n" }).expect("written");
     switch(true);
@@ -253,25 +255,26 @@ fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
     world.create("crashed", &crashed);
     blows(&mut world);
     world.kill();
-    assert!(duty(&world) > 700_000, "nobody was left to do it");
+    assert!(duty(&world) > 700_000, "a killed agent cannot reset the fan");
     switch(false);
     world.start();
-    world.until("it is safe", |world| (duty(world) == SAFE).then_some(()));
-    // And its container has it again.
+    world.until("the fan is in its safe state", |world| (duty(world) == SAFE).then_some(()));
+    // The restarted container gets the fan again.
     switch(true);
     blows(&mut world);
 }
 
 // spec: RES-14
 #[test]
-fn a_device_is_safe_when_an_agent_with_a_watchdog_ends_without_grace() {
+fn peripheral_is_safe_after_graceless_shutdown_with_watchdog() {
     let mut world = world("shutdownGracePeriod: 0s\n");
     world.environment = vec![("WATCHDOG_USEC", "30000000".into())];
     world.start();
     let words = ["pwm", "fan", "75", "await", "light", "9999"];
     world.create("web", &pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &words)]));
-    world.until("it blows", |world| (duty(world) > 700_000).then_some(()));
-    // An agent that just leaves may get the fan safe by luck. A call that hangs shows whether it waits for its devices.
+    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    // An agent that simply exits might reset the fan by luck. A hanging call shows whether it waits for its
+    // peripherals.
     let _reading = File::options().write(true).open(hang_converter(&world)).expect("the guest reads");
     assert_eq!(world.end(), Some(0), "{}", world.log());
     assert_eq!(duty(&world), SAFE);
@@ -280,7 +283,7 @@ fn a_device_is_safe_when_an_agent_with_a_watchdog_ends_without_grace() {
 
 // spec: RES-14
 #[test]
-fn a_device_is_made_safe_by_an_agent_that_can_not_start() {
+fn peripheral_is_made_safe_even_if_startup_fails() {
     let mut world = world("");
     fs::write(world.path("pwmchip0/pwm0/duty_cycle"), "750000\n").expect("written");
     fs::write(&world.data, "no folder").expect("written");
@@ -291,11 +294,11 @@ fn a_device_is_made_safe_by_an_agent_that_can_not_start() {
 
 // spec: RES-14
 #[test]
-fn a_second_agent_leaves_the_devices_of_the_first_alone() {
+fn second_agent_does_not_touch_peripherals() {
     let mut world = world("");
     world.start();
     world.create("web", &pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "forever"])]));
-    world.until("it blows", |world| (duty(world) > 700_000).then_some(()));
+    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
     let [config, data] = [&world.path("config.yaml"), &world.data].map(|path| path.display().to_string());
     let refused = world.husk(&["agent", "--config", &config, "--data-dir", &data]).output().expect("husk starts");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("another agent"), "{refused:?}");
@@ -304,7 +307,7 @@ fn a_second_agent_leaves_the_devices_of_the_first_alone() {
 
 // spec: RES-14
 #[test]
-fn a_restarted_container_has_its_device_again() {
+fn restarted_container_regains_its_peripheral() {
     let mut world = world("");
     world.start();
     let mut spec = pod(vec![tool("app", &[FAN], &["names", "pwm", "fan", "75", "exit", "1"])]);
@@ -313,7 +316,7 @@ fn a_restarted_container_has_its_device_again() {
     let pod = world.pod_until("web", |pod| crate::world::restarts(pod) >= 2);
     let last = &pod["status"]["containerStatuses"][0]["lastState"]["terminated"];
     assert_eq!((&last["exitCode"], &last["reason"]), (&json!(1), &json!("Error")));
-    // After a crash as well.
+    // The same holds after an agent crash.
     world.kill();
     world.start();
     let restarts = world.pod("web").map_or(0, |pod| crate::world::restarts(&pod));
@@ -322,7 +325,7 @@ fn a_restarted_container_has_its_device_again() {
 
 // spec: RES-14
 #[test]
-fn on_is_what_the_configuration_says_whatever_the_chip_began_with() {
+fn configured_polarity_overrides_initial_polarity() {
     let mut world = world("");
     let polarity = world.path("pwmchip0/pwm0/polarity");
     fs::write(&polarity, "inversed\n").expect("written");
@@ -336,7 +339,7 @@ fn on_is_what_the_configuration_says_whatever_the_chip_began_with() {
 }
 
 #[test]
-fn a_device_that_hangs_does_not_keep_the_agent_from_ending() {
+fn hung_peripheral_does_not_block_shutdown() {
     let mut world = world("");
     hang_converter(&world);
     world.start();
@@ -345,10 +348,10 @@ fn a_device_that_hangs_does_not_keep_the_agent_from_ending() {
     assert_eq!(world.ended(), Some(0), "{}", world.log());
 }
 
-/// A terminal with two ends: one for the test, and the path of the other.
+/// Opens a pseudo-terminal and returns its master and the path of its slave.
 fn terminal() -> (File, PathBuf) {
     let mut name = [0; 64];
-    // SAFETY: the descriptor is new and nobody else's; the name is written into an array of that length.
+    // SAFETY: the descriptor is new and has no other owner, and `ptsname_r` is given the length of the buffer.
     let near = unsafe {
         let near = libc::posix_openpt(libc::O_RDWR | libc::O_NOCTTY);
         assert!(near >= 0 && libc::grantpt(near) == 0 && libc::unlockpt(near) == 0, "a pseudo-terminal");
@@ -360,9 +363,9 @@ fn terminal() -> (File, PathBuf) {
 }
 
 #[test]
-fn a_serial_port_is_spoken_over() {
+fn serial_port_sends_and_receives_raw_bytes() {
     let (mut modem, path) = terminal();
-    // Somebody has the far end open, or the near one is broken.
+    // Keep the slave open, or reads from the master fail.
     let _far = File::open(&path).expect("a terminal");
     let mut world = world(&format!("    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n", path.display()));
     world.start();
@@ -370,16 +373,16 @@ fn a_serial_port_is_spoken_over() {
     world.create("caller", &pod(vec![tool("app", &["serial.husk.dev/modem"], &words)]));
     let mut asked = [0; 7];
     modem.read_exact(&mut asked).expect("a line");
-    assert_eq!(&asked, b"AT+CSQ\n", "as it was sent, without a carriage return");
-    // It is no terminal to whom ^C means anything.
+    assert_eq!(&asked, b"AT+CSQ\n", "no carriage return is added");
+    // The port is in raw mode, so ^C has no special meaning.
     modem.write_all(b"+CSQ: \x0319\r\n").expect("written");
     world.pod_until("caller", |pod| pod["status"]["phase"] == "Succeeded");
     assert_eq!(world.written_by("caller", "app").as_deref(), Some("+CSQ: \u{3}19\ndone\n"));
 }
 
-/// Gives a terminal another speed, and says which it had.
+/// Sets the speed of a terminal and returns the previous speed.
 fn swap_speed(terminal: &File, speed: libc::speed_t) -> libc::speed_t {
-    // SAFETY: the descriptor is open, and the mode is plain numbers.
+    // SAFETY: the descriptor is open, and `termios` consists of integers, for which zero is valid.
     unsafe {
         let mut mode = std::mem::zeroed();
         assert_eq!(libc::tcgetattr(terminal.as_raw_fd(), &raw mut mode), 0);
@@ -390,11 +393,11 @@ fn swap_speed(terminal: &File, speed: libc::speed_t) -> libc::speed_t {
     }
 }
 
-/// Whoever opens a port moves DTR. A pseudo-terminal has none, but its speed tells of who has been there.
+/// Opening a port toggles DTR. A pseudo-terminal has no DTR, but a changed speed reveals that the agent opened it.
 #[test]
-fn a_serial_port_that_nobody_has_is_left_alone_and_missed_when_it_is_gone() {
+fn unclaimed_serial_port_is_monitored_without_opening_it() {
     let ((modem, path), (_other, other)) = (terminal(), terminal());
-    let links = tempfile::tempdir().expect("a folder");
+    let links = tempfile::tempdir().expect("a directory");
     let link = links.path().join("ttyUSB0");
     std::os::unix::fs::symlink(other, &link).expect("a link");
     let mut world = world(&format!(
@@ -404,23 +407,23 @@ fn a_serial_port_that_nobody_has_is_left_alone_and_missed_when_it_is_gone() {
     ));
     world.start();
     assert_ne!(swap_speed(&modem, libc::B300), libc::B300);
-    fs::remove_file(link).expect("it was there");
-    // That is said when all of them have been looked at.
+    fs::remove_file(link).expect("removed");
+    // The event is emitted only after all peripherals have been checked.
     world.event("edge-7", "DeviceUnavailable", "serial.husk.dev/stick");
     assert_eq!(swap_speed(&modem, libc::B300), libc::B300);
     assert_eq!(node(&world)["allocatable"]["serial.husk.dev/modem"], "1");
 }
 
 #[test]
-fn a_mistake_about_devices_is_told_at_the_start() {
+fn invalid_peripheral_name_fails_startup() {
     let mut world = world("    relay-1: {chip: gpiochip0, line: 3, direction: output}\n");
     assert_ne!(world.ends(), Some(0));
     assert!(world.log().contains("husk.devices[relay-1]: a device is called KIND/NAME"), "{}", world.log());
 }
 
-/// Without an agent there is nobody to wait for.
+/// `husk run` fails instead of waiting, because it has no agent that could provide the peripheral later.
 #[test]
-fn a_run_says_at_once_that_there_is_no_such_device() {
+fn run_rejects_unknown_peripheral_immediately() {
     let world = world("");
     let manifest = |device: &str, words: &[&str]| {
         let pod = json!({

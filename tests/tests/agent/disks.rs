@@ -1,10 +1,10 @@
-//! Disks that fail under volumes (PHASE-10).
+//! Failures of the disk that backs a volume (PHASE-10).
 
 use serde_json::{Value, json};
 
 use crate::world::{World, shell};
 
-/// A pod that is restarted whatever happens, with a folder of the host.
+/// Returns the spec of a pod with `restartPolicy: Always` that mounts a host directory.
 fn with_folder(folder: &std::path::Path) -> Value {
     let mut spec = shell("while true; do sleep 1; done");
     spec["containers"][0]["volumeMounts"] = json!([{"name": "disk", "mountPath": "/disk"}]);
@@ -14,15 +14,15 @@ fn with_folder(folder: &std::path::Path) -> Value {
 
 // spec: PHASE-10
 #[test]
-fn a_pod_fails_with_the_disk_of_its_volume() {
+fn pod_fails_when_its_disk_disappears() {
     let mut world = World::new(&[]);
     let (disk, away) = (world.path("disk"), world.path("away"));
-    std::fs::create_dir(&disk).expect("a folder");
+    std::fs::create_dir(&disk).expect("a directory");
     world.create("on-disk", &with_folder(&disk));
     world.create("beside", &shell("sleep 1000"));
     world.running("on-disk");
     let beside = world.running("beside");
-    // As when a stick is pulled out: what was mounted there is gone.
+    // Simulate unplugging a USB drive: the directory disappears.
     std::fs::rename(&disk, &away).expect("renamed");
     let failed = world.pod_until("on-disk", |pod| pod["status"]["phase"] == "Failed");
     let message = failed["status"]["message"].as_str().unwrap_or_default();
@@ -34,29 +34,29 @@ fn a_pod_fails_with_the_disk_of_its_volume() {
             |event: &Value| event["involvedObject"]["name"] == "on-disk" && event["message"].as_str() == Some(message);
         events["items"].as_array()?.iter().any(says).then_some(())
     });
-    // It stays so when the disk is back, and who has no part in it goes on.
+    // The pod stays Failed when the disk returns, and unrelated pods keep running.
     std::fs::rename(&away, &disk).expect("renamed");
     world.create("on-disk-again", &with_folder(&disk));
     world.running("on-disk-again");
-    assert_eq!(world.pod("on-disk").expect("it is kept")["status"]["phase"], "Failed");
+    assert_eq!(world.pod("on-disk").expect("the pod exists")["status"]["phase"], "Failed");
     let containers = |pod: &Value| pod["status"]["containerStatuses"].clone();
     assert_eq!(containers(&world.running("beside")), containers(&beside));
 }
 
 // spec: PHASE-10
 #[test]
-fn a_pod_fails_when_another_disk_is_in_the_place_of_its_own() {
-    // On no disk that a test has its folders on.
+fn pod_fails_when_its_disk_is_unmounted() {
+    // `/proc` is never on the same file system as the test's directories.
     let other = std::path::Path::new("/proc");
     let mut world = World::new(&[]);
     let (place, disk) = (world.path("place"), world.path("disk"));
-    std::fs::create_dir(&disk).expect("a folder");
-    let number = |path: &std::path::Path| std::os::unix::fs::MetadataExt::dev(&path.metadata().expect("it is there"));
+    std::fs::create_dir(&disk).expect("a directory");
+    let number = |path: &std::path::Path| std::os::unix::fs::MetadataExt::dev(&path.metadata().expect("it exists"));
     assert_ne!(number(other), number(&disk));
     std::os::unix::fs::symlink(&disk, &place).expect("linked");
     world.create("on-disk", &with_folder(&place));
     world.running("on-disk");
-    // As when a stick is unmounted: the folder that it was mounted on is there.
+    // Simulate unmounting a USB drive: the mount point still exists, but on another file system.
     let new = world.path("new");
     std::os::unix::fs::symlink(other, &new).expect("linked");
     std::fs::rename(new, &place).expect("renamed");

@@ -1,4 +1,4 @@
-//! The node is short of memory or disk: somebody has to go (RES-09).
+//! Pod eviction under memory and disk pressure (RES-09).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ use crate::husk::command;
 use crate::static_pods::{MANIFEST, write};
 use crate::world::{World, restarts, shell, sleeper};
 
-/// There is never so much left: whoever looks finds the node short.
+/// Configuration with a threshold that is always exceeded, so the node is under memory pressure.
 const SHORT: &str = "evictionHard: {memory.available: 99.9%}\nevictionPressureTransitionPeriod: 1s\n";
 const ENOUGH: &str = "evictionHard: {memory.available: 1Mi}\nevictionPressureTransitionPeriod: 1s\n";
 const MIB: u64 = 1 << 20;
@@ -20,7 +20,7 @@ fn with_request(amount: &str) -> Value {
     spec
 }
 
-/// A pod with a volume, which runs a script.
+/// Returns the spec of a pod that has an `emptyDir` volume and runs a script.
 fn with_volume(script: &str) -> Value {
     let mut spec = shell(script);
     spec["volumes"] = json!([{"name": "cache", "emptyDir": {}}]);
@@ -40,7 +40,7 @@ fn is_running(pod: &Value) -> bool {
     pod["status"]["phase"] == "Running" && restarts(pod) == 0
 }
 
-/// A condition of the node.
+/// Returns the status of a node condition.
 fn condition(world: &World, kind: &str) -> Option<Value> {
     let node = world.get("/api/v1/nodes/edge-7")?.ok();
     let mut conditions = node["status"]["conditions"].as_array()?.iter();
@@ -51,7 +51,7 @@ fn is_short(world: &mut World, kind: &str, expected: &str) {
     world.until(&format!("{kind} is {expected}"), |world| condition(world, kind).filter(|status| status == expected));
 }
 
-/// How many pods went for a signal.
+/// Returns the number of evictions for an eviction signal.
 fn evictions(world: &World, signal: &str) -> Option<u64> {
     let text = world.get("/metrics")?.body;
     let name = format!("kubelet_evictions{{eviction_signal=\"{signal}\"}} ");
@@ -65,7 +65,7 @@ fn reload(world: &mut World, text: &str) {
 
 // spec: RES-09
 #[test]
-fn pods_go_one_after_the_other_but_not_those_from_files() {
+fn eviction_is_sequential_and_spares_static_pods() {
     let mut world = World::configured(ENOUGH);
     write(&world, "stays.yaml", MANIFEST);
     world.create("modest", &with_request("64Mi"));
@@ -88,7 +88,7 @@ fn pods_go_one_after_the_other_but_not_those_from_files() {
     let conditions = hog["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let target = conditions.iter().find(|condition| condition["type"] == "DisruptionTarget").expect("a condition");
     assert_eq!((&target["status"], &target["reason"]), (&json!("True"), &json!("TerminationByKubelet")));
-    // It holds less than it requested, so it is not the first; there is still not enough.
+    // This pod uses less than it requested, so it is evicted second, because the pressure persists.
     let modest = world.pod_until("modest", is_evicted);
     let ended = |pod: &Value| {
         let at = &pod["status"]["containerStatuses"][0]["state"]["terminated"]["finishedAt"];
@@ -101,13 +101,13 @@ fn pods_go_one_after_the_other_but_not_those_from_files() {
     world.event("edge-7", "NodeHasInsufficientMemory", "edge-7");
     let described = world.husk_says(&["describe", "node", "edge-7"]);
     assert!(described.contains("KubeletHasInsufficientMemory"), "{described}");
-    // While it is so, nobody comes who asks for nothing.
+    // Under memory pressure, BestEffort pods are not scheduled.
     world.create("late", &shell("sleep 100000"));
     world.event("late", "FailedScheduling", "node.kubernetes.io/memory-pressure");
     assert_eq!(world.pod("late").expect("there")["status"]["phase"], "Pending");
     assert_eq!(world.running("beacon-edge-7")["metadata"]["uid"], stays["metadata"]["uid"]);
 
-    // A reload is enough to be well again.
+    // Reloading the configuration clears the pressure.
     reload(&mut world, ENOUGH);
     world.running("late");
     is_short(&mut world, "MemoryPressure", "False");
@@ -116,7 +116,7 @@ fn pods_go_one_after_the_other_but_not_those_from_files() {
 
 // spec: RES-09
 #[test]
-fn a_soft_threshold_has_its_time_and_a_hard_one_cuts_it() {
+fn hard_threshold_overrides_soft_grace_periods() {
     let soft = |period: &str| {
         format!(
             "evictionHard: {{}}\nevictionSoft: {{memory.available: 99.9%}}\n\
@@ -129,32 +129,32 @@ fn a_soft_threshold_has_its_time_and_a_hard_one_cuts_it() {
     deaf["containers"][0]["command"][2] = "trap '' TERM; while true; do sleep 1; done".into();
     world.create("deaf", &deaf);
     world.running("deaf");
-    // The node says that it is short, long before anybody has to go for it.
+    // The node reports pressure long before the soft grace period allows an eviction.
     is_short(&mut world, "MemoryPressure", "True");
     assert!(is_running(&world.pod("deaf").expect("there")));
 
     reload(&mut world, &soft("0s"));
     world.event("deaf", "Killing", "app");
-    assert_eq!(world.pod("deaf").expect("there")["status"]["phase"], "Running", "it has its grace");
+    assert_eq!(world.pod("deaf").expect("there")["status"]["phase"], "Running", "within its grace period");
     reload(&mut world, SHORT);
     world.pod_until("deaf", is_evicted);
     assert_eq!(evictions(&world, "memory.available"), Some(1));
 }
 
-/// A disk for the data folder, of which what is left is known to the byte.
+/// A tmpfs for the data directory, whose free space is known exactly.
 struct Disk(PathBuf);
 
 impl Disk {
-    /// None where nobody may mount one.
+    /// Mounts the file system. Returns `None` if mounting is not permitted.
     fn new(place: &Path) -> Option<Self> {
-        std::fs::create_dir(place).expect("a folder");
+        std::fs::create_dir(place).expect("a directory");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=256m,nr_inodes=20k,mode=0700", "husk-test"]).arg(place);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
         husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(place.to_owned()))
     }
 
-    /// Bytes and files that are left.
+    /// Returns the free bytes and free inodes.
     fn left(&self) -> (u64, u64) {
         let figure = |format: &str| -> u64 {
             let stat = Command::new("stat").args(["--file-system", "--format", format]).arg(&self.0).output();
@@ -166,17 +166,17 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Whatever still uses it.
+        // Unmount lazily, because it may still be in use.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).output();
     }
 }
 
-/// The node runs short as soon as so much less is left as is now.
+/// Returns a configuration that causes disk pressure while `signal` is below the given minimum.
 fn disk_short(signal: &str, least: u64) -> String {
     format!("evictionHard: {{{signal}: '{least}'}}\nevictionPressureTransitionPeriod: 1s\nimageMinimumGCAge: 0s\n")
 }
 
-/// What `husk image` says of the store.
+/// Runs `husk image` on the node's image store and returns its output.
 fn images(world: &World, args: &[&str]) -> String {
     let output = command().arg("image").args(args).arg("--data-dir").arg(&world.data).output().expect("husk starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -189,15 +189,15 @@ fn volume(world: &World, pod: &Value) -> PathBuf {
 
 // spec: RES-09
 #[test]
-fn of_a_disk_images_go_first_and_then_who_uses_most_of_it_and_no_more_than_that() {
+fn disk_pressure_reclaims_images_then_evicts_largest_pod() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world.data) else { return };
     world.configure("evictionHard: {}\nimageMinimumGCAge: 0s\n");
     world.start();
     let tools = world.path("tools");
-    std::fs::create_dir(&tools).expect("a folder");
+    std::fs::create_dir(&tools).expect("a directory");
     std::fs::write(tools.join("app.wat"), sleeper("app")).expect("written");
-    // Bytes that no file system and no archive makes less.
+    // Incompressible data.
     let bytes: Vec<u8> = (0..24 * MIB)
         .scan(1_u32, |state, _| {
             *state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -208,14 +208,14 @@ fn of_a_disk_images_go_first_and_then_who_uses_most_of_it_and_no_more_than_that(
     let imported = images(&world, &["import", &tools.display().to_string(), "--name", "tools:1"]);
     assert!(images(&world, &["ls"]).contains("tools"), "{imported}");
 
-    // One has something in its volume, one writes to its root directory when there is something to be written.
+    // One pod has data in its volume. The other writes to its root file system once `/cache/go` exists.
     world.create("modest", &with_volume("sleep 100000"));
     world.create("hog", &with_volume("while ! [ -e /cache/go ]; do sleep 1; done; cat /cache/go > /big; sleep 100000"));
     let (modest, hog) = (world.running("modest"), world.running("hog"));
     std::fs::write(volume(&world, &modest).join("little"), vec![7; MIB as usize]).expect("written");
     assert_eq!(condition(&world, "DiskPressure"), Some(json!("False")));
 
-    // What nobody uses is enough: nobody goes.
+    // Removing the unused image frees enough space, so no pod is evicted.
     reload(&mut world, &disk_short("nodefs.available", disk.left().0 + 8 * MIB));
     world.until("the image is gone", |world| (!images(world, &["ls"]).contains("tools")).then_some(()));
     world.event("edge-7", "EvictionThresholdMet", "Attempting to reclaim ephemeral-storage");
@@ -227,17 +227,17 @@ fn of_a_disk_images_go_first_and_then_who_uses_most_of_it_and_no_more_than_that(
     }
     assert_eq!(evictions(&world, "nodefs.available"), None);
 
-    // It isn't any more. What had to be left until now is no matter.
+    // Next, there is no image left to remove. Clear the earlier threshold first.
     reload(&mut world, "evictionHard: {}\n");
     std::fs::write(volume(&world, &hog).join("go"), &bytes[..(16 * MIB) as usize]).expect("written");
     let (before, ..) = disk.left();
-    world.until("it has written", |_| (disk.left().0 + 15 * MIB < before).then_some(()));
+    world.until("the pod has written", |_| (disk.left().0 + 15 * MIB < before).then_some(()));
     reload(&mut world, &disk_short("nodefs.available", disk.left().0 + 20 * MIB));
     let hog = world.pod_until("hog", is_evicted);
     let said = message(&hog);
     assert!(said.starts_with("The node was low on resource: ephemeral-storage. Threshold quantity: "), "{said}");
     assert!(said.ends_with("request is 0, has larger consumption of ephemeral-storage. "), "{said}");
-    // What it set free is enough, once it is free.
+    // The space of the evicted pod suffices once it has been reclaimed.
     is_short(&mut world, "DiskPressure", "False");
     assert!(is_running(&world.pod("modest").expect("there")));
     assert_eq!(evictions(&world, "nodefs.available"), Some(1));
@@ -245,7 +245,7 @@ fn of_a_disk_images_go_first_and_then_who_uses_most_of_it_and_no_more_than_that(
 
 // spec: RES-09
 #[test]
-fn of_a_disk_without_room_for_files_who_has_most_files_goes() {
+fn inode_pressure_evicts_pod_with_most_files() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world.data) else { return };
     world.configure("evictionHard: {}\n");
@@ -259,7 +259,7 @@ fn of_a_disk_without_room_for_files_who_has_most_files_goes() {
         std::fs::write(volume(&world, &many).join(n.to_string()), "").expect("written");
     }
     world.kill();
-    // Figures of pods that come back are those of before as well.
+    // The measured usage of restored pods includes files from before the restart.
     world.configure(&disk_short("nodefs.inodesFree", disk.left().1 + 1000));
     world.start();
     let many = world.pod_until("many", is_evicted);

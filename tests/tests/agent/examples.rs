@@ -1,4 +1,4 @@
-//! The examples in an agent on an empty folder: from files, and applied by a client.
+//! Runs the examples on a fresh agent, both as static pods and applied by a client.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use crate::husk::{container, example};
 use crate::world::{World, is_ready};
 
-/// The only one that isn't a pod.
+/// The only example that is not a pod.
 const JOB: &str = "log-shipper.yaml";
-/// Pods of the others.
+/// Names of the pods in the other examples.
 const PODS: [&str; 13] = [
     "blinky",
     "blue",
@@ -34,7 +34,7 @@ fn manifests() -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_folder_of_examples_is_run() {
+fn examples_run_as_static_pods() {
     let mut world = World::without_agent(&[]);
     for path in manifests() {
         let name = path.file_name().expect("a file");
@@ -45,15 +45,15 @@ fn a_folder_of_examples_is_run() {
     let of_job =
         |line: &str| line.contains(JOB) && line.contains("a Job needs a controller: write its Pod into the file");
     assert!(world.log().lines().any(of_job), "{}", world.log());
-    // A pod whose file is gone ends as one that is deleted.
+    // Removing a manifest terminates its pod like a deletion.
     let listener = follow(&world, "graceful-stop-edge-7");
-    std::fs::remove_file(world.path("manifests/graceful-stop.yaml")).expect("it is there");
+    std::fs::remove_file(world.path("manifests/graceful-stop.yaml")).expect("removed");
     world.gone("graceful-stop-edge-7");
     listener.ends_in_order();
 }
 
 #[test]
-fn examples_are_applied() {
+fn examples_run_when_applied() {
     let mut world = World::new(&[]);
     for path in manifests().iter().filter(|path| !path.ends_with(JOB)) {
         let applied = world.husk(&["apply", "-f", &path.to_string_lossy()]).output().expect("husk starts");
@@ -69,11 +69,12 @@ fn examples_are_applied() {
     assert!(!job.status.success() && said.contains("Job"), "{said}");
 }
 
-/// Those that go on for ever are seen at what is special about them.
+/// Checks that each example behaves as its comments describe. For those that run forever, it checks the feature they
+/// demonstrate.
 fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     let name = |pod: &str| format!("{pod}{suffix}");
     let phase = |pod: &Value| pod["status"]["phase"].clone();
-    let pods = world.until("all of them", |world| {
+    let pods = world.until("all pods exist", |world| {
         let list = world.get(crate::world::PODS)?.ok()["items"].as_array().cloned()?;
         let mut names: Vec<_> =
             list.iter().map(|pod| pod["metadata"]["name"].as_str().expect("a name").to_owned()).collect();
@@ -84,7 +85,7 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     for pod in ["red", "blue", "shop", "probes", "graceful-stop"] {
         world.running(&name(pod));
     }
-    // There are no pins here. Who comes from a file is refused, and who was applied waits.
+    // This machine has no pins or buses. A static pod is rejected, and an applied pod stays Pending.
     for (pod, device) in [("blinky", "gpio.husk.dev/led"), ("edge-gateway", "i2c.husk.dev/bus0")] {
         world.pod_until(&name(pod), |pod| {
             let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
@@ -116,7 +117,7 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     let webs = ["red", "blue"].map(|pod| world.running(&name(pod))["status"]["podIP"].clone());
     assert_ne!(webs[0], webs[1]);
     for pod in ["red", "blue"] {
-        // It may have asked before there was an answer, which it says.
+        // The visitor may log failed attempts from before the server was up.
         let answers = format!("{} answers\n", name(pod));
         world.until(&answers, |world| world.written_by(&name(pod), "visitor")?.ends_with(&answers).then_some(()));
     }
@@ -132,15 +133,15 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     });
 }
 
-/// The sidecar's words, to its end.
+/// A `husk logs -f` process that follows the sidecar's log until it ends.
 struct Listener(std::process::Child);
 
 fn follow(world: &World, pod: &str) -> Listener {
     let mut follow: Command = world.husk(&["logs", "-f", pod, "-c", "listener"]);
     let mut child = follow.stdout(Stdio::piped()).spawn().expect("husk starts");
-    // It has begun when it says something.
+    // The first byte of output shows that the log stream is open.
     let mut first = [0];
-    child.stdout.as_mut().expect("piped").read_exact(&mut first).expect("a word");
+    child.stdout.as_mut().expect("piped").read_exact(&mut first).expect("output");
     Listener(child)
 }
 

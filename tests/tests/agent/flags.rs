@@ -1,4 +1,4 @@
-//! Flags, environment and file: who wins, and how the log is written.
+//! Precedence of flags, environment variables and the configuration file, and the log format.
 
 use serde_json::Value;
 
@@ -6,16 +6,16 @@ use crate::husk::command;
 use crate::world::{World, shell};
 
 #[test]
-fn a_log_of_objects_is_objects_to_the_last_line() {
+fn json_log_has_only_json_lines() {
     let mut world = World::without_agent(&["--log-format", "json"]);
-    // Of all kinds: what it warns about, what a reload says, the end.
+    // Cover several kinds of log line: a warning, a reload and the shutdown.
     std::fs::write(world.path("manifests/bad.yaml"), "kind: [nonsense\n").expect("written");
     world.start();
     world.create("web", &shell("echo \"quotes\"; sleep 1000"));
     world.running("web");
-    world.until("it has complained", |world| world.log().contains("bad.yaml").then_some(()));
+    world.until("the warning is logged", |world| world.log().contains("bad.yaml").then_some(()));
     world.signal("HUP");
-    world.until("it has looked", |world| world.log().contains("the configuration is as it was").then_some(()));
+    world.until("the reload is logged", |world| world.log().contains("the configuration is as it was").then_some(()));
     assert_eq!(world.end(), Some(0), "{}", world.log());
     let log = world.log();
     for line in log.lines() {
@@ -28,7 +28,7 @@ fn a_log_of_objects_is_objects_to_the_last_line() {
 }
 
 #[test]
-fn everything_can_be_said_by_the_environment_and_the_file() {
+fn flags_override_environment_which_overrides_file() {
     let mut world = World::without_agent(&[]);
     let (own, data) = (world.path("data-of-the-file"), world.path("data-of-the-environment"));
     let (socket, pods) = (world.path("husk.sock"), world.path("manifests"));
@@ -47,11 +47,11 @@ fn everything_can_be_said_by_the_environment_and_the_file() {
         world.answers();
     };
     let nodes = |world: &World| -> Vec<String> {
-        let nodes = world.get("/api/v1/nodes").expect("an answer").ok();
+        let nodes = world.get("/api/v1/nodes").expect("a response").ok();
         let names = nodes["items"].as_array().expect("nodes").iter().map(|node| node["metadata"]["name"].to_string());
         names.collect()
     };
-    // All from the file, which the environment names.
+    // All settings come from the file, which `HUSK_CONFIG` names.
     world.configure(&of_file(&format!(", socket: {}", socket.display())));
     std::fs::write(pods.join("beacon.yaml"), crate::static_pods::MANIFEST).expect("written");
     started(&mut world, &[], &[]);
@@ -59,7 +59,7 @@ fn everything_can_be_said_by_the_environment_and_the_file() {
     assert!(own.join("state.redb").exists());
     world.running("beacon-of-the-file");
     world.end();
-    // The environment wins over the file, and a flag over both.
+    // The environment overrides the file, and a flag overrides both.
     world.configure(&of_file(", socket: /nowhere/husk.sock"));
     started(&mut world, &[("HUSK_SOCKET", &socket), ("HUSK_DATA_DIR", &data)], &["--node-name", "of-the-flag"]);
     assert_eq!(nodes(&world), ["\"of-the-flag\""]);

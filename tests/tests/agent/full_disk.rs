@@ -1,4 +1,4 @@
-//! A disk without space: what runs goes on, what is asked for is refused, and all is well again once there is space.
+//! Behavior on a full disk: running pods continue, writes are rejected, and the agent recovers once space is available.
 
 use std::fs::File;
 use std::io::Write;
@@ -16,15 +16,16 @@ use crate::world::{PODS, World, is_ready, restarts, shell, sleeper};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// A disk that can be filled up.
+/// A disk that the test can fill.
 enum Disk {
-    /// A file system of its own.
+    /// A dedicated tmpfs.
     Mounted(PathBuf),
-    /// Where nobody may mount one: a process that may write to no file any more is told of it as a full quota tells.
+    /// Fallback without permission to mount: a file size limit of 0 makes the agent's writes fail like an exhausted
+    /// quota.
     Limited,
 }
 
-/// Keeps a disk full: whatever becomes free is taken at once, as by a log that grows without bounds.
+/// Keeps a disk full by consuming any freed space at once, like a log that grows without limit.
 struct Full {
     stop: Arc<AtomicBool>,
     filler: Option<JoinHandle<()>>,
@@ -32,7 +33,7 @@ struct Full {
 
 impl Disk {
     fn new(place: &Path) -> Self {
-        std::fs::create_dir(place).expect("a folder");
+        std::fs::create_dir(place).expect("a directory");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=24m,mode=0700", "husk-test"]).arg(place);
         match mount.output() {
@@ -92,7 +93,7 @@ impl Drop for Disk {
     }
 }
 
-/// How long files may be that the agent writes.
+/// Sets the agent's file size limit.
 fn limit(world: &World, bytes: &str) {
     let pid = world.pid().to_string();
     let done = Command::new("prlimit").args(["--pid", &pid, &format!("--fsize={bytes}:")]).status();
@@ -103,9 +104,10 @@ fn config_map(name: &str, bytes: usize) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"a": "x".repeat(bytes)}})
 }
 
-/// Has the store refuse something. What was taken until then is counted.
+/// Creates ConfigMaps until the store rejects one, and returns that error. The names of the accepted ones are appended
+/// to the list.
 fn fill_up(world: &World, taken: &mut Vec<String>) -> Value {
-    // In the store's own file there may be space still.
+    // The store's file may still have free pages.
     for _ in 0..200 {
         let name = format!("c{}", taken.len());
         let answer = world.send("POST", CONFIG_MAPS, &config_map(&name, 100_000));
@@ -114,11 +116,11 @@ fn fill_up(world: &World, taken: &mut Vec<String>) -> Value {
         }
         taken.push(name);
     }
-    panic!("the disk is never full");
+    panic!("the disk never filled up");
 }
 
 fn all_there(world: &World, taken: &[String]) {
-    let list = world.get(CONFIG_MAPS).expect("an answer").ok();
+    let list = world.get(CONFIG_MAPS).expect("a response").ok();
     let mut names: Vec<_> =
         list["items"].as_array().expect("items").iter().map(|item| &item["metadata"]["name"]).collect();
     let mut wanted: Vec<Value> = taken.iter().map(|name| json!(name)).collect();
@@ -129,14 +131,14 @@ fn all_there(world: &World, taken: &[String]) {
 
 // spec: NODE-04
 #[test]
-fn a_full_disk_ends_no_pod_and_loses_nothing_that_was_taken() {
+fn full_disk_stops_no_pod_and_loses_no_data() {
     let mut world = World::without_agent(&[]);
     let config = world.path("config.yaml");
     std::fs::write(&config, "crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n").expect("written");
     world.more = vec!["--config".into(), config.display().to_string()];
     let disk = Disk::new(&world.path("disk"));
     world.data = world.path("disk/data");
-    // The signal that comes with a limit for files ends who doesn't ignore it; a full disk sends none.
+    // Ignore SIGXFSZ, which the file size limit would raise. A really full disk sends no signal.
     world.under = &["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""];
     world.start();
     world.create("web", &shell("sleep 100000"));
@@ -145,7 +147,7 @@ fn a_full_disk_ends_no_pod_and_loses_nothing_that_was_taken() {
     writer["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     world.create("writer", &writer);
     world.create("loops", &shell("sleep 1; exit 1"));
-    std::fs::create_dir(world.path("shared")).expect("a folder");
+    std::fs::create_dir(world.path("shared")).expect("a directory");
     std::fs::write(world.path("shared/ready"), "yes").expect("written");
     let mut flips = shell("sleep 100000");
     flips["volumes"] = json!([{"name": "shared", "hostPath": {"path": world.path("shared")}}]);
@@ -166,12 +168,12 @@ fn a_full_disk_ends_no_pod_and_loses_nothing_that_was_taken() {
     assert!(message.contains("free space on this disk") && message.contains("was not stored"), "{refused}");
     assert!(!message.contains("tried again"), "{refused}");
 
-    // What runs goes on. What has to start waits for space, and says so.
+    // Running containers continue. A container that has to start waits for space and reports why.
     world.pod_until("loops", |pod| {
         let waiting = pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"].as_str().unwrap_or_default();
         ["No space left on device", "File too large"].iter().any(|said| waiting.contains(said))
     });
-    let after = world.pod("loops").expect("it is there");
+    let after = world.pod("loops").expect("the pod exists");
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "late"}, "spec": shell("sleep 100000")});
     assert!(world.send("POST", PODS, &pod).code >= 500);
     assert!(world.pod("late").is_none());
@@ -185,25 +187,25 @@ fn a_full_disk_ends_no_pod_and_loses_nothing_that_was_taken() {
     world.pod_until("flips", |pod| !is_ready(pod));
     std::fs::write(world.path("shared/ready"), "yes").expect("written");
     world.running("flips");
-    let health = world.get("/healthz").expect("an answer");
+    let health = world.get("/healthz").expect("a response");
     assert_eq!(health.code, 200, "{health:?}");
-    assert_eq!(world.get("/livez").expect("an answer").code, 200);
-    let ready = world.get("/readyz").expect("an answer");
+    assert_eq!(world.get("/livez").expect("a response").code, 200);
+    let ready = world.get("/readyz").expect("a response");
     assert!(ready.code == 500 && ready.body.contains("\n[-]store failed: "), "{ready:?}");
     assert!(ready.body.contains("free space on this disk") && ready.body.contains("[+]syncloop ok\n"), "{ready:?}");
-    assert_eq!(world.get("/readyz?exclude=store").expect("an answer").code, 200);
+    assert_eq!(world.get("/readyz?exclude=store").expect("a response").code, 200);
 
-    // The agent starts without space as well, with all that was taken. (A limit goes with the process.)
+    // The agent also starts on a full disk, with all accepted objects. A file size limit would not outlive the process.
     if matches!(disk, Disk::Mounted(_)) {
         world.kill();
         world.start();
         all_there(&world, &taken);
-        assert_eq!(world.pod("web").expect("it is there")["metadata"]["uid"], web["metadata"]["uid"]);
+        assert_eq!(world.pod("web").expect("the pod exists")["metadata"]["uid"], web["metadata"]["uid"]);
     }
 
-    // There is space again.
+    // Free the space.
     disk.free(&world, full);
-    world.until("pods are taken", |world| (world.send("POST", PODS, &pod).code == 201).then_some(()));
+    world.until("pods are accepted", |world| (world.send("POST", PODS, &pod).code == 201).then_some(()));
     world.running("late");
     world.until("it is ready again", |world| world.get("/readyz").filter(|answer| answer.code == 200));
     all_there(&world, &taken);
@@ -212,7 +214,7 @@ fn a_full_disk_ends_no_pod_and_loses_nothing_that_was_taken() {
     world.start();
     all_there(&world, &taken);
     world.running("late");
-    assert!(restarts(&world.pod("loops").expect("it is there")) >= restarts(&after));
+    assert!(restarts(&world.pod("loops").expect("the pod exists")) >= restarts(&after));
     let again = world.running("web");
     assert_eq!(web["metadata"]["uid"], again["metadata"]["uid"]);
     assert_eq!(world.end(), Some(0), "{}", world.log());
@@ -304,7 +306,7 @@ fn deletions_on_a_disk_that_stays_full_are_durable() {
 }
 
 #[test]
-fn an_agent_whose_log_has_no_space_goes_on() {
+fn agent_runs_when_its_log_is_unwritable() {
     let mut world = World::without_agent(&[]);
     std::os::unix::fs::symlink("/dev/full", world.path("log")).expect("linked");
     world.start();
@@ -318,9 +320,9 @@ fn an_agent_whose_log_has_no_space_goes_on() {
 }
 
 #[test]
-fn an_import_makes_room_of_what_nobody_needs() {
+fn import_frees_space_by_removing_unused_images() {
     let world = World::without_agent(&[]);
-    // A limit for files says nothing of room.
+    // A file size limit does not change the reported free space.
     let Disk::Mounted(_) = &Disk::new(&world.path("disk")) else { return };
     let husk = |words: &str| {
         let mut husk = world.husk(&words.split(' ').collect::<Vec<_>>());
@@ -328,9 +330,9 @@ fn an_import_makes_room_of_what_nobody_needs() {
         assert!(said.status.success(), "{words}: {said:?}");
         String::from_utf8_lossy(&said.stdout).into_owned()
     };
-    // Each is there as a layer and unpacked: the disk has room for one, and for the layer of another.
+    // Each image is stored both as a layer and unpacked. The disk fits one image plus the layer of another.
     for name in ["one", "two", "three"] {
-        std::fs::create_dir(world.path(name)).expect("a folder");
+        std::fs::create_dir(world.path(name)).expect("a directory");
         let module = wat::parse_str(sleeper(name)).expect("a module");
         std::fs::write(world.path(name).join("app.wasm"), module).expect("written");
         std::fs::write(world.path(name).join("data"), vec![1; 7 << 20]).expect("written");

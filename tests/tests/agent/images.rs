@@ -1,4 +1,4 @@
-//! The agent and `husk image` on one store.
+//! The agent and `husk image` sharing one image store.
 
 use std::path::Path;
 use std::process::Output;
@@ -23,7 +23,7 @@ fn write_guest(path: &Path) {
     std::fs::write(path, sleeper(&name)).expect("written");
 }
 
-/// Names of the images of the store.
+/// Returns the names of all images in the store.
 fn names(world: &World) -> Vec<String> {
     let list: Value = serde_json::from_slice(&image(world, &["ls", "-o", "json"]).stdout).expect("JSON");
     let images = list.as_array().expect("images").iter();
@@ -34,7 +34,7 @@ fn names(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn what_a_pod_uses_stays_through_kill_9_and_goes_when_the_pod_is_gone() {
+fn image_stays_pinned_until_its_pod_is_gone() {
     let mut world = World::new(&[]);
     write_guest(&world.path("app.wat"));
     let imported = said(&image(&world, &["import", "app.wat", "--name", "app:1"]));
@@ -57,14 +57,14 @@ fn what_a_pod_uses_stays_through_kill_9_and_goes_when_the_pod_is_gone() {
     kept(&world);
     world.delete("web");
     world.gone("web");
-    world.until("it is free", |world| image(world, &["rm", "app:1"]).status.success().then_some(()));
+    world.until("the image can be removed", |world| image(world, &["rm", "app:1"]).status.success().then_some(()));
     let left: Value = serde_json::from_slice(&image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
     assert_eq!(left, json!([]));
 }
 
 #[test]
 fn images_come_from_the_configured_sources() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let config = folder.path().join("config.yaml");
     std::fs::create_dir(folder.path().join("stick")).expect("made");
     write_guest(&folder.path().join("stick/sensor.wat"));
@@ -74,7 +74,7 @@ fn images_come_from_the_configured_sources() {
     let spec = json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "app", "image": "sensor"}]});
     world.create("sensor", &spec);
     world.running("sensor");
-    // The stick is pulled out, the device restarts: what is on it starts.
+    // The imported image still starts after the USB drive is removed and the node restarts.
     std::fs::remove_dir_all(source).expect("removed");
     world.kill();
     world.start();
@@ -85,7 +85,7 @@ fn images_come_from_the_configured_sources() {
 }
 
 #[test]
-fn images_that_nobody_uses_go_when_the_disk_is_too_full() {
+fn unused_images_are_collected_above_threshold() {
     let mut world = World::configured("imageGCHighThresholdPercent: 100\n");
     for name in ["app", "old"] {
         write_guest(&world.path(&format!("{name}.wat")));
@@ -96,7 +96,7 @@ fn images_that_nobody_uses_go_when_the_disk_is_too_full() {
     world.create("web", &json!({"terminationGracePeriodSeconds": 1, "containers": [container]}));
     let before = world.running("web");
     let (app, old) = ("docker.io/library/app:1".to_owned(), "docker.io/library/old:1".to_owned());
-    // Any disk is too full for that, but what is young stays.
+    // Every disk exceeds this threshold, but images below the minimum age are kept.
     world.configure("{imageGCHighThresholdPercent: 1, imageGCLowThresholdPercent: 0, imageMinimumGCAge: 1h}\n");
     world.signal("HUP");
     let message = world.event("edge-7", "FreeDiskSpaceFailed", "Failed to garbage collect required amount of images");
@@ -104,7 +104,7 @@ fn images_that_nobody_uses_go_when_the_disk_is_too_full() {
     assert_eq!(names(&world), [app.clone(), old]);
     world.configure("{imageGCHighThresholdPercent: 1, imageGCLowThresholdPercent: 0, imageMinimumGCAge: 0s}\n");
     world.signal("HUP");
-    world.until("only what is used is left", |world| (names(world) == [&*app]).then_some(()));
+    world.until("only the used image remains", |world| (names(world) == [&*app]).then_some(()));
     assert!(world.log().contains("removed images that nobody uses"), "{}", world.log());
     assert_eq!(world.running("web")["status"]["containerStatuses"], before["status"]["containerStatuses"]);
 }

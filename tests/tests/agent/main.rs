@@ -1,10 +1,10 @@
-//! `husk agent` end to end: the real binary, its socket, its data folder, and what it makes of crashes.
+//! End-to-end tests of `husk agent`: the real binary, its socket, its data directory and crash recovery.
 
 #[path = "../e2e/husk.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
 #[path = "../../../runtime/agent/tests/probes/servers.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod servers;
 
 mod bad_pods;

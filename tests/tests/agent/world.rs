@@ -1,4 +1,4 @@
-//! An agent with a folder of its own.
+//! Test harness: an agent process in its own temporary directory.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -11,49 +11,49 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::client::{Answer, ask};
 use crate::husk::command;
 
-/// Two minutes of looks: nothing takes so long, and a test that waits longer is stuck.
+/// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
 const LOOKS: u32 = 4000;
 const PAUSE: Duration = Duration::from_millis(30);
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// A folder with an agent, or between two of them.
+/// A temporary directory and the agent that runs in it, if one is running.
 pub(crate) struct World {
     folder: TempDir,
     agent: Option<Child>,
-    /// More of its flags.
+    /// Additional command-line flags of the agent.
     pub(crate) more: Vec<String>,
-    /// Its data folder.
+    /// Data directory of the agent.
     pub(crate) data: PathBuf,
-    /// More of its environment.
+    /// Additional environment variables of the agent.
     pub(crate) environment: Vec<(&'static str, PathBuf)>,
-    /// A command that begins it, if it needs one.
+    /// Wrapper command through which the agent is started, if any.
     pub(crate) under: &'static [&'static str],
 }
 
 impl World {
-    /// An agent that has just begun.
+    /// Starts an agent whose code cache contains the compiled shell.
     pub(crate) fn new(more: &[&str]) -> Self {
         let world = Self::without_code(more);
         world.spare_compiling();
         world
     }
 
-    /// The same that has to compile whatever it runs.
+    /// Starts an agent with an empty code cache.
     pub(crate) fn without_code(more: &[&str]) -> Self {
         let mut world = Self::without_agent(more);
         world.start();
         world
     }
 
-    /// A place for one that begins later.
+    /// Creates the directory without starting an agent.
     pub(crate) fn without_agent(more: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir(folder.path().join("manifests")).expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(folder.path().join("manifests")).expect("a directory");
         let (data, more) = (folder.path().join("data"), more.iter().map(|word| (*word).to_owned()).collect());
         Self { folder, agent: None, more, data, environment: Vec::new(), under: &[] }
     }
 
-    /// An agent with a configuration file.
+    /// Starts an agent with a configuration file.
     pub(crate) fn configured(text: &str) -> Self {
         let mut world = Self::without_agent(&[]);
         world.configure(text);
@@ -70,7 +70,7 @@ impl World {
         file.persist(self.data.join("modules").join(shared.file_name().expect("a name"))).expect("moved");
     }
 
-    /// From its next look at it the agent has this configuration.
+    /// Writes the configuration file. The agent applies it at its next start or reload.
     pub(crate) fn configure(&mut self, text: &str) {
         let file = self.path("config.yaml");
         std::fs::write(&file, text).expect("written");
@@ -79,18 +79,18 @@ impl World {
         }
     }
 
-    /// Begins, or begins again, and answers from then on.
+    /// Starts or restarts the agent and waits until it serves requests.
     pub(crate) fn start(&mut self) {
         self.launch();
         self.answers();
     }
 
-    /// Waits until it answers.
+    /// Waits until the agent serves requests.
     pub(crate) fn answers(&mut self) {
-        self.until("the agent answers", |world| world.get("/version").filter(|answer| answer.code == 200));
+        self.until("the agent responds", |world| world.get("/version").filter(|answer| answer.code == 200));
     }
 
-    /// The same without waiting.
+    /// Starts the agent without waiting for it.
     pub(crate) fn launch(&mut self) {
         let mut agent = under(self.under, command());
         agent.args(["agent", "--node-name", "edge-7", "--data-dir"]).arg(&self.data);
@@ -99,7 +99,7 @@ impl World {
         self.launch_as(agent);
     }
 
-    /// Begins with a command that names everything itself.
+    /// Starts the agent with a command that already has all its arguments.
     pub(crate) fn launch_as(&mut self, mut agent: Command) {
         let log = std::fs::File::options().create(true).append(true).open(self.path("log")).expect("a log");
         agent.envs(self.environment.iter().map(|(name, value)| (name, value)));
@@ -107,68 +107,68 @@ impl World {
         self.agent = Some(agent.spawn().expect("husk starts"));
     }
 
-    /// Something in its folder.
+    /// Returns a path in the temporary directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    /// The agent's process.
+    /// Returns the agent's process ID.
     pub(crate) fn pid(&self) -> u32 {
-        self.agent.as_ref().expect("it runs").id()
+        self.agent.as_ref().expect("the agent is running").id()
     }
 
-    /// What the agent has said for people.
+    /// Returns the agent's standard error so far.
     pub(crate) fn log(&self) -> String {
         let mut bytes = Vec::new();
-        // The start of it: a device that never ends may be in its place.
+        // Read only the start, because the log may be a symlink to an endless device such as `/dev/full`.
         let read = std::fs::File::open(self.path("log")).and_then(|log| log.take(4 << 20).read_to_end(&mut bytes));
         read.map_or_else(|error| error.to_string(), |_| String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// As a power cut does.
+    /// Kills the agent with SIGKILL, which simulates a power loss.
     pub(crate) fn kill(&mut self) {
-        let mut agent = self.agent.take().expect("it runs");
+        let mut agent = self.agent.take().expect("the agent is running");
         agent.kill().expect("it is killed");
         agent.wait().expect("it ends");
     }
 
-    /// As a service manager does. Its exit code.
+    /// Stops the agent with SIGTERM, as a service manager does, and returns its exit code.
     pub(crate) fn end(&mut self) -> Option<i32> {
         self.signal("TERM");
-        let mut agent = self.agent.take().expect("it runs");
+        let mut agent = self.agent.take().expect("the agent is running");
         agent.wait().expect("it ends").code()
     }
 
-    /// Sends a signal.
+    /// Sends a signal to the agent.
     pub(crate) fn signal(&self, name: &str) {
         let mut kill = Command::new("kill");
         let told = kill.arg(format!("-{name}")).arg(self.pid().to_string()).status().expect("kill runs");
         assert!(told.success());
     }
 
-    /// Begins and ends by itself, as what can't work does. Its exit code.
+    /// Starts an agent that is expected to exit on its own, and returns its exit code.
     pub(crate) fn ends(&mut self) -> Option<i32> {
         self.launch();
         self.ended()
     }
 
-    /// Waits for its end, but not for ever. Its exit code.
+    /// Waits for the agent to exit, with a timeout, and returns its exit code.
     pub(crate) fn ended(&mut self) -> Option<i32> {
-        let mut agent = self.agent.take().expect("begun");
+        let mut agent = self.agent.take().expect("the agent was started");
         for _ in 0..LOOKS {
-            if let Some(status) = agent.try_wait().expect("it is ours") {
+            if let Some(status) = agent.try_wait().expect("the agent is a child process") {
                 return status.code();
             }
             std::thread::sleep(PAUSE);
         }
         self.agent = Some(agent);
-        panic!("it runs, although it can't:\n{}", self.log());
+        panic!("the agent did not exit:\n{}", self.log());
     }
 
-    /// The most memory that the agent has had so far, in bytes.
+    /// Returns the agent's peak resident memory in bytes.
     pub(crate) fn peak_memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a line of it");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a VmHWM line");
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
     }
 
@@ -177,29 +177,29 @@ impl World {
     }
 
     pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> Answer {
-        ask(&self.path("husk.sock"), method, path, Some(body)).expect("an answer")
+        ask(&self.path("husk.sock"), method, path, Some(body)).expect("a response")
     }
 
-    /// A command of a client of this agent.
+    /// Returns a `husk` client command that connects to this agent.
     pub(crate) fn husk(&self, arguments: &[&str]) -> Command {
         let mut command = command();
         command.args(arguments).env("HUSK_SOCKET", self.path("husk.sock")).stdin(Stdio::null());
         command
     }
 
-    /// What a container has written so far.
+    /// Returns a container's log so far.
     pub(crate) fn written_by(&self, pod: &str, container: &str) -> Option<String> {
         let log = self.get(&format!("{PODS}/{pod}/log?container={container}"))?;
         (log.code == 200).then_some(log.body)
     }
 
-    /// Creates a pod of the namespace `default`.
+    /// Creates a pod in the `default` namespace.
     pub(crate) fn create(&self, name: &str, spec: &Value) -> Value {
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
         self.send("POST", PODS, &pod).ok()
     }
 
-    /// What `husk` says as a client of the agent, which it does not fail to be.
+    /// Runs a `husk` client command, asserts that it succeeds and returns its standard output.
     pub(crate) fn husk_says(&self, arguments: &[&str]) -> String {
         let output = self.husk(arguments).output().expect("husk starts");
         let [said, wrong] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
@@ -207,7 +207,7 @@ impl World {
         said
     }
 
-    /// A pod, if it is there.
+    /// Returns a pod, if it exists.
     pub(crate) fn pod(&self, name: &str) -> Option<Value> {
         let answer = self.get(&format!("{PODS}/{name}"))?;
         (answer.code != 404).then(|| answer.ok())
@@ -217,7 +217,7 @@ impl World {
         self.send("DELETE", &format!("{PODS}/{name}"), &json!({})).ok();
     }
 
-    /// Waits for a pod to be so.
+    /// Waits until a pod satisfies the predicate, and returns it.
     pub(crate) fn pod_until(&mut self, name: &str, is_so: impl Fn(&Value) -> bool) -> Value {
         self.until(name, |world| world.pod(name).filter(|pod| is_so(pod)))
     }
@@ -226,7 +226,8 @@ impl World {
         self.pod_until(name, |pod| pod["status"]["phase"] == "Running" && is_ready(pod))
     }
 
-    /// Waits for an event of a pod that says this. Its message.
+    /// Waits for an event of the named object with this reason and a message that contains the text. Returns the
+    /// message.
     pub(crate) fn event(&mut self, pod: &str, reason: &str, says: &str) -> String {
         self.until(&format!("{reason} of {pod}: {says}"), |world| {
             let events = world.get("/api/v1/namespaces/default/events")?.ok();
@@ -240,7 +241,7 @@ impl World {
         self.until(&format!("{name} is gone"), |world| world.pod(name).is_none().then_some(()));
     }
 
-    /// Waits for something.
+    /// Polls until the closure returns a value. Panics on timeout or if the agent exits.
     pub(crate) fn until<T>(&mut self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
         for _ in 0..LOOKS {
             if let Some(seen) = look(self) {
@@ -249,11 +250,11 @@ impl World {
             if let Some(agent) = &mut self.agent
                 && let Ok(Some(status)) = agent.try_wait()
             {
-                panic!("the agent ended ({status}) before {what}:\n{}", self.log());
+                panic!("the agent exited ({status}) while waiting for: {what}:\n{}", self.log());
             }
             std::thread::sleep(PAUSE);
         }
-        panic!("{what} never came:\n{}", self.log());
+        panic!("timed out waiting for: {what}:\n{}", self.log());
     }
 }
 

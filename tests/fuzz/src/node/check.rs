@@ -1,4 +1,4 @@
-//! What must hold of every pod, as seen from the orders and from what is shown.
+//! Invariants of every pod, checked against the core's actions and the reported status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,16 @@ use husk_core::time::Instant;
 
 use super::world::World;
 
-/// What the world knows of one pod, from orders alone.
+/// State of one pod, tracked from the core's actions alone.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) spec: PodSpec,
     pub(super) labels: Labels,
     pub(super) generation: i64,
     pub(super) gone: bool,
-    /// Instances that were ordered to start and haven't ended; true once they run.
+    /// Instances with a `Start` action that have not exited. The flag is true once the instance is running.
     alive: BTreeMap<String, (u32, bool)>,
-    /// Init containers that completed, and sidecars that were up.
+    /// Init containers that have completed and sidecars that have started.
     prepared: BTreeSet<String>,
     status: PodStatus,
 }
@@ -60,7 +60,7 @@ impl Seen {
         }
     }
 
-    /// Was that an instance that ran?
+    /// Records an exit and returns whether the instance was running.
     pub(super) fn ended(&mut self, at: &InstanceRef, outcome: Outcome) -> bool {
         let ran = self.runs(at);
         if ran {
@@ -78,7 +78,7 @@ impl Seen {
             self.prepared.clear();
         }
         if on_record {
-            // That it is gone is told again.
+            // A restored pod emits `Gone` again.
             self.gone = false;
         }
     }
@@ -88,67 +88,67 @@ impl World {
     pub(super) fn check(&mut self, order: &Action, now: Instant, wild: bool) {
         match order {
             Action::Start { instance } => {
-                let Some(seen) = self.pods.get_mut(&instance.pod) else { panic!("{order:?} of an unknown pod") };
+                let Some(seen) = self.pods.get_mut(&instance.pod) else { panic!("{order:?} for an unknown pod") };
                 let name = instance.container.to_string();
-                assert!(!seen.gone, "{name} is started after its pod has gone");
+                assert!(!seen.gone, "{name} started after its pod was removed");
                 let before = seen.alive.insert(name.clone(), (instance.attempt, false));
                 assert_eq!(before, None, "a second instance of {name}");
                 if name.starts_with('a') && !wild {
                     let missing = seen.spec.init_containers.iter().find(|init| !seen.prepared.contains(&init.name));
-                    assert!(missing.is_none(), "{name} is started before {missing:?} is done");
+                    assert!(missing.is_none(), "{name} started before {missing:?} completed");
                 }
             }
             Action::StatusChanged { pod } => {
                 let Some(status) = self.node.status(pod).cloned() else { return };
-                let Some(seen) = self.pods.get_mut(pod) else { panic!("{order:?} of an unknown pod") };
+                let Some(seen) = self.pods.get_mut(pod) else { panic!("{order:?} for an unknown pod") };
                 check_status(seen, &status, wild);
-                assert!(status.start_time.is_none_or(|at| at <= now), "it began in the future");
+                assert!(status.start_time.is_none_or(|at| at <= now), "start time is in the future");
                 seen.status = status;
             }
             Action::Persist { pod, .. } => {
-                let Some(record) = self.node.record(pod) else { panic!("nothing to persist of {pod}") };
+                let Some(record) = self.node.record(pod) else { panic!("no record to persist for {pod}") };
                 self.stored.insert(pod.clone(), record.to_bytes());
             }
             Action::Forget { pod } => {
                 self.stored.remove(pod);
             }
             Action::Gone { pod } => {
-                let Some(seen) = self.pods.get_mut(pod) else { panic!("{order:?} of an unknown pod") };
-                assert!(!seen.gone, "gone twice");
+                let Some(seen) = self.pods.get_mut(pod) else { panic!("{order:?} for an unknown pod") };
+                assert!(!seen.gone, "`Gone` emitted twice");
                 seen.gone = true;
             }
             _ => {}
         }
     }
 
-    /// Everything was deleted: nothing is left, and it came in time.
+    /// Checks that all pods were removed in time after their deletion, and that nothing leaked.
     pub(super) fn check_the_end(&self, in_time: bool, now: Instant) {
         let left: Vec<_> = self.pods.iter().filter(|(_, seen)| !seen.gone).collect();
-        assert!(left.is_empty(), "not gone: {left:?}");
+        assert!(left.is_empty(), "pods not removed: {left:?}");
         assert_eq!(self.node.pods().count(), 0);
         let alive: Vec<_> = self.pods.values().flat_map(|seen| seen.alive.keys()).collect();
-        assert!(alive.is_empty(), "left over: {alive:?}");
-        assert!(self.stored.is_empty(), "records are left: {:?}", self.stored.keys());
-        assert!(self.node.used().is_empty(), "{:?} is not given back", self.node.used());
-        assert!(in_time, "it took until {now:?}");
+        assert!(alive.is_empty(), "instances still alive: {alive:?}");
+        assert!(self.stored.is_empty(), "records not deleted: {:?}", self.stored.keys());
+        assert!(self.node.used().is_empty(), "{:?} was not released", self.node.used());
+        assert!(in_time, "termination took until {now:?}");
     }
 }
 
 fn check_status(seen: &Seen, status: &PodStatus, wild: bool) {
     let old = &seen.status;
     if old.phase.is_terminal() {
-        assert_eq!(old.phase, status.phase, "a terminal phase was left");
+        assert_eq!(old.phase, status.phase, "pod left a terminal phase");
     }
     if status.phase.is_terminal() && !wild {
         let running: Vec<_> = seen.alive.iter().filter(|(_, (_, runs))| *runs).collect();
-        assert!(running.is_empty(), "{:?} was reported while {running:?} run", status.phase);
+        assert!(running.is_empty(), "{:?} was reported while {running:?} were running", status.phase);
     }
     for is in containers(status) {
         if is.ready && is.name.starts_with('a') {
             assert!(matches!(is.state, ContainerState::Running { .. }), "ready and not running: {is:?}");
         }
         let Some(was) = containers(old).find(|was| was.name == is.name) else { continue };
-        assert!(wild || was.restart_count <= is.restart_count, "a restart count fell: {was:?} {is:?}");
+        assert!(wild || was.restart_count <= is.restart_count, "restart count decreased: {was:?} {is:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A node and the world around it, which answers when it is told to.
+//! A node and a simulated driver that completes the node's actions on demand.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,24 +22,24 @@ use crate::life::{NodeShape, Operation};
 use crate::shape::MOST_GRACE_SECONDS;
 
 const PODS: u8 = 4;
-/// More orders than this at one instant are orders without end.
+/// Number of actions at one instant above which the node is assumed to loop forever.
 const MOST_ORDERS: usize = 20_000;
-/// Most wake-ups that one jump of time is divided into.
+/// Maximum number of wake-ups while waiting for all pods to be removed.
 const MOST_WAKES: usize = 5_000;
 
 pub(super) struct World {
     pub(super) node: Node,
-    /// Took over from a record and does the same from then on.
+    /// A second node, restored from the first one's records, that must behave identically.
     heir: Option<Node>,
     config: NodeConfig,
     wild: bool,
     now: Instant,
-    /// What was said of the node, for those that come after it.
+    /// Node-level inputs so far, replayed to restored nodes.
     about_node: Vec<Input>,
     shuts_down: bool,
     open: Vec<Action>,
     pub(super) pods: BTreeMap<PodUid, Seen>,
-    /// Records, as they had to be persisted.
+    /// Pod records as of their last `Persist` action.
     pub(super) stored: BTreeMap<PodUid, Vec<u8>>,
     names: [u32; PODS as usize],
 }
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// The uid of the pod that has that name now.
+    /// Returns the UID of the pod that currently has this name.
     fn uid(&self, pod: u8) -> PodUid {
         PodUid::from(format!("p{pod}-{}", self.names[usize::from(pod)]).as_str())
     }
@@ -217,10 +217,10 @@ impl World {
             let order = self.open.remove(next);
             self.answer(order, true);
         }
-        panic!("orders without end");
+        panic!("endless stream of actions");
     }
 
-    /// A fact about an instance or an attempt that isn't current changes nothing.
+    /// Checks that an input for a stale instance or attempt causes no actions.
     fn answer_stale(&mut self, mut order: Action, by: u32) {
         match &mut order {
             Action::SetUp { attempt, .. } | Action::Teardown { attempt, .. } => *attempt += by,
@@ -240,7 +240,7 @@ impl World {
         }
     }
 
-    /// A start that wasn't answered yet is answered by the failure to start.
+    /// Completes a `Kill` action. If the instance's `Start` is still pending, that start fails.
     fn killed(&mut self, at: InstanceRef) {
         let Some(seen) = self.pods.get(&at.pod) else { return };
         if seen.runs(&at) {
@@ -264,7 +264,7 @@ impl World {
         }
     }
 
-    /// Nothing is due before the wake-up that was promised.
+    /// Advances time and checks that nothing is due before the announced wake-up.
     fn wait(&mut self, time: Duration) {
         let until = self.now + time;
         match self.node.next_wake() {
@@ -289,7 +289,7 @@ impl World {
         self.step(Some(input));
     }
 
-    /// One step of the node, and of its heir: the orders.
+    /// Steps the node and the restored node, if any, and returns the resulting actions.
     fn step(&mut self, input: Option<Input>) -> Vec<Action> {
         for node in std::iter::once(&mut self.node).chain(&mut self.heir) {
             match input.clone() {
@@ -301,18 +301,18 @@ impl World {
         loop {
             let order = self.node.poll_action();
             if let Some(heir) = &mut self.heir {
-                assert_eq!(heir.poll_action(), order, "a node that took over orders something else");
+                assert_eq!(heir.poll_action(), order, "restored node returned a different action");
             }
             let Some(order) = order else { break };
             self.check(&order, self.now, self.wild);
             orders.push(order);
-            assert!(orders.len() < MOST_ORDERS, "orders without end");
+            assert!(orders.len() < MOST_ORDERS, "endless stream of actions");
         }
         if let Some(heir) = &self.heir {
-            assert_eq!(heir.next_wake(), self.node.next_wake(), "a node that took over wakes at another time");
-            assert_eq!(heir.used(), self.node.used(), "a node that took over has given away something else");
+            assert_eq!(heir.next_wake(), self.node.next_wake(), "restored node has a different wake-up");
+            assert_eq!(heir.used(), self.node.used(), "restored node has different allocations");
             for uid in self.pods.keys() {
-                assert_eq!(heir.status(uid), self.node.status(uid), "a node that took over shows something else");
+                assert_eq!(heir.status(uid), self.node.status(uid), "restored node reports a different status");
             }
         }
         let wake = self.node.next_wake();
@@ -323,7 +323,7 @@ impl World {
     }
 
     fn hand_over(&mut self) {
-        // A shutdown isn't handed over: who shuts down hands nothing over.
+        // A node that is shutting down never hands over.
         if self.shuts_down {
             return;
         }
@@ -333,7 +333,7 @@ impl World {
         }
         let records = self.pods.keys().filter_map(|uid| Some(self.node.record(uid)?.to_bytes()));
         restore(&mut heir, self.now, records, Interruption::Handover);
-        assert_eq!(heir.poll_action(), None, "a node that takes over has something to order");
+        assert_eq!(heir.poll_action(), None, "a handover caused an action");
         if self.heir.is_some() {
             self.node = heir;
         } else {
@@ -355,7 +355,7 @@ impl World {
         for input in self.about_node.clone() {
             self.step(Some(input));
         }
-        // A pod that was not on record when the agent ended is applied again from its object.
+        // A pod that was not persisted when the agent stopped is applied again from its API object.
         let lost: Vec<PodUid> = self
             .pods
             .iter()
@@ -367,7 +367,8 @@ impl World {
         }
     }
 
-    /// Deletes everything and answers at once, but guests ignore their signal and hooks hang: the worst that is allowed.
+    /// Deletes all pods and simulates the worst permitted case: guests ignore their stop signal and hooks hang. All
+    /// other actions complete at once.
     pub(super) fn finish(&mut self) {
         let uids: Vec<_> = self.pods.iter().filter(|(_, seen)| !seen.gone).map(|(uid, _)| uid.clone()).collect();
         for uid in uids {
@@ -382,11 +383,11 @@ impl World {
                 None => return self.check_the_end(self.wild || self.now <= limit, self.now),
             }
         }
-        panic!("the end does not come");
+        panic!("the node never becomes idle");
     }
 }
 
-/// Up to the longest grace; 0 is possible.
+/// Maps a byte to a grace period between 0 and the maximum.
 fn bounded(drawn: u8) -> i64 {
     i64::from(drawn % (MOST_GRACE_SECONDS + 1))
 }
@@ -416,9 +417,9 @@ fn group_name(composite: bool) -> GroupName {
     GroupName { kind, namespace: "d".into(), name: name.into() }
 }
 
-/// The pods of these records, in the order in which they were accepted.
+/// Restores pods from their records, in the order in which they were accepted.
 fn restore(node: &mut Node, now: Instant, records: impl Iterator<Item = Vec<u8>>, after: Interruption) {
-    let read = |bytes: Vec<u8>| PodRecord::from_bytes(&bytes).unwrap_or_else(|error| panic!("its own record: {error}"));
+    let read = |bytes: Vec<u8>| PodRecord::from_bytes(&bytes).unwrap_or_else(|error| panic!("invalid record: {error}"));
     let mut records: Vec<_> = records.map(read).collect();
     records.sort_by_key(PodRecord::accepted);
     for record in records.into_iter().map(Box::new) {

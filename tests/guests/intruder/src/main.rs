@@ -1,12 +1,13 @@
-//! Tries what a guest should not get by its sockets and folders, for the tests of hostile guests. It exits with the error that it got.
+//! Guest for the hostile-guest tests. It attempts socket and directory operations that should be denied or limited, and
+//! exits with the resulting error number.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
-/// No machine gives so many to one guest.
+/// A count that exceeds every per-guest limit.
 const TOO_MANY: usize = 100_000;
-/// Its exit code when a call of its own was hung up on.
+/// Exit code for an outgoing connection that the other side closed.
 const HUNG_UP: u8 = 99;
 
 fn main() {
@@ -55,7 +56,7 @@ fn attempt(words: &[&str]) -> io::Result<()> {
     }
 }
 
-/// Calls somebody who takes no calls, as often as it can.
+/// Opens as many connections as possible to a listener that never accepts.
 fn hoard_calls() -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     println!("calling");
@@ -63,7 +64,7 @@ fn hoard_calls() -> io::Result<()> {
     hoard.map(drop)
 }
 
-/// Writes to somebody who never reads, until nothing more goes in.
+/// Writes to peers that never read, until the buffers are full.
 fn deaf(connections: usize) -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     listener.set_nonblocking(true)?;
@@ -90,7 +91,7 @@ fn deaf(connections: usize) -> io::Result<()> {
     }
 }
 
-/// Gives a stream to a file more than it has room for.
+/// Writes more to a file stream than the stream permits.
 fn too_much() -> io::Result<()> {
     use wasip2::filesystem::types::{DescriptorFlags, OpenFlags, PathFlags};
     let folders = wasip2::filesystem::preopens::get_directories();
@@ -101,7 +102,7 @@ fn too_much() -> io::Result<()> {
     stream.write(&vec![7; 1 << 20]).map_err(io::Error::other)
 }
 
-/// Begins to list a big folder, again and again.
+/// Repeatedly starts to list a large directory.
 fn listings(then: fn(std::fs::ReadDir)) -> io::Result<()> {
     for number in 0..1000 {
         std::fs::File::create(format!("/tmp/{number:0200}"))?;
@@ -114,7 +115,7 @@ fn listings(then: fn(std::fs::ReadDir)) -> io::Result<()> {
     })
 }
 
-/// Sends datagrams to itself, which it never takes.
+/// Sends datagrams to itself and never receives them.
 fn flood() -> io::Result<()> {
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     let address = socket.local_addr()?;
@@ -124,7 +125,7 @@ fn flood() -> io::Result<()> {
     }
 }
 
-/// Opens and closes connections to itself.
+/// Opens and closes connections to itself in a loop.
 fn churn() -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     println!("churning");
