@@ -1,14 +1,14 @@
-//! Arguments and environment, with and without `std`.
+//! Command-line arguments and environment variables, with or without `std`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// `command` and `args` of the container; the first is the program's own name.
+/// Returns the container's `command` followed by its `args`. The first element is the program name.
 pub fn args() -> Vec<String> {
     crate::sys::system::args()
 }
 
-/// One of its `env`.
+/// Returns the value of the environment variable `name`, or `None` if it is not set.
 pub fn var(name: &str) -> Option<String> {
     crate::sys::system::var(name)
 }

@@ -1,6 +1,7 @@
-//! What the program says of its own health.
+//! Readiness reporting.
 
-/// Says whether the program can do its work now. On a microcontroller a probe with the command `[husk, ready]` asks for it.
+/// Reports whether the program is ready to do its work. On a microcontroller, an exec probe with the command
+/// `[husk, ready]` checks this value.
 pub fn ready(is_ready: bool) {
     crate::sys::ready(is_ready);
 }

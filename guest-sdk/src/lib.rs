@@ -1,24 +1,26 @@
-//! For programs that run as containers in Husk pods.
+//! SDK for *guests*: WebAssembly programs that run as containers in Husk pods.
 //!
-//! | I want to | use |
+//! | Task | API |
 //! |---|---|
-//! | finish my work when the pod is stopped | [`run_until_stopped`], or [`signals::stop_requested`] in a loop of my own |
-//! | handle each signal myself | [`signals::next`] (never blocks), [`signals::wait`] (sleeps until a signal or a timeout) |
-//! | say when I can do my work | [`health::ready`] |
-//! | end with an exit code of my own | [`exit`] |
-//! | drive pins and buses | [`devices`], with any driver that is made for embedded-hal 1.0 |
-//! | write log lines | [`info!`], [`warn!`], [`error!`] |
+//! | Shut down gracefully | [`run_until_stopped`], or [`signals::stop_requested`] in your own loop |
+//! | Handle individual signals | [`signals::next`] (non-blocking), [`signals::wait`] (blocking, with a timeout) |
+//! | Report readiness | [`health::ready`] |
+//! | Exit with a specific code | [`exit`] |
+//! | Use pins and buses | [`devices`], with any embedded-hal 1.0 driver |
+//! | Write log lines | [`info!`], [`warn!`], [`error!`] |
 //!
-//! A module *declares* that it handles stop signals by importing the lifecycle interface, and it imports the interface
-//! when it calls something in [`signals`]: the linker drops what isn't called. A program that calls nothing there ends
-//! at once when it is stopped (exit code 143), as a Unix process without a handler does.
+//! A module declares that it handles stop signals by importing the lifecycle interface. The import is present only if
+//! the program calls a function in [`signals`], because the linker removes unused imports. A program without it is
+//! terminated immediately when its container is stopped (exit code 143), like a Unix process without a signal handler.
 //!
-//! The crate builds for `wasm32-wasip2` (components, the interface in `wit/`), for `wasm32-wasip1` (core modules, plain
-//! imports of the modules `husk:lifecycle` and `husk:devices`, for C in `include/`), and for the host, so that a guest's own tests
-//! run natively; see [`signals::native`] and [`devices::native`].
+//! The crate supports these targets:
 //!
-//! For microcontrollers it builds for `wasm32v1-none`, without `std`: see [`entry!`], [`mod@env`], [`time`] and [`mailbox`]. There it brings
-//! an allocator and a handler of panics.
+//! - `wasm32-wasip2`: components, which use the interfaces in `wit/`.
+//! - `wasm32-wasip1`: core modules, which import functions from `husk:lifecycle` and `husk:devices`. C headers for
+//!   these are in `include/`.
+//! - `wasm32v1-none`: microcontrollers, without `std`. The crate provides a global allocator and a panic handler. See
+//!   [`entry!`], [`mod@env`], [`time`] and [`mailbox`].
+//! - The host, so that a guest's unit tests run natively. See [`signals::native`] and [`devices::native`].
 //!
 //! ```no_run
 //! use std::process::ExitCode;
@@ -51,9 +53,11 @@ use core::time::Duration;
 pub use exit::exit;
 pub use signals::Signal;
 
-/// Makes a function where a guest of a microcontroller begins; elsewhere `main` is that anyway.
+/// Defines the entry point of a microcontroller guest. On other targets the macro has no effect, and `main` is the
+/// entry point.
 ///
-/// Such a guest says `#![cfg_attr(target_os = "none", no_std, no_main)]`, and is linked with `--page-size=1` and a small stack.
+/// A microcontroller guest also needs `#![cfg_attr(target_os = "none", no_std, no_main)]`, and is linked with
+/// `--page-size=1` and a small stack.
 #[macro_export]
 macro_rules! entry {
     ($main:path) => {
@@ -65,10 +69,10 @@ macro_rules! entry {
     };
 }
 
-/// Calls `work` once per `period` until the pod is stopped, and returns the signal that stopped it.
+/// Calls `work` once per `period` until a stop signal arrives, and returns that signal.
 ///
-/// A stop signal cuts the pause short, never the work: what `work` has begun it ends. When `work` takes longer than
-/// `period` it is called again at once.
+/// A stop signal interrupts the sleep between calls, but never a call in progress. If `work` takes longer than
+/// `period`, it is called again immediately.
 pub fn run_until_stopped(period: Duration, mut work: impl FnMut()) -> Signal {
     loop {
         let begun = time::now();

@@ -1,15 +1,15 @@
-//! Log lines. The node adds time and container to each line, so a line holds only what the program has to say.
+//! Logging to stderr. The node records a timestamp and the container for each line, so lines need not include them.
 
 use core::fmt;
 
-/// How much a line matters.
+/// Severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// The program does as it should.
+    /// Normal operation.
     Info,
-    /// Something is odd, the program goes on.
+    /// An unexpected condition that the program can continue from.
     Warn,
-    /// Something failed.
+    /// A failure.
     Error,
 }
 
@@ -23,24 +23,24 @@ impl Level {
     }
 }
 
-/// Writes one line to stderr, in one write, so that lines of several writers never mix.
+/// Writes one line to stderr. It uses a single write, so that lines from concurrent writers do not interleave.
 pub fn line(level: Level, message: fmt::Arguments<'_>) {
     crate::sys::system::log(format_args!("{:<5} {message}\n", level.name()));
 }
 
-/// Logs a line at level info; takes what `format!` takes.
+/// Logs a line at the info level. Accepts the same arguments as `format!`.
 #[macro_export]
 macro_rules! info {
     ($($message:tt)*) => { $crate::log::line($crate::log::Level::Info, format_args!($($message)*)) };
 }
 
-/// Logs a line at level warn; takes what `format!` takes.
+/// Logs a line at the warn level. Accepts the same arguments as `format!`.
 #[macro_export]
 macro_rules! warn {
     ($($message:tt)*) => { $crate::log::line($crate::log::Level::Warn, format_args!($($message)*)) };
 }
 
-/// Logs a line at level error; takes what `format!` takes.
+/// Logs a line at the error level. Accepts the same arguments as `format!`.
 #[macro_export]
 macro_rules! error {
     ($($message:tt)*) => { $crate::log::line($crate::log::Level::Error, format_args!($($message)*)) };

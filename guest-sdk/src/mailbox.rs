@@ -1,12 +1,13 @@
-//! Messages between the containers of a pod on a microcontroller, which has no network and no files. No other node has this.
+//! Message passing between the containers of a pod. Available only on microcontroller nodes, where pods have no network
+//! and no file system.
 //!
-//! A container has a mailbox if its module calls [`receive`]. That lasts as long as the pod, or until the board is reset: what an init
-//! container sends is there when the app begins.
+//! A container has a mailbox if its module calls [`receive`]. The mailbox lasts until the pod is removed or the node is
+//! reset, so a message from an init container is still there when the app container starts.
 
 use core::fmt;
 use core::time::Duration;
 
-/// Most bytes of a message.
+/// Maximum size of a message, in bytes.
 pub const MAX_MESSAGE: usize = 64;
 
 mod node {
@@ -17,14 +18,14 @@ mod node {
     }
 }
 
-/// Why a message was not sent.
+/// Error returned when a message cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// The pod has no container of that name that reads messages.
+    /// The pod has no container of that name with a mailbox.
     Nobody,
-    /// Its mailbox has no room now.
+    /// The recipient's mailbox is full.
     Full,
-    /// It has more than [`MAX_MESSAGE`] bytes.
+    /// The message is longer than [`MAX_MESSAGE`] bytes.
     TooLong,
 }
 
@@ -40,12 +41,12 @@ impl fmt::Display for SendError {
 
 impl core::error::Error for SendError {}
 
-/// Puts a message into the mailbox of a container of this pod. Never blocks.
+/// Sends a message to the container named `to` in the same pod. Never blocks.
 ///
 /// # Errors
 /// See [`SendError`].
 pub fn send(to: &str, message: &[u8]) -> Result<(), SendError> {
-    // SAFETY: the node reads both and nothing else.
+    // SAFETY: the host only reads the two slices.
     match unsafe { node::message_send(to.as_ptr(), to.len(), message.as_ptr(), message.len()) } {
         0 => Ok(()),
         -2 => Err(SendError::Nobody),
@@ -54,9 +55,10 @@ pub fn send(to: &str, message: &[u8]) -> Result<(), SendError> {
     }
 }
 
-/// Takes the oldest message, for which it sleeps until `timeout` is over, or until a signal waits to be taken.
+/// Receives the oldest message into the given buffer, blocking until one arrives. Returns `None` if `timeout` expires
+/// or a signal is pending. A `timeout` of `None` waits indefinitely.
 pub fn receive(room: &mut [u8; MAX_MESSAGE], timeout: Option<Duration>) -> Option<&[u8]> {
-    // SAFETY: the node writes so many bytes there at most.
+    // SAFETY: the host writes at most the given number of bytes to the buffer.
     let length = unsafe { node::message_receive(room.as_mut_ptr(), room.len(), crate::time::milliseconds(timeout)) };
     room.get(..usize::try_from(length).ok()?)
 }

@@ -1,6 +1,7 @@
-//! Stop signals, as the node sends them.
+//! Signals sent by the node, such as SIGTERM when the pod is deleted.
 //!
-//! Calling any function here makes the module import the lifecycle interface, and so declares that it handles signals.
+//! Receiving signals through this module makes the guest import the lifecycle interface, which declares that it handles
+//! signals.
 
 use core::fmt;
 use core::sync::atomic::{AtomicU8, Ordering};
@@ -11,49 +12,49 @@ use crate::{sys, time};
 #[cfg(not(target_family = "wasm"))]
 pub use crate::sys::native;
 
-/// A signal, with its Linux number.
+/// A signal. The discriminants are the Linux signal numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Signal {
-    /// Hang up; by custom: read the configuration again.
+    /// Hangup. By convention, a request to reload the configuration.
     Hup = 1,
     /// Interrupt from the keyboard.
     Int = 2,
-    /// Quit; nginx's graceful stop.
+    /// Quit. nginx uses it for graceful shutdown.
     Quit = 3,
-    /// For the program's own use.
+    /// User-defined signal 1.
     Usr1 = 10,
-    /// For the program's own use.
+    /// User-defined signal 2.
     Usr2 = 12,
-    /// Stop: what a pod's deletion sends unless `stopSignal` names another.
+    /// Termination request. Sent when the pod is deleted, unless `stopSignal` specifies another signal.
     Term = 15,
-    /// The window changed its size; httpd's graceful stop.
+    /// Window size change. Apache httpd uses it for graceful shutdown.
     Winch = 28,
 }
 
 impl Signal {
-    /// All signals, by number.
+    /// All signals, in numerical order.
     pub const ALL: [Signal; 7] =
         [Signal::Hup, Signal::Int, Signal::Quit, Signal::Usr1, Signal::Usr2, Signal::Term, Signal::Winch];
 
-    /// The signal with this Linux number.
+    /// Returns the signal with the given Linux number, or `None` if it is not supported.
     pub fn from_number(number: i32) -> Option<Signal> {
         Signal::ALL.into_iter().find(|signal| signal.number() == number)
     }
 
-    /// The signal with this name: `TERM` and `SIGTERM` are the same, in upper or lower case.
+    /// Returns the signal with the given name. The name is case-insensitive, and the `SIG` prefix is optional.
     pub fn from_name(name: &str) -> Option<Signal> {
         let name = name.to_ascii_uppercase();
         let short = name.strip_prefix("SIG").unwrap_or(&name);
         Signal::ALL.into_iter().find(|signal| signal.name() == short)
     }
 
-    /// The Linux number.
+    /// Returns the Linux signal number.
     pub fn number(self) -> i32 {
         i32::from(self as u8)
     }
 
-    /// The name without `SIG`.
+    /// Returns the name without the `SIG` prefix.
     pub fn name(self) -> &'static str {
         match self {
             Signal::Hup => "HUP",
@@ -66,12 +67,12 @@ impl Signal {
         }
     }
 
-    /// The exit code of a process that this signal ended.
+    /// Returns the exit code of a process terminated by this signal: 128 plus the signal number.
     pub fn exit_code(self) -> i32 {
         128 + self.number()
     }
 
-    /// Whether the signal asks the program to end: TERM, INT and QUIT.
+    /// Returns `true` for the stop signals, which ask the program to exit: SIGTERM, SIGINT and SIGQUIT.
     pub fn is_stop(self) -> bool {
         matches!(self, Signal::Term | Signal::Int | Signal::Quit)
     }
@@ -83,17 +84,19 @@ impl fmt::Display for Signal {
     }
 }
 
-/// The oldest signal that was not taken yet. Never blocks.
+/// Removes and returns the oldest pending signal, if any. Never blocks.
 pub fn next() -> Option<Signal> {
     sys::next()
 }
 
-/// Sleeps until a signal arrives, which it takes, or until `timeout` is over; without a timeout until a signal arrives.
+/// Blocks until a signal is pending, then removes and returns it. Returns `None` if `timeout` expires first. A
+/// `timeout` of `None` waits indefinitely.
 pub fn wait(timeout: Option<Duration>) -> Option<Signal> {
     sys::wait(timeout)
 }
 
-/// Sleeps for `timeout`, or until a stop signal arrives, which it returns. Other signals are passed over.
+/// Blocks until a stop signal arrives and returns it, or returns `None` when `timeout` expires. Other signals are
+/// discarded.
 pub fn wait_for_stop(timeout: Duration) -> Option<Signal> {
     let begun = time::now();
     loop {
@@ -110,7 +113,8 @@ pub fn wait_for_stop(timeout: Duration) -> Option<Signal> {
     }
 }
 
-/// The stop signal that has arrived, if one has; from then on the answer stays the same. Other signals are passed over.
+/// Returns the stop signal if one has arrived, without blocking. Once it has returned a signal, it keeps returning that
+/// signal. Other signals are discarded.
 pub fn stop_requested() -> Option<Signal> {
     if STOPPED_BY.load(Ordering::Relaxed) == 0 {
         while let Some(signal) = next() {
@@ -123,5 +127,5 @@ pub fn stop_requested() -> Option<Signal> {
     Signal::from_number(i32::from(STOPPED_BY.load(Ordering::Relaxed)))
 }
 
-/// Number of the stop signal that was seen; 0 before.
+/// Number of the stop signal that was received, or 0 if none was.
 static STOPPED_BY: AtomicU8 = AtomicU8::new(0);

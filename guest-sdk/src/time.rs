@@ -1,18 +1,19 @@
-//! Time, with and without `std`.
+//! Monotonic time and sleeping, with or without `std`.
 
 use core::time::Duration;
 
-/// Monotonic time, since no moment in particular.
+/// Returns the monotonic time since an unspecified starting point.
 pub fn now() -> Duration {
     crate::sys::system::now()
 }
 
-/// Sleeps for so long at least, which costs no fuel.
+/// Sleeps for at least `time`. Sleeping consumes no fuel, the unit in which a guest's CPU use is metered.
 pub fn sleep(time: Duration) {
     crate::sys::system::sleep(time);
 }
 
-/// A timeout as plain imports take it. Rounded up: a wait must not end before its time.
+/// Converts a timeout to the milliseconds that core module imports expect, with -1 for no timeout. Rounds up so that a
+/// wait never ends early.
 pub(crate) fn milliseconds(timeout: Option<Duration>) -> i64 {
     let of = |time: Duration| {
         time.as_secs().saturating_mul(1000).saturating_add(time.subsec_nanos().div_ceil(1_000_000).into())

@@ -1,4 +1,4 @@
-//! Inputs that measure.
+//! Analog-to-digital converter (ADC) channels.
 
 use core::fmt;
 
@@ -7,44 +7,45 @@ use crate::sys::devices as sys;
 
 const DOMAIN: &str = "adc";
 
-/// One value.
+/// A reading from an ADC channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Sample {
-    /// As the converter says it.
+    /// Raw value reported by the ADC.
     pub raw: i32,
-    /// With the node's scale: millivolts, thousandths of a degree, what the channel measures.
+    /// Value after the scale configured on the node is applied. The unit depends on the channel, for example millivolts
+    /// or millidegrees.
     pub scaled: f64,
 }
 
-/// There is no value: the hardware fails.
+/// Error returned when an ADC read fails because of a hardware error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AdcError;
 
 impl fmt::Display for AdcError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the converter fails")
+        f.write_str("ADC read failed")
     }
 }
 
 impl core::error::Error for AdcError {}
 
-/// An input that measures.
+/// An ADC channel.
 #[derive(Debug)]
 pub struct Adc(sys::Converter);
 
 impl Adc {
-    /// Opens a channel that the container claims.
+    /// Opens the channel that the container claims as `adc.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it.
+    /// Fails if the container does not claim the channel.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         sys::Converter::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
     }
 
-    /// Measures now.
+    /// Takes one sample.
     ///
     /// # Errors
-    /// The hardware fails.
+    /// Fails on a hardware error.
     pub fn read(&mut self) -> Result<Sample, AdcError> {
         self.0.read()
     }

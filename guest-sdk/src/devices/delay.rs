@@ -1,4 +1,4 @@
-//! Time for drivers that wait.
+//! Delays for embedded-hal drivers.
 
 use core::time::Duration;
 
@@ -6,7 +6,7 @@ use embedded_hal::delay::DelayNs;
 
 use crate::time;
 
-/// Sleeps. It needs no claim.
+/// A `DelayNs` implementation that sleeps. It does not need a resource claim.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delay;
 

@@ -1,4 +1,4 @@
-//! Pins.
+//! GPIO pins.
 
 use core::fmt;
 use core::time::Duration;
@@ -10,32 +10,32 @@ use crate::sys::devices as sys;
 
 const DOMAIN: &str = "gpio";
 
-/// A change of a pin.
+/// A level change on an input pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edge {
-    /// It became high.
+    /// The pin went from low to high.
     Rising,
-    /// It became low.
+    /// The pin went from high to low.
     Falling,
 }
 
-/// Why something can't be done with a pin.
+/// Error returned by operations on a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinError {
-    /// Changes of this pin can't be seen: what it is connected to raises no interrupts.
+    /// The pin does not support edge detection, because its GPIO controller raises no interrupts for it.
     NoEdges,
-    /// Another instance of this container watches it.
+    /// Another instance in this container, such as an exec process, is already watching the pin for edges.
     AlreadyWatched,
-    /// The hardware fails.
+    /// A hardware error occurred.
     Other,
 }
 
 impl fmt::Display for PinError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoEdges => "changes of this pin can't be waited for: its chip raises no interrupts for it",
-            Self::AlreadyWatched => "somebody else of this container waits for changes of this pin",
-            Self::Other => "the pin fails",
+            Self::NoEdges => "cannot wait for edges: the GPIO controller raises no interrupts for this pin",
+            Self::AlreadyWatched => "the pin is already watched for edges in this container",
+            Self::Other => "GPIO pin failed",
         })
     }
 }
@@ -48,15 +48,15 @@ impl Error for PinError {
     }
 }
 
-/// A pin that is driven.
+/// A digital output pin.
 #[derive(Debug)]
 pub struct Output(sys::Output);
 
 impl Output {
-    /// Opens a pin that the container claims.
+    /// Opens the output pin that the container claims as `gpio.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it, or it is an input.
+    /// Fails if the container does not claim the pin, or if the node configures it as an input.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         sys::Output::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
     }
@@ -90,24 +90,27 @@ impl StatefulOutputPin for Output {
     }
 }
 
-/// A pin that is looked at.
+/// A digital input pin.
 #[derive(Debug)]
 pub struct Input(sys::Input);
 
 impl Input {
-    /// Opens a pin that the container claims.
+    /// Opens the input pin that the container claims as `gpio.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it, or it is an output.
+    /// Fails if the container does not claim the pin, or if the node configures it as an output.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         sys::Input::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
     }
 
-    /// Sleeps until the pin changes, or until `timeout` is over. What changed since the first call, and wasn't taken, is answered at
-    /// once; sixteen changes and more are kept.
+    /// Blocks until the pin changes level and returns the edge, or returns `None` when `timeout` expires. A `timeout`
+    /// of `None` waits indefinitely.
+    ///
+    /// Edges are queued from the first call on, and a queued edge is returned immediately. The queue holds at least 16
+    /// edges.
     ///
     /// # Errors
-    /// Changes can't be seen, or the hardware fails.
+    /// Fails if the pin does not support edge detection, if it is already being watched, or on a hardware error.
     pub fn wait_for_edge(&mut self, timeout: Option<Duration>) -> Result<Option<Edge>, PinError> {
         self.0.edge(timeout)
     }

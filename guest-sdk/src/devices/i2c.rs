@@ -1,4 +1,4 @@
-//! Buses of I2C.
+//! I2C buses.
 
 use core::fmt;
 
@@ -9,14 +9,14 @@ use crate::sys::devices as sys;
 
 const DOMAIN: &str = "i2c";
 
-/// Why a transfer failed.
+/// Error returned by an I2C transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum I2cError {
-    /// What embedded-hal has a name for.
+    /// A bus error, as classified by embedded-hal.
     Kind(ErrorKind),
-    /// The node doesn't let the container talk to that address.
+    /// The node does not allow the container to access the address.
     NotAllowed,
-    /// More than 42 reads and writes, or 8192 bytes in one of them.
+    /// The transaction has more than 42 operations, or an operation is longer than 8192 bytes.
     TooLong,
 }
 
@@ -24,10 +24,10 @@ impl fmt::Display for I2cError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kind(ErrorKind::NoAcknowledge(NoAcknowledgeSource::Address)) => {
-                f.write_str("nobody answers at that address")
+                f.write_str("I2C address not acknowledged")
             }
             Self::Kind(kind) => kind.fmt(f),
-            Self::NotAllowed => f.write_str("the node has this address for somebody else"),
+            Self::NotAllowed => f.write_str("I2C address not allowed for this container"),
             Self::TooLong => f.write_str("more than 42 reads and writes, or 8192 bytes in one of them"),
         }
     }
@@ -44,15 +44,15 @@ impl Error for I2cError {
     }
 }
 
-/// A bus.
+/// An I2C bus.
 #[derive(Debug)]
 pub struct I2c(sys::Bus);
 
 impl I2c {
-    /// Opens a bus that the container claims.
+    /// Opens the bus that the container claims as `i2c.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it.
+    /// Fails if the container does not claim the bus.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         sys::Bus::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
     }

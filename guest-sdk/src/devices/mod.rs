@@ -1,6 +1,7 @@
-//! Pins, buses and converters of the device that the node runs on, as embedded-hal 1.0 has them.
+//! Access to the node's peripherals (GPIO, I2C, SPI, PWM, ADC and serial ports) through the embedded-hal 1.0 traits.
 //!
-//! A container uses what its pod claims for it, by the part of the name behind the slash:
+//! A container claims a peripheral as an extended resource in the pod spec, and opens it by the part of the resource
+//! name after the slash:
 //!
 //! ```yaml
 //! resources:
@@ -9,18 +10,18 @@
 //!     i2c.husk.dev/bus0: 1
 //! ```
 //!
-//! | device | type | implements |
+//! | Peripheral | Type | Traits |
 //! |---|---|---|
-//! | a pin that is driven | [`Output`] | `OutputPin`, `StatefulOutputPin` |
-//! | a pin that is looked at | [`Input`] | `InputPin`; [`Input::wait_for_edge`] |
-//! | a bus of I2C | [`I2c`] | `I2c` |
-//! | a device on a bus of SPI | [`Spi`] | `SpiDevice` |
-//! | an output that is on for a part of the time | [`Pwm`] | `SetDutyCycle` |
-//! | an input that measures | [`Adc`] | none: embedded-hal 1.0 has none |
-//! | a serial port | [`Serial`] | [`std::io::Read`] and [`std::io::Write`] |
-//! | time | [`Delay`] | `DelayNs` |
+//! | digital output pin | [`Output`] | `OutputPin`, `StatefulOutputPin` |
+//! | digital input pin | [`Input`] | `InputPin`; see also [`Input::wait_for_edge`] |
+//! | I2C bus | [`I2c`] | `I2c` |
+//! | SPI device | [`Spi`] | `SpiDevice` |
+//! | PWM output | [`Pwm`] | `SetDutyCycle` |
+//! | ADC channel | [`Adc`] | none (embedded-hal 1.0 has no ADC trait) |
+//! | serial port | [`Serial`] | [`std::io::Read`] and [`std::io::Write`] |
+//! | delays | [`Delay`] | `DelayNs` |
 //!
-//! A driver from the registry takes them as it would take those of a board:
+//! Driver crates from crates.io accept these types like those of any other HAL:
 //!
 //! ```ignore
 //! let bus = husk_guest::devices::I2c::open("bus0")?;
@@ -28,10 +29,11 @@
 //! let celsius = sensor.read_temperature()?;
 //! ```
 //!
-//! High is active and low is inactive: what that means for the line is the node's to say. Nobody has a device at the same time as its
-//! container, and when that has ended, however it did, the node brings the device into its safe state.
+//! Pin levels are logical: high means active and low means inactive, and the node's configuration maps them to
+//! electrical levels. A container has exclusive use of the peripherals that it claims. When it exits, for any reason,
+//! the node returns them to their safe state.
 //!
-//! On the host, for a guest's own tests, [`native`] stands in for a node.
+//! In native builds, [`native`] provides mock peripherals for a guest's unit tests.
 
 mod adc;
 mod delay;
@@ -58,21 +60,21 @@ pub use self::spi::{Spi, SpiError};
 #[cfg(not(target_family = "wasm"))]
 pub use crate::sys::devices as native;
 
-/// A device can't be opened.
+/// Error returned when a peripheral cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenError {
-    /// What it is called, as in `gpio.husk.dev/relay-1`.
+    /// Full resource name of the peripheral, such as `gpio.husk.dev/relay-1`.
     pub resource: String,
-    /// Why not.
+    /// Cause of the failure.
     pub why: Refusal,
 }
 
-/// Why a device can't be opened.
+/// The reason why a peripheral cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The container doesn't claim it.
+    /// The container does not claim the peripheral in `resources.limits`.
     NotClaimed,
-    /// The node has it as an input, and an output is asked for, or the other way round.
+    /// The pin was opened as an output but the node configures it as an input, or vice versa.
     WrongDirection,
 }
 
@@ -87,10 +89,10 @@ impl fmt::Display for OpenError {
         let Self { resource, why } = self;
         match why {
             Refusal::NotClaimed => {
-                write!(f, "{resource}: the container doesn't claim it; name it in resources.limits of its pod")
+                write!(f, "{resource}: the container doesn't claim it; add it to resources.limits")
             }
             Refusal::WrongDirection => {
-                write!(f, "{resource}: the node has it in the other direction; see `direction` in its configuration")
+                write!(f, "{resource}: wrong pin direction; check `direction` in the node's configuration")
             }
         }
     }
@@ -98,7 +100,7 @@ impl fmt::Display for OpenError {
 
 impl core::error::Error for OpenError {}
 
-/// Full names of the devices that this container claims, as in `gpio.husk.dev/relay-1`.
+/// Returns the full resource names of the peripherals that this container claims, such as `gpio.husk.dev/relay-1`.
 pub fn names() -> Vec<String> {
     sys::names()
 }

@@ -1,4 +1,4 @@
-//! Outputs that are on for a part of the time.
+//! Pulse-width modulation (PWM) outputs.
 
 use core::fmt;
 
@@ -9,20 +9,20 @@ use crate::sys::devices as sys;
 
 const DOMAIN: &str = "pwm";
 
-/// Why a duty can't be set.
+/// Error returned when the duty cycle cannot be set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PwmError {
-    /// It is more than the most.
+    /// The duty cycle exceeds the channel's maximum.
     OutOfRange,
-    /// The hardware fails.
+    /// A hardware error occurred.
     Other,
 }
 
 impl fmt::Display for PwmError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OutOfRange => "the duty is more than the most that the channel has",
-            Self::Other => "the channel fails",
+            Self::OutOfRange => "duty cycle exceeds the channel's maximum",
+            Self::Other => "PWM channel failed",
         })
     }
 }
@@ -35,7 +35,7 @@ impl Error for PwmError {
     }
 }
 
-/// An output that is on for a part of the time.
+/// A PWM output channel.
 #[derive(Debug)]
 pub struct Pwm {
     channel: sys::Channel,
@@ -43,13 +43,13 @@ pub struct Pwm {
 }
 
 impl Pwm {
-    /// Opens a channel that the container claims.
+    /// Opens the channel that the container claims as `pwm.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it.
+    /// Fails if the container does not claim the channel.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         let channel = sys::Channel::open(name).map_err(|why| OpenError::new(DOMAIN, name, why))?;
-        // One that can't say it can't be set either.
+        // A channel that cannot report its maximum cannot be set either, so the fallback has no effect.
         let max = channel.max().unwrap_or(u16::MAX);
         Ok(Self { channel, max })
     }

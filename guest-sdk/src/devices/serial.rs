@@ -10,20 +10,20 @@ use crate::sys::devices as sys;
 
 const DOMAIN: &str = "serial";
 
-/// Why nothing goes in or out.
+/// Error returned by reads and writes on a serial port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SerialError {
-    /// The other end is gone, or the port is.
+    /// The peer has disconnected, or the port has been removed.
     Closed,
-    /// The hardware fails.
+    /// A hardware error occurred.
     Other,
 }
 
 impl fmt::Display for SerialError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Closed => "the other end is gone",
-            Self::Other => "the port fails",
+            Self::Closed => "serial port closed",
+            Self::Other => "serial port failed",
         })
     }
 }
@@ -40,31 +40,32 @@ impl From<SerialError> for io::Error {
     }
 }
 
-/// A serial port. Speed and framing are the node's to say.
+/// A serial port. The baud rate and framing are set in the node's configuration.
 #[derive(Debug)]
 pub struct Serial(sys::Port);
 
 impl Serial {
-    /// Opens a port that the container claims.
+    /// Opens the port that the container claims as `serial.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it.
+    /// Fails if the container does not claim the port.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         sys::Port::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
     }
 
-    /// Sleeps until bytes have come in, which it takes, or until `timeout` is over: none then.
+    /// Blocks until data is available, reads it into `buffer` and returns the number of bytes read. Returns 0 if
+    /// `timeout` expires first. A `timeout` of `None` waits indefinitely.
     ///
     /// # Errors
-    /// Nothing comes in any more.
+    /// Fails if the port is closed, or on a hardware error.
     pub fn read_for(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, SerialError> {
         self.0.read(buffer, timeout)
     }
 
-    /// Sends all of them.
+    /// Writes all of `bytes` to the port.
     ///
     /// # Errors
-    /// Nothing goes out any more.
+    /// Fails if the port is closed, or on a hardware error.
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), SerialError> {
         self.0.write(bytes)
     }
@@ -74,7 +75,7 @@ impl Serial {
 impl io::Read for Serial {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self.0.read(buffer, None) {
-            // The end, as Rust's library has it.
+            // `io::Read` reports end of stream as `Ok(0)`.
             Err(SerialError::Closed) => Ok(0),
             read => Ok(read?),
         }

@@ -1,4 +1,4 @@
-//! Devices on buses of SPI.
+//! SPI devices.
 
 use core::fmt;
 
@@ -9,12 +9,12 @@ use crate::sys::devices as sys;
 
 const DOMAIN: &str = "spi";
 
-/// Why a transfer failed.
+/// Error returned by an SPI transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpiError {
-    /// What embedded-hal has a name for.
+    /// A bus error, as classified by embedded-hal.
     Kind(ErrorKind),
-    /// More than 64 operations, 64 KiB, or a second of delays.
+    /// The transaction exceeds 64 operations, 64 KiB of data, or one second of delays.
     TooLong,
 }
 
@@ -38,15 +38,15 @@ impl Error for SpiError {
     }
 }
 
-/// A device with a chip select of its own. Speed and mode are the node's to say.
+/// A device on an SPI bus, with its own chip select. The clock rate and mode are set in the node's configuration.
 #[derive(Debug)]
 pub struct Spi(sys::Selected);
 
 impl Spi {
-    /// Opens a device that the container claims.
+    /// Opens the device that the container claims as `spi.husk.dev/<name>`.
     ///
     /// # Errors
-    /// It doesn't claim it.
+    /// Fails if the container does not claim the device.
     pub fn open(name: &str) -> Result<Self, OpenError> {
         sys::Selected::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
     }

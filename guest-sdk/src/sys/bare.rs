@@ -1,4 +1,5 @@
-//! Time, output, environment, a heap and panics where there is no `std`: over the part of WASI preview 1 that a microcontroller has.
+//! Time, logging, environment, allocator and panic handler for `no_std` guests, built on the subset of WASI preview 1
+//! that microcontroller nodes provide.
 
 use alloc::string::String;
 use alloc::vec;
@@ -35,7 +36,7 @@ pub(crate) fn now() -> Duration {
 
 pub(crate) fn sleep(time: Duration) {
     let nanos = time.as_secs().saturating_mul(1_000_000_000).saturating_add(time.subsec_nanos().into());
-    // SAFETY: they are one subscription and room for one event.
+    // SAFETY: the arrays have the sizes of one WASI subscription and one WASI event.
     unsafe { poll_oneoff(&[0, 0, MONOTONIC.into(), nanos, 0, 0], &mut [0; 4], 1, &mut 0) };
 }
 
@@ -55,19 +56,20 @@ fn strings(
     let (mut count, mut size) = (0, 0);
     sizes(&mut count, &mut size);
     let (mut pointers, mut text) = (vec![0; count], vec![0; size]);
-    // SAFETY: there is as much room as the node has said, and what it writes is text of a manifest.
+    // SAFETY: the buffers have the sizes that the host reported, and the strings come from a manifest, so they are
+    // UTF-8.
     unsafe {
         get(pointers.as_mut_ptr(), text.as_mut_ptr());
         String::from_utf8_unchecked(text)
     }
 }
 
-/// Without the heap, which may be what has failed.
+/// Writes a log line without allocating, because the failure being logged may be an allocation failure.
 pub(crate) fn log(line: fmt::Arguments<'_>) {
     let _ = Line([0; _], 0).write_fmt(line);
 }
 
-/// Bytes that are not written yet, and how many: each write takes room of its own in the node's log.
+/// Line buffer and its length. Output is buffered because each write has an overhead in the node's log.
 struct Line([u8; 96], usize);
 
 impl Write for Line {
@@ -76,7 +78,7 @@ impl Write for Line {
             *self.0.get_mut(self.1).ok_or(fmt::Error)? = byte;
             self.1 += 1;
             if byte == b'\n' || self.1 == self.0.len() {
-                // SAFETY: it is one buffer, of a size that the node takes at once.
+                // SAFETY: this is one valid iovec, and the host accepts a buffer of this size in a single write.
                 unsafe { fd_write(STDERR, &[self.0.as_ptr() as usize, core::mem::take(&mut self.1)], 1, &mut 0) };
             }
         }
@@ -86,13 +88,14 @@ impl Write for Line {
 
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    // What formats all messages of Rust's library would be more than the rest of a small guest.
+    // Only literal messages are printed: the code to format all panic messages of `core` would be larger than the rest
+    // of a small guest.
     let (file, line) = info.location().map_or(("", 0), |place| (place.file(), place.line()));
     log(format_args!("panicked at {file}:{line}: {}\n", info.message().as_str().unwrap_or("")));
     wasm32::unreachable()
 }
 
-/// A heap at the end of the memory, which grows by what is missing.
+/// A heap at the end of linear memory that grows on demand.
 struct Growing(RefCell<Heap>);
 
 #[global_allocator]
@@ -101,11 +104,11 @@ static HEAP: Growing = Growing(RefCell::new(Heap::empty()));
 // SAFETY: there are no threads.
 unsafe impl Sync for Growing {}
 
-// SAFETY: nobody else makes the memory grow, so what is added follows what the heap has.
+// SAFETY: no other code grows the memory, so new pages are contiguous with the heap.
 unsafe impl GlobalAlloc for Growing {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         unsafe extern "C" {
-            /// The linker's way to say the size of a page.
+            /// Linker-defined symbol whose address is the page size.
             static __wasm_first_page_end: u8;
         }
         let (mut heap, page) = (self.0.borrow_mut(), &raw const __wasm_first_page_end as usize);
@@ -114,7 +117,7 @@ unsafe impl GlobalAlloc for Growing {
                 return block.as_ptr();
             }
             let pages = layout.size().next_multiple_of(64).div_ceil(page);
-            // SAFETY: it was added just now.
+            // SAFETY: the pages were just added, so they are unused.
             match wasm32::memory_grow::<0>(pages) {
                 usize::MAX => return core::ptr::null_mut(),
                 end if heap.bottom().is_null() => unsafe { heap.init((end * page) as *mut u8, pages * page) },
@@ -124,7 +127,7 @@ unsafe impl GlobalAlloc for Growing {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: it came from there.
+        // SAFETY: the block was allocated from this heap.
         unsafe { self.0.borrow_mut().deallocate(NonNull::new_unchecked(block), layout) }
     }
 }

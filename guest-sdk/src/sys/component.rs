@@ -1,4 +1,4 @@
-//! Components (wasm32-wasip2): the interfaces of `wit/lifecycle.wit`.
+//! Backend for components (wasm32-wasip2), which uses the interfaces in `wit/lifecycle.wit`.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub(crate) fn ready(is_ready: bool) {
 
 pub(crate) fn exit(code: u8) -> ! {
     wasip2::cli::exit::exit_with_code(code);
-    unreachable!("the node ends the instance within the call")
+    unreachable!("exit_with_code does not return")
 }
 
 fn signal(signal: signals::Signal) -> Signal {

@@ -1,4 +1,5 @@
-//! Core modules (wasm32-wasip1, wasm32v1-none): plain imports, the same that `include/husk.h` declares for C.
+//! Backend for core modules (wasm32-wasip1, wasm32v1-none), which uses the imports that `include/husk.h` declares for
+//! C.
 
 use core::time::Duration;
 

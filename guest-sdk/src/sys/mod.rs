@@ -1,4 +1,4 @@
-//! The three ways to reach the node: a component's imports, a core module's imports, none on the host.
+//! Target-specific backends: component imports, core module imports, and mocks for native builds.
 
 #[cfg(all(target_os = "wasi", target_env = "p2"))]
 mod component;

@@ -1,5 +1,5 @@
-//! The host stands in for a node, so that a guest's own tests run natively: each thread has its own signals, and sends
-//! them to itself.
+//! Mock signals and readiness for running a guest's unit tests natively. Each thread has its own signal queue and sends
+//! signals to itself.
 
 use std::cell::{Cell, RefCell};
 use std::thread;
@@ -12,7 +12,7 @@ thread_local! {
     static READY: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// Sends `signal` to this thread, `after` from now.
+/// Schedules `signal` for delivery to the current thread after the delay `after`.
 pub fn raise(signal: Signal, after: Duration) {
     QUEUE.with_borrow_mut(|queue| {
         queue.push((Instant::now() + after, signal));
@@ -20,7 +20,7 @@ pub fn raise(signal: Signal, after: Duration) {
     });
 }
 
-/// What this thread last said with [`crate::health::ready`].
+/// Returns the value that the current thread last passed to [`crate::health::ready`], if any.
 pub fn said_ready() -> Option<bool> {
     READY.get()
 }

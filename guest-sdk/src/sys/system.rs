@@ -1,4 +1,4 @@
-//! Time, output and environment where there is `std`.
+//! Time, logging and environment for targets with `std`.
 
 use std::fmt;
 use std::io::Write as _;
@@ -13,7 +13,7 @@ pub(crate) fn now() -> Duration {
 }
 
 pub(crate) fn log(line: fmt::Arguments<'_>) {
-    // A program must not fail because nobody takes its log any more.
+    // A closed stderr must not make the program fail.
     let _ = std::io::stderr().write_all(line.to_string().as_bytes());
 }
 

@@ -1,4 +1,4 @@
-//! Who holds how much memory: containers, pods with them, and the node with all of them (RES-04, RES-10, RES-12).
+//! Hierarchical memory accounting for containers, pods and the node (RES-04, RES-10, RES-12).
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,25 +6,25 @@ use std::time::Duration;
 
 use husk_core::memory::{Reservation, Throttle};
 
-/// The guest asked for more memory than its container, its pod or all pods of the node together may have.
+/// An allocation would exceed the memory limit of the container, the pod or the node.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("memory limit of {whose}, {limit} bytes, crossed: {used} bytes in use, {asked} more asked for{}", self.kept_for_others())]
+#[error("memory limit of {whose} ({limit} bytes) exceeded: {used} bytes in use, {asked} more requested{}", self.kept_for_others())]
 pub(crate) struct OutOfMemory {
     whose: Level,
     limit: u64,
     used: u64,
-    /// What others are to have.
+    /// Bytes reserved for other pods.
     kept: u64,
     asked: u64,
 }
 
 impl OutOfMemory {
     fn kept_for_others(&self) -> String {
-        if self.kept == 0 { String::new() } else { format!(", {} kept for other pods", self.kept) }
+        if self.kept == 0 { String::new() } else { format!(", {} reserved for other pods", self.kept) }
     }
 }
 
-/// Whose limit: as with cgroups, what one has counts for all above it (RES-04, RES-12).
+/// Level of an account in the hierarchy. As with cgroups, usage also counts against all ancestors (RES-04, RES-12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Level {
     /// All pods together.
@@ -45,7 +45,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// What those below hold together, and may hold.
+/// Memory usage and limit of a container, pod or node, including its descendants.
 #[derive(Debug)]
 pub(crate) struct Account {
     level: Level,
@@ -59,52 +59,52 @@ struct Held {
     used: u64,
     peak: u64,
     refused: u64,
-    /// Of a container: what slows its growth.
+    /// Throttle that slows memory growth. Only set for containers.
     throttle: Option<Throttle>,
-    /// Of a pod: what is kept for it, whether it holds it already or not. Of the node: what is kept for pods that don't hold it yet.
+    /// For a pod, its whole reservation, used or not. For the node, the sum of the pods' unused reservations.
     kept: Reservation,
 }
 
 impl Held {
-    /// What is kept for a pod that doesn't hold it yet.
+    /// Returns the unused part of a pod's reservation.
     fn left_of_kept(&self) -> Reservation {
         self.kept.without(Reservation { hard: self.used, soft: self.used })
     }
 }
 
-/// What is held of memory, as a cgroup has it.
+/// Memory usage statistics, modelled on cgroup v2.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUse {
     /// Bytes in use (`memory.current`).
     pub used: u64,
-    /// The most that ever was (`memory.peak`).
+    /// Peak usage in bytes (`memory.peak`).
     pub peak: u64,
-    /// Bytes that may be used; none without a limit (`memory.max`).
+    /// Limit in bytes, or `None` if unlimited (`memory.max`).
     pub limit: Option<u64>,
-    /// How often more was asked for (`max` in `memory.events`).
+    /// Number of allocations that the limit rejected (`max` in `memory.events`).
     pub refused: u64,
 }
 
-/// A limit can't be lowered to less than what is in use: nothing can be taken from a guest that runs.
+/// Error returned when a limit would be lowered below current usage. Memory cannot be reclaimed from a running guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the memory limit can't be lowered to {limit} bytes: {used} are in use")]
 pub struct InUse {
-    /// Bytes that it was to be.
+    /// Requested limit in bytes.
     pub limit: u64,
-    /// Bytes that instances hold.
+    /// Bytes in use.
     pub used: u64,
 }
 
-/// Which limits can refuse what is asked for.
+/// Selects which limits can reject a charge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
-    /// All of them.
+    /// All limits apply.
     Ordinary,
-    /// The container's and the pod's. The node counts it, and grants it however full it is.
+    /// Only the container and pod limits apply. The node counts the charge but grants it even when full.
     Assured,
 }
 
-/// Bytes that are counted on an account until this is dropped.
+/// Bytes charged to an account, and released on drop.
 #[derive(Debug)]
 pub(crate) struct Charge {
     account: Arc<Account>,
@@ -113,17 +113,17 @@ pub(crate) struct Charge {
 }
 
 impl Charge {
-    /// Of nothing yet.
+    /// Creates a charge of zero bytes.
     pub(crate) fn new(account: Arc<Account>) -> Self {
         Self { account, claim: Claim::Ordinary, bytes: 0 }
     }
 
-    /// One that the node never refuses.
+    /// Creates a charge of zero bytes that is exempt from the node's limit.
     pub(crate) fn assured(account: Arc<Account>) -> Self {
         Self { account, claim: Claim::Assured, bytes: 0 }
     }
 
-    /// So many from now on; as many as before if that is refused.
+    /// Resizes the charge to `bytes`. On error the charge is unchanged.
     pub(crate) fn set(&mut self, bytes: u64) -> Result<(), OutOfMemory> {
         let none = Reservation::default();
         match bytes.checked_sub(self.bytes) {
@@ -149,17 +149,17 @@ impl Drop for Account {
 }
 
 impl Account {
-    /// Of the node, above all others.
+    /// Creates the root account for the node.
     pub(crate) fn of_node(limit: Option<u64>) -> Self {
         Self::of(Level::Node, None, limit)
     }
 
-    /// Of a pod.
+    /// Creates a pod's account.
     pub(crate) fn of_pod(node: Arc<Self>, limit: Option<u64>) -> Self {
         Self::of(Level::Pod, Some(node), limit)
     }
 
-    /// Of a container.
+    /// Creates a container's account.
     pub(crate) fn of_container(pod: Arc<Self>, limit: Option<u64>) -> Self {
         Self::of(Level::Container, Some(pod), limit)
     }
@@ -170,12 +170,12 @@ impl Account {
         Self { level, above, held: Mutex::new(held) }
     }
 
-    /// Another limit from now on. If more is in use, what is there stays and nobody gets any more.
+    /// Sets the limit unconditionally. If usage exceeds it, existing allocations remain and new ones fail.
     pub(crate) fn set_limit(&self, limit: Option<u64>) {
         self.held().limit = limit.unwrap_or(u64::MAX);
     }
 
-    /// Another limit from now on, unless more is in use (RES-11).
+    /// Sets the limit, or fails if current usage exceeds it (RES-11).
     pub(crate) fn change_limit(&self, limit: Option<u64>) -> Result<(), InUse> {
         let (limit, mut held) = (limit.unwrap_or(u64::MAX), self.held());
         if held.used > limit {
@@ -185,12 +185,12 @@ impl Account {
         Ok(())
     }
 
-    /// A container grows slowly from now on where this says so.
+    /// Sets or clears the throttle on a container's memory growth.
     pub(crate) fn set_throttle(&self, throttle: Option<Throttle>) {
         self.held().throttle = throttle;
     }
 
-    /// So much is kept for a pod from now on (`memory.min`, `memory.low`).
+    /// Sets a pod's reservation (`memory.min`, `memory.low`).
     pub(crate) fn keep(&self, kept: Reservation) {
         let mut held = self.held();
         let before = held.left_of_kept();
@@ -198,7 +198,7 @@ impl Account {
         self.tell_node(before, held.left_of_kept());
     }
 
-    /// What is in use, and was.
+    /// Returns the current and peak usage.
     pub(crate) fn usage(&self) -> MemoryUse {
         let Held { limit, used, peak, refused, .. } = *self.held();
         MemoryUse { used, peak, limit: (limit < u64::MAX).then_some(limit), refused }
@@ -211,7 +211,7 @@ impl Account {
         has_room && self.above.as_ref().is_none_or(|above| above.has_room(asked))
     }
 
-    /// Whether the node has so many bytes for a moment, whatever the limits below it.
+    /// Checks that the node has `bytes` free for temporary use, ignoring the pod and container limits.
     pub(crate) fn node_lends(&self, bytes: u64) -> Result<(), OutOfMemory> {
         match &self.above {
             Some(above) => above.node_lends(bytes),
@@ -219,12 +219,13 @@ impl Account {
         }
     }
 
-    /// Counts what a container asks for, for all above it as well. Upwards only, so that nobody waits for one who waits for him.
+    /// Charges bytes to this account and its ancestors. Locks are only taken from child to parent, which prevents
+    /// deadlock.
     pub(crate) fn take(&self, asked: u64) -> Result<(), OutOfMemory> {
         self.take_for(asked, Claim::Ordinary, Reservation::default(), Reservation::default())
     }
 
-    /// The same for one below, for whom so much was kept before and so much is still to be kept then.
+    /// Charges bytes on behalf of a child whose unused reservation is `before` without the charge and `after` with it.
     fn take_for(&self, asked: u64, claim: Claim, before: Reservation, after: Reservation) -> Result<(), OutOfMemory> {
         let mut held = self.held();
         let Held { limit, used, .. } = *held;
@@ -233,7 +234,7 @@ impl Account {
             Level::Node => held.kept.without(before),
             Level::Pod | Level::Container => Reservation::default(),
         };
-        // What is kept softly is for whoever has a claim on what he asks for.
+        // Other pods' soft reservations yield to a request that the pod's own reservation covers.
         let has_claim = before.hard + before.soft >= asked;
         let kept = others.hard + if has_claim { 0 } else { others.soft };
         if total.saturating_add(kept) > limit && (claim, self.level) != (Claim::Assured, Level::Node) {
@@ -261,13 +262,13 @@ impl Account {
         }
     }
 
-    /// How long the container waits that has grown by so much.
+    /// Returns how long the container is throttled after growing by `grown` bytes.
     pub(crate) fn delay_of(&self, grown: u64) -> Duration {
         let held = self.held();
         held.throttle.map_or(Duration::ZERO, |throttle| throttle.delay(held.used, grown))
     }
 
-    /// What is kept for a pod is another amount than before.
+    /// Updates the node's total after a pod's unused reservation has changed.
     fn tell_node(&self, before: Reservation, after: Reservation) {
         if let (Level::Pod, Some(node)) = (self.level, &self.above) {
             let mut node = node.held();
@@ -288,7 +289,7 @@ mod tests {
 
     // spec: RES-10
     #[test]
-    fn what_is_kept_for_a_pod_is_there_when_it_wants_it() {
+    fn reserved_memory_stays_available_to_its_pod() {
         let node = Arc::new(Account::of_node(Some(100)));
         let pod = |kept: Reservation| {
             let pod = Arc::new(Account::of_pod(node.clone(), None));
@@ -299,15 +300,14 @@ mod tests {
         let (burstable, own) = pod(Reservation { hard: 0, soft: 20 });
         let (best_effort, _) = pod(NOTHING);
         assert!(best_effort.take(40).is_ok());
-        let refused = best_effort.take(1).expect_err("60 are kept for others").to_string();
-        let words =
-            "memory limit of the node, 100 bytes, crossed: 40 bytes in use, 1 more asked for, 60 kept for other pods";
+        let refused = best_effort.take(1).expect_err("60 bytes are reserved for other pods").to_string();
+        let words = "memory limit of the node (100 bytes) exceeded: 40 bytes in use, 1 more requested, 60 reserved for other pods";
         assert_eq!(refused, words);
-        assert!(burstable.take(20).is_ok(), "it is its own");
-        assert!(burstable.take(1).is_err(), "more is not");
+        assert!(burstable.take(20).is_ok(), "within its reservation");
+        assert!(burstable.take(1).is_err(), "beyond its reservation");
         assert!(guaranteed.take(40).is_ok());
         assert_eq!(node.usage().used, 100);
-        // What is given back is kept again, for as long as the pod is there.
+        // Released memory is reserved again for as long as the pod exists.
         burstable.give_back(20);
         assert!(best_effort.take(1).is_err());
         drop((burstable, own));
@@ -316,7 +316,7 @@ mod tests {
 
     // spec: RES-10
     #[test]
-    fn what_is_kept_softly_yields_to_who_has_a_claim_and_what_is_kept_hard_to_nobody() {
+    fn soft_reservation_yields_to_requests_hard_does_not() {
         let node = Arc::new(Account::of_node(Some(100)));
         let pod = |kept: Reservation| {
             let pod = Arc::new(Account::of_pod(node.clone(), None));
@@ -324,7 +324,7 @@ mod tests {
             Account::of_container(pod, None)
         };
         let first = pod(Reservation { hard: 0, soft: 60 });
-        // More than there is was promised, as when a node has less memory than it had.
+        // Reservations exceed the capacity, as happens when a node's memory shrinks.
         let second = pod(Reservation { hard: 70, soft: 0 });
         assert!(first.take(31).is_err(), "hard");
         assert!(first.take(30).is_ok());

@@ -1,4 +1,5 @@
-//! Guests are asked at each call of the host whether they may go on: a call may take far longer than the fuel that it costs.
+//! Call hook that checks at every host call whether the guest must yield or stop. Fuel alone is not enough, because a
+//! host call can take far longer than its fuel cost suggests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,21 +13,22 @@ use crate::guest::Guest;
 use crate::outcome::{Ended, Stopped};
 use crate::{signal, turns};
 
-/// Bytes that the host copies for one call beyond what the guest has. Lists may name the same bytes again and again: without a bound a
-/// small guest could have the host make a hundred megabytes of them.
+/// Maximum number of bytes that the host copies for one call, in addition to the size of the guest's memory. Lists can
+/// refer to the same bytes repeatedly, so without a limit a small guest could make the host allocate a hundred
+/// megabytes.
 const COPIED_BEYOND: u64 = 1 << 20;
-/// Of a big guest, as wasmtime has it.
+/// Maximum number of bytes copied for one call, however large the guest. This is wasmtime's default.
 const MOST_COPIED: u64 = 128 << 20;
 
-/// What an instance hears when it calls the host.
+/// State that an instance checks at each host call.
 pub(crate) struct Asked {
-    /// The signal that ends it.
+    /// Signal that terminates the instance, once it is sent.
     pub(crate) stop: watch::Receiver<Option<i32>>,
-    /// Its container has ended, and with it what was started in it.
+    /// Set when the container exits, which also terminates its exec processes.
     pub(crate) ended: watch::Receiver<Option<Ended>>,
-    /// Fuel that it had when it was asked last, which is after each slice at the latest.
+    /// Fuel remaining at the last check. A check happens at least once per time slice.
     pub(crate) fuel_left: AtomicU64,
-    /// Fuel that all instances of its container have burnt.
+    /// Fuel consumed by all instances of the container.
     pub(crate) fuel_burnt: Arc<AtomicU64>,
 }
 

@@ -1,4 +1,4 @@
-//! A container's own output: it goes to its log, and to those who are attached.
+//! Output of a container's main process, which is copied to its log and to attached clients.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,10 +16,10 @@ use crate::outcome::Ended;
 use crate::stdio::{Channel, Room, Sink};
 use crate::terminal;
 
-/// A container waits for who reads what it writes, but not for longer than this for one who reads nothing.
+/// Maximum time for which a container blocks on an attached client that is not reading.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Streams that are connected to those of a container. Dropping it detaches them.
+/// A client's attachment to a container's standard streams. Dropping it detaches the client.
 #[derive(Debug)]
 pub struct Attached {
     ended: watch::Receiver<Option<Ended>>,
@@ -27,22 +27,23 @@ pub struct Attached {
     typing: Option<AbortHandle>,
 }
 
-/// Why streams are not attached any more.
+/// The reason why an attachment ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detached {
-    /// The container has ended. What it wrote may still be in the channels.
+    /// The container exited. Its output may still be buffered in the channels.
     Ended,
-    /// Nobody read what it wrote, so that it had to wait for too long.
+    /// The client stopped reading and blocked the container for too long.
     Stuck,
 }
 
 impl Attached {
     pub(crate) fn new(container: &Container, streams: Streams, ends_input: bool) -> Self {
         let Streams { stdin, stdout, stderr, tty } = streams;
-        // What the container has is what counts: a terminal here would spoil the output of a program that has none.
+        // The container's `tty` setting decides, not the client's: terminal processing would corrupt the output of a
+        // program that has no terminal.
         let is_terminal = container.0.context.config.tty;
         let channel = |sender: mpsc::Sender<Bytes>| Arc::new(Channel::new(sender, is_terminal));
-        // To a terminal both outputs are one.
+        // A terminal merges stderr into stdout.
         let stderr = if tty { stdout.clone() } else { stderr };
         let stdout = stdout.map(channel);
         let stderr = stderr.filter(|_| !is_terminal).map(channel);
@@ -68,7 +69,7 @@ impl Attached {
         Self { ended: container.0.context.ended.subscribe(), is_stuck: is_stuck.subscribe(), typing }
     }
 
-    /// Waits until the streams are not attached any more. Can be given up and called again.
+    /// Waits until the attachment ends. This method is cancel safe.
     pub async fn wait(&mut self) -> Detached {
         tokio::select! {
             biased;
@@ -86,7 +87,7 @@ impl Drop for Attached {
     }
 }
 
-/// Closes a container's input in the end.
+/// Guard that closes a container's stdin on drop.
 struct ClosesInput(Container);
 
 impl Drop for ClosesInput {
@@ -103,24 +104,24 @@ async fn pass_on(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
     }
 }
 
-/// One of a container's two outputs.
+/// A container's stdout or stderr.
 #[derive(Debug)]
 pub(crate) struct OwnOutput {
     log: Log,
     stream: Stream,
-    /// Bytes that were written to it.
+    /// Total bytes written.
     written: AtomicU64,
-    /// How often the guest had to wait for the rate of its log.
+    /// Number of times the log's rate limit blocked the guest.
     pub(crate) pauses: AtomicU64,
-    /// None when the container has ended.
+    /// Attached clients, or `None` after the container has exited.
     readers: Mutex<Option<Vec<Reader>>>,
 }
 
-/// Somebody who is attached.
+/// An attached client.
 #[derive(Clone, Debug)]
 struct Reader {
     channel: Arc<Channel>,
-    /// Told if it was given up.
+    /// Set when the client is disconnected for not reading.
     is_stuck: watch::Sender<bool>,
 }
 
@@ -135,14 +136,14 @@ impl OwnOutput {
         }
     }
 
-    /// Gives what is written from now on to a reader as well.
+    /// Adds a reader that receives all subsequent output.
     fn attach(&self, reader: Reader) {
         if let Some(readers) = &mut *self.readers() {
             readers.push(reader);
         }
     }
 
-    /// The container has ended: the readers get what is still for them, then the end.
+    /// Flushes and closes the readers' channels after the container has exited.
     pub(crate) fn finish(&self, threads: &Handle) {
         for Reader { channel, .. } in self.readers().take().into_iter().flatten() {
             threads.spawn(async move { channel.flush().await });
@@ -164,7 +165,8 @@ impl OwnOutput {
 #[async_trait::async_trait]
 impl Sink for OwnOutput {
     fn write(&self, bytes: Bytes) {
-        // Readers first: who attaches once he has seen a line in the log has what came after it, and not that line as well.
+        // Write to the readers first, so that a client that attaches after seeing a line in the log does not receive
+        // that line again.
         for reader in self.readers().iter().flatten() {
             reader.channel.write(bytes.clone());
         }
@@ -174,7 +176,7 @@ impl Sink for OwnOutput {
 
     fn held(&self) -> usize {
         let for_readers: usize = self.readers().iter().flatten().map(|reader| reader.channel.held()).sum();
-        // What those before it have left in the log is not its own.
+        // Earlier containers' output in a shared log is not charged to this one.
         self.log.bytes(self.stream).min(self.written.load(Ordering::Relaxed).try_into().unwrap_or(usize::MAX))
             + for_readers
     }
@@ -185,7 +187,7 @@ impl Sink for OwnOutput {
         }
         let mut readers = self.readers();
         let Some(readers) = &mut *readers else { return Room::Free };
-        // Who has detached doesn't count any more.
+        // Drop clients that have detached.
         readers.retain(|reader| reader.channel.room() != Room::Closed);
         match readers.iter().all(|reader| reader.channel.room() == Room::Free) {
             true => Room::Free,
@@ -213,7 +215,7 @@ mod tests {
 
     // spec: RES-06
     #[tokio::test(start_paused = true)]
-    async fn who_writes_faster_than_the_log_takes_it_waits_and_loses_nothing() {
+    async fn log_rate_limit_blocks_writer_without_loss() {
         let log = Log::new(crate::LogConfig { rate: 1000, ..Default::default() });
         let output = OwnOutput::new(log.clone(), Stream::Stdout);
         let begun = tokio::time::Instant::now();
@@ -222,13 +224,13 @@ mod tests {
             output.write(format!("{}\n", "x".repeat(99)).into());
             output.ready().await;
         }
-        // In virtual time; the bytes of the first second came at once.
+        // Time is virtual. The first second's worth of bytes is accepted as a burst.
         assert_eq!(tokio::time::Instant::now(), begun + Duration::from_secs(4));
         assert_eq!((log.lines().len(), output.pauses.load(Ordering::Relaxed)), (50, 40));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_does_not_wait_for_ever_for_who_reads_nothing() {
+    async fn stalled_reader_is_detached_after_timeout() {
         let output = OwnOutput::new(Log::default(), Stream::Stdout);
         let is_stuck = watch::Sender::new(false);
         let reader = |sender| Reader { channel: Arc::new(Channel::new(sender, false)), is_stuck: is_stuck.clone() };

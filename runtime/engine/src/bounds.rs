@@ -1,22 +1,23 @@
-//! What a node grants each container of what no manifest has a limit for (RES-06).
+//! Per-container limits on resources that a pod spec cannot limit (RES-06).
 
-/// Bounds on each container of a node. Start from `Bounds::default()`.
+/// Limits that apply to each container on a node. Start from `Bounds::default()`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Files, folders, sockets, streams and timers that an instance may hold open at once; to want more ends it.
+    /// Maximum number of files, directories, sockets, streams and timers that an instance may have open. Exceeding it
+    /// terminates the instance.
     pub handles: usize,
-    /// Processes that people may run in a container at once. Probes and hooks are not counted: there is one of each at most, and they
-    /// must not fail because of who looks around.
+    /// Maximum number of concurrent exec sessions in a container. Probes and hooks are exempt: at most one of each runs
+    /// at a time, and users' sessions must not make them fail.
     pub execs: usize,
-    /// Bytes of arguments and environment of an instance, together.
+    /// Maximum combined size of an instance's arguments and environment, in bytes.
     pub arguments: usize,
-    /// Bytes that the kernel keeps for a socket, in each direction.
+    /// Size of a socket's kernel buffer in each direction, in bytes.
     pub socket_buffer: u64,
 }
 
 impl Default for Bounds {
     fn default() -> Self {
-        // Linux has the same for arguments.
+        // The argument limit matches Linux's.
         Self { handles: 4096, execs: 64, arguments: 2 << 20, socket_buffer: 32 << 10 }
     }
 }

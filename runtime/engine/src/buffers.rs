@@ -1,6 +1,7 @@
-//! What the host keeps in memory on behalf of an instance. It counts as the instance's own (RES-04).
+//! Accounting of host memory held on behalf of an instance, which is charged to that instance (RES-04).
 //!
-//! Neither wasmtime-wasi nor the kernel says how full a buffer is, so streams and sockets count with what they can hold.
+//! Neither wasmtime-wasi nor the kernel reports how full a buffer is, so streams and sockets are charged at their
+//! capacity.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,18 +19,19 @@ use crate::guest::Guest;
 use crate::net::PodNet;
 use crate::stdio::{Sink, Stdio};
 
-/// Bytes that a stream of wasmtime-wasi reads ahead, or has taken and not yet written.
+/// Size of a wasmtime-wasi stream's read-ahead or write buffer, in bytes.
 const STREAM: u64 = 64 << 10;
-/// So much is part of being an instance, as its stack is: standard streams, a file, a listener and a probe's connection.
+/// Buffer space that is free of charge, like the stack. It covers the standard streams, a file, a listener and a
+/// probe's connection.
 const INCLUDED: u64 = 8 * STREAM;
-/// Calls that may wait for a listener, each with a buffer in the kernel.
+/// Listen backlog. Each pending connection has a kernel buffer.
 pub(crate) const BACKLOG: u64 = 32;
-/// What a guest that takes a connection has left to answer it with.
+/// Memory that must remain available after accepting a connection, so that the guest can respond.
 const TO_ANSWER: u64 = 4 * STREAM;
 
 pub(crate) const NOT_PERMITTED: &str = "more was written than check-write permits";
 
-/// Takes the place of wasmtime-wasi's `write`, with which a stream to a file takes whatever it is given, and keeps it until it is written.
+/// Overrides wasmtime-wasi's `write`, whose file streams accept and buffer writes of any size.
 pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     linker.instance(&crate::wasi::interface("io/streams"))?.func_wrap(
         "[method]output-stream.write",
@@ -46,15 +48,15 @@ pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<
     )
 }
 
-/// The buffers of one instance.
+/// Memory charges for the host buffers of one instance.
 pub(crate) struct Buffers {
     account: Arc<Account>,
-    /// Bytes that the kernel keeps for a socket, in each direction.
+    /// Size of a socket's kernel buffer in each direction, in bytes.
     pub(crate) socket: u64,
     sinks: Vec<Arc<dyn Sink>>,
     output: Charge,
     handles: Charge,
-    /// Folders that are being listed, by their handle.
+    /// Charges for open directory listings, by handle.
     listings: HashMap<u32, Charge>,
 }
 
@@ -62,12 +64,14 @@ impl Buffers {
     pub(crate) fn new(account: Arc<Account>, socket: u64, stdio: &Stdio) -> Self {
         let mut sinks = vec![stdio.stdout.clone(), stdio.stderr.clone()];
         sinks.dedup_by(|one, other| Arc::ptr_eq(one, other));
-        // Output is little and bounded: nobody is ended for a line because others have filled the node.
+        // Output buffers are small and bounded, so writing a line must not kill a guest just because others have filled
+        // the node.
         let (output, handles) = (Charge::assured(account.clone()), Charge::new(account.clone()));
         Self { account, socket, sinks, output, handles, listings: HashMap::new() }
     }
 
-    /// Counts what is held now. That is after it was written, so who meets his limit loses no line by it.
+    /// Updates the charges to the current usage. Output is charged after it is written, so a guest that hits its limit
+    /// loses no lines.
     pub(crate) fn count(&mut self, table: &mut ResourceTable, net: &PodNet) -> Result<(), OutOfMemory> {
         self.listings
             .retain(|handle, _| table.get_any_mut(*handle).is_ok_and(|held| held.is::<DirectoryEntryStream>()));
@@ -75,7 +79,8 @@ impl Buffers {
         self.output.set(self.sinks.iter().map(|sink| sink.held() as u64).sum())
     }
 
-    /// Whether there is room for a connection that was just accepted. Who calls is not the guest's choice, and must not be its end.
+    /// Returns whether there is memory for a newly accepted connection. Incoming connections are outside the guest's
+    /// control and must not get it OOM-killed.
     pub(crate) fn admit(&mut self, table: &mut ResourceTable, net: &PodNet) -> bool {
         let bytes = self.of_handles(table, net);
         self.handles.set(bytes).is_ok() && (bytes == 0 || self.account.has_room(TO_ANSWER))
@@ -89,18 +94,18 @@ impl Buffers {
             tcp += u64::from(held.is::<TcpSocket>());
             udp += u64::from(held.is::<UdpSocket>());
         }
-        // The input of a connection is read from the kernel's buffer, and has none of its own.
+        // A connection's input stream reads from the kernel buffer and has no buffer of its own.
         let bytes = (outputs + inputs.saturating_sub(tcp)) * STREAM + (tcp + udp) * 2 * self.socket;
         bytes.saturating_sub(INCLUDED) + net.listeners().saturating_sub(1) * BACKLOG * self.socket
     }
 
-    /// Counts so many bytes for as long as the answer lives.
+    /// Charges `bytes` until the returned guard is dropped.
     pub(crate) fn take(&self, bytes: u64) -> Result<Charge, OutOfMemory> {
         let mut charge = Charge::new(self.account.clone());
         charge.set(bytes).map(|()| charge)
     }
 
-    /// Keeps what was taken for a listing until that is closed.
+    /// Holds the charge for a directory listing until the listing is closed.
     pub(crate) fn keep(&mut self, listing: u32, charge: Charge) {
         self.listings.insert(listing, charge);
     }

@@ -1,10 +1,12 @@
-//! Compiled code on disk.
+//! On-disk cache of compiled code.
 //!
-//! A file's name says what it is compiled from (SHA-256 of the module), for which engine (its compatibility hash), and what it
-//! contains (SHA-256 of itself). The last is checked before anything of it is used, so a file that was damaged, or cut off by a
-//! power failure, is compiled anew. Native code is run without further checks: the directory must be the node's own and closed to
-//! everybody else, or it isn't used. It doesn't grow without end: code for other engines goes when new code comes, and so does
-//! what was unused the longest when there is too much of it.
+//! A file's name consists of the module's SHA-256, the engine's compatibility hash and the file's own SHA-256. The last
+//! is verified before the file is used, so a file that is corrupt or was truncated by a power failure is recompiled.
+//!
+//! Native code runs without further checks, so the directory is used only if the agent's user owns it and no other user
+//! has access.
+//!
+//! Storing a file removes code for other engines and, above the size limit, the least recently used files.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -20,32 +22,33 @@ use sha2::{Digest as _, Sha256};
 
 use crate::image::{PrecompiledCode, hex};
 
-/// Owner only.
+/// Directory mode that grants access to the owner only.
 const PRIVATE: u32 = 0o700;
 
-/// A directory with compiled code.
+/// A cache directory for compiled code.
 #[derive(Debug)]
 pub(crate) struct Cache {
     directory: PathBuf,
-    /// Bytes of code that are kept.
+    /// Maximum total size of the cache, in bytes.
     limit: u64,
-    /// Of the engine, in hexadecimal digits.
+    /// The engine's compatibility hash, in hexadecimal.
     compatibility: String,
 }
 
-/// Why a directory can't be the cache.
+/// Error returned when a directory cannot be used as the cache.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CacheError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{path}: others can write to it, or it belongs to somebody else; compiled code is only kept in a directory of one's own with mode 0700"
+        "{path}: accessible to or owned by another user; the code cache must be owned by this user and have mode 0700"
     )]
     NotPrivate { path: PathBuf },
 }
 
 impl Cache {
-    /// Opens the directory, made if it isn't there. What an engine compiles differs where `compatibility` does.
+    /// Opens the cache directory, creating it if needed. `compatibility` identifies the engine configuration that the
+    /// code is valid for.
     pub(crate) fn open(directory: &Path, limit: u64, compatibility: String) -> Result<Self, CacheError> {
         let failed = |source| CacheError::Io { path: directory.to_path_buf(), source };
         fs::DirBuilder::new().recursive(true).mode(PRIVATE).create(directory).map_err(failed)?;
@@ -55,7 +58,7 @@ impl Cache {
         Ok(Self { directory: directory.to_path_buf(), limit, compatibility })
     }
 
-    /// The compiled code of a module, if it is there and undamaged.
+    /// Returns the path of a module's compiled code, if it is cached and intact.
     pub(crate) fn load(&self, module: &[u8; 32]) -> Option<PathBuf> {
         let prefix = self.prefix(module);
         for entry in fs::read_dir(&self.directory).ok()?.flatten() {
@@ -66,10 +69,7 @@ impl Cache {
             match check(&entry.path(), digest, is_private) {
                 Ok(()) => return Some(entry.path()),
                 Err(error) => {
-                    tracing::warn!(
-                        "{}: compiled code is not taken ({error}); it is built again",
-                        entry.path().display()
-                    );
+                    tracing::warn!("{}: cached code rejected ({error}); recompiling", entry.path().display());
                     let _ = fs::remove_file(entry.path());
                 }
             }
@@ -77,7 +77,7 @@ impl Cache {
         None
     }
 
-    /// Keeps the compiled code of a module, and says where. The file is there whole or not at all.
+    /// Stores a module's compiled code atomically and returns its path.
     pub(crate) fn store(&self, module: &[u8; 32], code: &[u8]) -> io::Result<PathBuf> {
         static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
         let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
@@ -101,7 +101,8 @@ impl Cache {
         written.map(|()| self.directory.join(name))
     }
 
-    /// Makes room for the file that was stored now. Code that runs goes on: a file that is mapped lives on without its name.
+    /// Evicts files to make room for `stored`. Running code is unaffected, because a mapped file outlives its directory
+    /// entry.
     fn prune(&self, stored: &str) {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
@@ -129,7 +130,7 @@ impl Cache {
         }
     }
 
-    /// Removes all code but that of these modules. Bytes that are free now.
+    /// Removes all code except that of the `used` modules, and returns the number of bytes freed.
     pub(crate) fn clear(&self, used: &HashSet<[u8; 32]>) -> u64 {
         let used: HashSet<String> = used.iter().map(|module| self.prefix(module)).collect();
         let mut freed = 0;
@@ -146,7 +147,7 @@ impl Cache {
         freed
     }
 
-    /// Forgets what is kept of a module for this engine.
+    /// Removes a module's cached code for this engine.
     pub(crate) fn remove(&self, module: &[u8; 32]) {
         let prefix = self.prefix(module);
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
@@ -164,12 +165,12 @@ impl Cache {
 const SUFFIX: &str = ".cwasm";
 const UNFINISHED: &str = ".tmp";
 
-/// What a file is, by its name. Others in the directory aren't the cache's.
+/// Kind of a cache file, determined by its name. Files with other names do not belong to the cache.
 enum Kept<'a> {
     Code {
         compatibility: &'a str,
     },
-    /// Being written, or left behind by a process that ended meanwhile.
+    /// A file that is being written, or was left behind by a process that died.
     Unfinished,
 }
 
@@ -186,33 +187,30 @@ impl<'a> Kept<'a> {
     }
 }
 
-/// Whether it is this user's and closed to everybody else.
+/// Returns whether the current user owns the file and no other user has access.
 fn is_private(metadata: &fs::Metadata) -> bool {
     metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o077 == 0
 }
 
-/// Whether nobody but this user and root can have written it.
+/// Returns whether only the current user and root can have written the file.
 fn is_protected(metadata: &fs::Metadata) -> bool {
     let owner = metadata.uid();
     (owner == rustix::process::geteuid().as_raw() || owner == 0) && metadata.mode() & 0o022 == 0
 }
 
-/// Whether code that came with an image is what it was when it was trusted.
+/// Verifies that an image's precompiled code has not changed since it was trusted.
 pub(crate) fn check_precompiled(code: &PrecompiledCode) -> io::Result<()> {
     check(&code.path, &hex(&code.digest), is_protected)
 }
 
-/// Reads a file to the end to see whether it has this digest, and notes that it was used. One that somebody else put there, or
-/// may write to, was not compiled here, whatever its digest.
+/// Verifies a file's digest and marks it as recently used. A file that another user owns or can write is rejected
+/// whatever its digest, because it may not have been compiled here.
 fn check(path: &Path, digest: &str, is_ours: fn(&fs::Metadata) -> bool) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let mut file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
     let metadata = file.metadata()?;
     if !metadata.is_file() || !is_ours(&metadata) {
-        return Err(io::Error::new(
-            io::ErrorKind::PermissionDenied,
-            "others can write to it, or it belongs to somebody else",
-        ));
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, "writable or owned by another user"));
     }
     let mut hash = Sha256::new();
     let mut buffer = vec![0; 64 * 1024];
@@ -223,9 +221,9 @@ fn check(path: &Path, digest: &str, is_ours: fn(&fs::Metadata) -> bool) -> io::R
         }
     }
     if hex(&hash.finalize()) != digest {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "its digest is another one"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "digest mismatch"));
     }
-    // For `prune`; where it isn't possible, the time that it was written has to do.
+    // Record the use for `prune`. If this fails, the time of writing is used instead.
     let _ = file.set_modified(SystemTime::now());
     Ok(())
 }

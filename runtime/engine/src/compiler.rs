@@ -1,7 +1,8 @@
-//! Compiling in a process of its own, which has bounds: a module can be made so that it takes the compiler hours or all memory, and no
-//! thread that compiles can be stopped (TERM-04).
+//! Compilation in a child process with resource limits. A crafted module can take hours or all memory to compile, and a
+//! compiling thread cannot be stopped (TERM-04).
 //!
-//! This is the side of who orders it ([`precompile`](crate::precompile) is the other): the module comes in by standard input, its code goes out by standard output, and what is wrong with it by standard error.
+//! This is the parent's side; [`precompile`](crate::precompile) is the child's. The child reads the module from stdin,
+//! and writes the code to stdout and errors to stderr.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -19,20 +20,20 @@ use tokio::process::Command;
 use crate::engine::Metering;
 use crate::image::{ImageError, ModuleFile};
 
-/// How modules are compiled in processes of their own.
+/// Configuration for compiling modules in child processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compiler {
-    /// The program that does so: it gives the word that follows its arguments to `compile_as_told`.
+    /// The worker program. It must pass its last argument to `compile_as_told`.
     pub program: PathBuf,
-    /// Its arguments before that.
+    /// Arguments that precede the job argument.
     pub arguments: Vec<OsString>,
-    /// Bytes of memory that one module may take.
+    /// Memory limit for compiling one module, in bytes.
     pub memory: u64,
-    /// Time of a processor that one module may take.
+    /// CPU time limit for compiling one module.
     pub time: Duration,
 }
 
-/// What one process is told.
+/// Parameters passed to a worker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
     pub(crate) memory: u64,
@@ -42,16 +43,16 @@ pub(crate) struct Job {
     pub(crate) memory_reservation: Option<u64>,
 }
 
-/// The module is not valid.
+/// Worker exit code: the module is invalid.
 pub(crate) const INVALID: u8 = 1;
-/// There was no memory for it.
+/// Worker exit code: out of memory.
 pub(crate) const NO_MEMORY: u8 = 2;
-/// Neither, but it can't be compiled now.
+/// Worker exit code: any other failure, which may be temporary.
 pub(crate) const FAILED: u8 = 3;
 
-/// Bytes of code of one module.
+/// Maximum size of one module's compiled code, in bytes.
 pub(crate) const MAX_CODE: u64 = 1 << 30;
-/// Bytes that are read of what a process says.
+/// Maximum number of bytes read from a worker's stderr.
 const MAX_WORDS: u64 = 16 << 10;
 
 impl Job {
@@ -77,7 +78,7 @@ impl Job {
 }
 
 impl Compiler {
-    /// Has a module compiled, and returns a file with its code. Whoever gives this up ends the process.
+    /// Compiles a module and returns a file that contains the code. Dropping the future kills the worker.
     pub(crate) async fn compile(
         &self,
         config: &CodeConfig,
@@ -85,7 +86,7 @@ impl Compiler {
         bytes: Vec<u8>,
     ) -> Result<File, ImageError> {
         let cannot = |error: io::Error| ImageError::compiler(module, &error);
-        // In memory: whether there is room for it on the disk is another question.
+        // Use a memfd so that compilation does not depend on free disk space.
         let code = memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| cannot(error.into()))?;
         let job = Job {
             memory: self.memory,
@@ -107,7 +108,7 @@ impl Compiler {
             .map_err(cannot)?;
         let (stdin, stderr) = (process.stdin.take(), process.stderr.take());
         let give = async move {
-            // One that ended before it had read everything says why.
+            // Ignore write errors: a worker that exits early reports the cause itself.
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(&bytes).await;
             }
@@ -128,17 +129,17 @@ impl Compiler {
         let path = module.path.clone();
         let signal = status.signal().and_then(Signal::from_named_raw);
         let code = status.code().and_then(|code| u8::try_from(code).ok());
-        // Where memory can't be had Rust's library says the one and ends the process, and wasmtime the other.
+        // On allocation failure, Rust's standard library prints the first message and aborts. The second is wasmtime's.
         let has_no_memory = ["memory allocation of", "out-of-memory"].iter().any(|said| words.contains(said));
         let most = match (code, signal) {
             (Some(INVALID), _) => return ImageError::Invalid { path, detail: words },
             (Some(FAILED), _) => return ImageError::Compiler { path, detail: words },
             (Some(NO_MEMORY), _) => format!("{} bytes of memory", job.memory),
             _ if has_no_memory => format!("{} bytes of memory", job.memory),
-            (_, Some(Signal::XCPU)) => format!("{} s of a processor", job.seconds),
+            (_, Some(Signal::XCPU)) => format!("{} s of CPU time", job.seconds),
             (_, Some(Signal::XFSZ)) => format!("{MAX_CODE} bytes of code"),
             (_, Some(Signal::KILL)) => {
-                let detail = "the system has ended the compiler, most likely because it has too little memory".into();
+                let detail = "the compiler was killed, most likely because the system is low on memory".into();
                 return ImageError::Compiler { path, detail };
             }
             _ => return ImageError::Compiler { path, detail: format!("the compiler ended with {status}: {words}") },
@@ -147,7 +148,7 @@ impl Compiler {
     }
 }
 
-/// What code is for.
+/// Engine settings that affect the generated code.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CodeConfig {
     pub(crate) metering: Metering,
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_told_in_one_word() {
+    fn job_round_trips_through_argument() {
         for (metering, memory_reservation) in [(Metering::Fuel, None), (Metering::Epochs, Some(1 << 20))] {
             let job = Job { memory: 1 << 30, seconds: 300, metering, stack: 1 << 19, memory_reservation };
             assert_eq!(Job::of_word(&job.to_word()), Some(job));

@@ -1,4 +1,4 @@
-//! A container: a guest that runs, and how to signal, end and watch it.
+//! Containers: creating, signalling, killing and monitoring a guest.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -31,66 +31,69 @@ use crate::signal::{self, Control, Delivery, UnknownSignal};
 use crate::stdio::Stdio;
 use crate::wasi;
 
-/// Pieces of standard input that wait until the guest reads them.
+/// Maximum number of stdin chunks queued for the guest.
 const STDIN_PIECES: usize = 4;
 
-/// What a container is started with. Start from [`ContainerConfig::new`].
+/// Configuration of a container. Start from [`ContainerConfig::new`].
 #[derive(Clone, Debug)]
 pub struct ContainerConfig {
-    /// The program.
+    /// The image to run.
     pub image: Image,
-    /// Replaces the image's own command. If its first word is a module of the image that one is started, or else the entry
-    /// module with the command as its own arguments, the first word included.
+    /// Overrides the image's command. If the first element names a module in the image, that module runs. Otherwise the
+    /// entry module runs with the whole command, including the first element, as its arguments.
     pub command: Vec<String>,
-    /// Arguments; without a command those of the entry module.
+    /// Arguments for `command`, or for the entry module if `command` is empty.
     pub args: Vec<String>,
-    /// Environment. That of the image, `PATH`, `HOSTNAME` and, with a working directory, `PWD` are added unless they are here.
+    /// Environment variables. The image's variables, `PATH`, `HOSTNAME` and, with a working directory, `PWD` are added
+    /// unless set here.
     pub env: Vec<(String, String)>,
-    /// Working directory, the image's own if none: `wasi:cli`'s initial directory, and `PWD` for guests that go by that. It is made if it isn't there; in a
-    /// read-only mount, or an image that is a directory, it has to be.
+    /// Working directory, which defaults to the image's. It is passed as the initial directory of `wasi:cli` and as
+    /// `PWD`. It is created if missing, except in a read-only mount or a directory image, where it must exist.
     pub working_dir: Option<String>,
-    /// Directories and files. Unless one of them is `/`, the container has a root directory of its own: an empty one for an image that is
-    /// a file, the image itself, read-only and with a writable `/tmp`, for an image that is a directory. What it writes there
-    /// is gone when it has ended.
+    /// Mounted directories and files. Unless one is mounted at `/`, the container gets its own root directory. For a
+    /// single-file image the root is empty. For a directory image it is the image itself, read-only, with a writable
+    /// `/tmp`. Anything written there is deleted when the container exits.
     pub mounts: Vec<Mount>,
-    /// Who the guest's files belong to, and whose files it may use: the node's own user's if none.
+    /// User and groups for file ownership and permission checks. Defaults to the agent's user.
     pub owner: Option<Owner>,
-    /// Don't let the guest write to its root directory (`readOnlyRootFilesystem`).
+    /// Whether the root directory is read-only (`readOnlyRootFilesystem`).
     pub read_only_root: bool,
-    /// The pod's address, one of 127.0.0.0/8 ([`net`](crate::net)).
+    /// The pod's IP address, in 127.0.0.0/8 ([`net`](crate::net)).
     pub ip: Ipv4Addr,
-    /// The pod's name for itself.
+    /// The pod's hostname.
     pub hostname: String,
-    /// More names that resolve.
+    /// Additional host names and the addresses they resolve to.
     pub hosts: Vec<(String, Ipv4Addr)>,
-    /// The guest may open sockets.
+    /// Whether the guest may open sockets.
     pub network: bool,
-    /// What the guest may reach beyond the node.
+    /// Policy for connections to addresses outside the node.
     pub egress: Egress,
-    /// What its instances may use of the processors together: so much of them while others compute, and no more than that.
+    /// CPU weight and limit, shared by all instances of the container.
     pub cpu: CpuShare,
-    /// What all containers of its pod may use together, and what they compete with other pods by; without one the container is a pod of its
-    /// own, with the same share.
+    /// The pod whose limits and CPU weight apply to the container. If `None`, the container forms its own pod with the
+    /// same CPU share.
     pub pod: Option<Pod>,
-    /// Bytes that its instances may hold together; crossing it ends the guest that does.
+    /// Memory limit for all instances together, in bytes. The instance that exceeds it is killed.
     pub memory_limit: Option<u64>,
-    /// What slows the growth of what they hold, before that limit does worse (RES-10).
+    /// Throttle that slows memory growth before the limit is reached (RES-10).
     pub memory_throttle: Option<Throttle>,
-    /// Devices that nobody else has while it is there.
+    /// Peripherals that the container claims exclusively for its lifetime.
     pub devices: Vec<Device>,
-    /// Fuel that an instance may use in its life.
+    /// Maximum fuel that an instance may consume in its lifetime.
     pub fuel_budget: Option<u64>,
-    /// Absolute path of the file that the guest may write its last words to, for [`Container::last_words`]. It is there and empty when
-    /// the guest starts, unless a read-only directory with other files is in its place.
+    /// Absolute path of the termination message file (`terminationMessagePath`), read by [`Container::last_words`]. The
+    /// file exists and is empty when the guest starts, unless the path is in a read-only directory that has other
+    /// files.
     pub last_words: Option<String>,
-    /// Keep standard input open, to be written by [`Container::stdin`]. It is empty otherwise.
+    /// Whether stdin stays open for writing through [`Container::stdin`]. Otherwise it is empty.
     pub stdin: bool,
-    /// Standard input and output are a terminal to the guest: it writes to one output only.
+    /// Whether the guest's standard streams are a terminal, which merges stderr into stdout.
     pub tty: bool,
 }
 
 impl ContainerConfig {
-    /// The entry module of an image with its default arguments, no limits, no directories, and 127.0.0.1 as its address.
+    /// Creates a configuration that runs the image's entry module with its default arguments, no limits, no mounts and
+    /// the address 127.0.0.1.
     pub fn new(image: Image) -> Self {
         Self {
             image,
@@ -119,13 +122,13 @@ impl ContainerConfig {
     }
 }
 
-/// A container could not be started.
+/// Error returned when a container cannot be started.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct StartError {
-    /// For a container's waiting state: `CreateContainerError`.
+    /// Reason for the container's waiting state: `CreateContainerError`.
     pub reason: &'static str,
-    /// For people; names the file or mount and the remedy.
+    /// Human-readable message that names the file or mount and the remedy.
     pub message: String,
 }
 
@@ -159,7 +162,7 @@ impl From<OwnerError> for StartError {
     }
 }
 
-/// A container, from its creation on. Clones are the same container; it is killed when the last one is dropped.
+/// Handle to a container. Clones refer to the same container, which is killed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Container(pub(crate) Arc<Inner>);
 
@@ -169,15 +172,15 @@ pub(crate) struct Inner {
     pub(crate) context: Arc<ExecContext>,
     pub(crate) control: Control,
     ready: watch::Sender<Option<bool>>,
-    /// Whether it was started.
+    /// Whether the container has been started.
     begun: watch::Sender<bool>,
     stdin: Mutex<Option<mpsc::Sender<Bytes>>>,
     pub(crate) stdout: Arc<OwnOutput>,
     pub(crate) stderr: Arc<OwnOutput>,
     log: Log,
-    /// Lines that were in the log before.
+    /// Number of lines written to the log before this container was created.
     lines_before: u64,
-    /// Of the disk, its own.
+    /// The container's own scratch directories on disk.
     folders: Vec<PathBuf>,
 }
 
@@ -191,8 +194,7 @@ impl Container {
     pub(crate) async fn create(engine: Engine, mut config: ContainerConfig, log: Log) -> Result<Self, StartError> {
         complete(&mut config);
         if config.fuel_budget.is_some() && engine.0.metering != Metering::Fuel {
-            let message =
-                "it has a budget of fuel, and guests of this node are stopped by time, so that none is counted".into();
+            let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().of(owner)).transpose()?;
@@ -262,7 +264,7 @@ impl Container {
         };
         let engine = context.engine.clone();
         engine.threads().spawn(async move {
-            // However this task ends, those who wait for the container hear of it.
+            // The guard notifies waiters however this task ends.
             let end = End { context, log, own };
             let ended = end.context.run(program, guest, begin, stop).await;
             end.context.devices.release().await;
@@ -278,7 +280,7 @@ impl Container {
         Ok(Self(Arc::new(inner)))
     }
 
-    /// Lets the guest run, if it doesn't yet and wasn't killed meanwhile.
+    /// Starts the guest. Does nothing if it is already running or has been killed.
     pub fn start(&self) {
         self.0.begun.send_replace(true);
     }
@@ -289,13 +291,14 @@ impl Container {
         let _ = self.0.begun.subscribe().wait_for(|begun| *begun).await;
     }
 
-    /// Unique name of this instance (`containerID`).
+    /// Returns the unique ID of this container instance (`containerID`).
     pub fn id(&self) -> &str {
         &self.0.id
     }
 
-    /// Delivers a signal by its name, as in `SIGTERM`. A guest that imports the lifecycle interface finds it in its queue; any
-    /// other has the default disposition, which for most signals is to end at once. KILL ends every guest.
+    /// Sends a signal by name, such as `SIGTERM`. If the guest imports the lifecycle interface, the signal is queued.
+    /// Otherwise the default disposition applies, which for most signals is immediate termination. SIGKILL terminates
+    /// every guest.
     pub fn signal(&self, name: &str) -> Result<Delivery, UnknownSignal> {
         let number = signal::number(name)?;
         Ok(match self.outcome() {
@@ -304,131 +307,136 @@ impl Container {
         })
     }
 
-    /// Ends the guest now, whatever it does, and what was started in it by [`exec`](Self::exec).
+    /// Kills the guest immediately, along with the processes started by [`exec`](Self::exec).
     pub fn kill(&self) {
         self.0.control.deliver(signal::KILL);
     }
 
-    /// Waits for the end. When this returns the guest's memory, files and sockets are free again.
+    /// Waits for the container to exit. When this returns, the guest's memory, files and sockets have been released.
     pub async fn wait(&self) -> Outcome {
         let mut ended = self.0.context.ended.subscribe();
         signal::said(&mut ended).await.unwrap_or_else(Ended::lost).outcome
     }
 
-    /// How it ended, if it has.
+    /// Returns how the container exited, or `None` if it has not.
     pub fn outcome(&self) -> Option<Outcome> {
         self.0.context.ended.borrow().as_ref().map(|ended| ended.outcome)
     }
 
-    /// Why it ended, if it trapped: the reason in the first line, then the functions it was in.
+    /// Returns the trap details if the guest trapped: the cause on the first line, followed by a backtrace.
     pub fn detail(&self) -> Option<String> {
         self.0.context.ended.borrow().as_ref().and_then(|ended| ended.detail.clone())
     }
 
-    /// The end of what it wrote to [`ContainerConfig::last_words`], once it has ended.
+    /// Returns the tail of the termination message file ([`ContainerConfig::last_words`]). Empty until the container
+    /// has exited.
     pub fn last_words(&self) -> &[u8] {
         self.0.context.last_words.get().map_or(&[], Vec::as_slice)
     }
 
-    /// What it wrote to its log, as far as that is kept: a log may be that of several containers, one after the other.
+    /// Returns this container's lines that are still in the log. Successive containers may share a log.
     pub fn lines(&self) -> Vec<Line> {
         self.0.log.lines().into_iter().filter(|line| line.seq >= self.0.lines_before).collect()
     }
 
-    /// Number of the first line that it writes to its log.
+    /// Returns the sequence number of this container's first log line.
     pub fn first_line(&self) -> u64 {
         self.0.lines_before
     }
 
-    /// What the guest says of its readiness through the lifecycle interface; none if it never said anything.
+    /// Returns the readiness that the guest last reported through the lifecycle interface, if any.
     pub fn ready(&self) -> Option<bool> {
         *self.0.ready.borrow()
     }
 
-    /// Whether the guest handles signals.
+    /// Returns whether the guest handles signals.
     pub fn handles_signals(&self) -> bool {
         self.0.control.handles_signals
     }
 
-    /// Folders of the disk that are its own and go when it ends: what it writes to its root directory is there.
+    /// Returns the container's scratch directories, which back its writable root and are deleted when it exits.
     pub fn folders(&self) -> &[PathBuf] {
         &self.0.folders
     }
 
-    /// What its instances hold in linear memories and tables, and the host for them.
+    /// Returns the memory usage of all instances: linear memories, tables and host buffers.
     pub fn memory(&self) -> MemoryUse {
         self.0.context.memory.usage()
     }
 
-    /// What its instances have used of the processors.
+    /// Returns the CPU usage of all instances.
     pub fn cpu(&self) -> Usage {
         self.0.context.seat.usage()
     }
 
-    /// Fuel that its instances have burnt; 0 on a node that counts none.
+    /// Returns the fuel consumed by all instances, or 0 if the node does not meter fuel.
     pub fn fuel(&self) -> u64 {
         self.0.context.fuel.load(Ordering::Relaxed)
     }
 
-    /// Whether it had to wait for the rate of its log since this was asked last.
+    /// Returns whether the log's rate limit has blocked the guest since the last call.
     pub fn take_log_throttled(&self) -> bool {
         [&self.0.stdout, &self.0.stderr].map(|output| output.pauses.swap(0, Ordering::Relaxed)) != [0, 0]
     }
 
-    /// Changes what they may use, from now on (RES-11).
+    /// Changes the CPU weight and limit in place (RES-11).
     pub fn change_cpu(&self, share: CpuShare) {
         self.0.context.seat.change(share);
     }
 
-    /// Changes how much memory they may hold, from now on (RES-11).
+    /// Changes the memory limit in place (RES-11).
     ///
     /// # Errors
-    /// They hold more than that. Nothing is changed.
+    /// Fails, leaving the limit unchanged, if current usage exceeds the new limit.
     pub fn change_memory_limit(&self, limit: Option<u64>) -> Result<(), InUse> {
         self.0.context.memory.change_limit(limit)
     }
 
-    /// Changes what slows the growth of what they hold, from now on (RES-10).
+    /// Changes the throttle on memory growth in place (RES-10).
     pub fn change_memory_throttle(&self, throttle: Option<Throttle>) {
         self.0.context.memory.set_throttle(throttle);
     }
 
-    /// Where the node connects to for an address of a pod, which differs for ports that the node may not bind itself.
+    /// Returns the host address to connect to for a pod address. The two differ for ports that the agent is not
+    /// permitted to bind.
     pub fn locate(&self, protocol: Protocol, address: SocketAddr) -> SocketAddr {
         let SocketAddr::V4(v4) = address else { return address };
         self.0.context.engine.ports().locate(protocol, v4).map_or(address, SocketAddr::V4)
     }
 
-    /// The writing end of standard input, if it is open. Each writer has one of its own.
+    /// Returns a new sender for the container's stdin, if it is open.
     pub fn stdin(&self) -> Option<mpsc::Sender<Bytes>> {
         self.0.stdin.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Standard input ends as soon as those who write to it now are done.
+    /// Closes stdin. The guest sees end of file once all existing senders are dropped.
     pub fn close_stdin(&self) {
         self.0.stdin.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Starts another instance in the container's context: same directories, environment, address and memory account.
-    /// `command[0]` is a module of the image by its name along `PATH`, or else the container's own module sees the command as
-    /// its arguments. It is killed when the container ends or the answer is dropped.
+    /// Starts another instance that shares the container's mounts, environment, address and memory account.
+    ///
+    /// `command[0]` is looked up in the image along `PATH`. If no module matches, the container's own module runs with
+    /// the command as its arguments. The instance is killed when the container exits or the returned handle is dropped.
     pub async fn exec(&self, command: &[String]) -> Result<Exec, StartError> {
         Exec::start(self.0.context.clone(), command).await
     }
 
-    /// The same with streams, for people: [so many](crate::Bounds::execs) at once.
+    /// Like `exec`, but with streams, for users' sessions. The number of concurrent sessions is
+    /// [limited](crate::Bounds::execs).
     pub async fn spawn(&self, command: &[String], streams: Streams) -> Result<Process, StartError> {
         Process::start(self.0.context.clone(), command, streams).await
     }
 
-    /// Connects streams to the container's own: to its output from now on, and to its input if that is open. `ends_input`: the
-    /// container's input ends with these streams' (`stdinOnce`). Dropping the answer detaches them, and the container goes on.
+    /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `ends_input` is set,
+    /// the container's stdin closes when the attached stdin does (`stdinOnce`). Dropping the returned handle detaches
+    /// the streams and leaves the container running.
     pub fn attach(&self, streams: Streams, ends_input: bool) -> Attached {
         Attached::new(self, streams, ends_input)
     }
 }
 
-/// The end of a container's task: by a bug of the node it may be a panic.
+/// Guard that cleans up when a container's task ends, even if it panics.
 struct End {
     context: Arc<ExecContext>,
     log: Log,
@@ -442,10 +450,10 @@ impl Drop for End {
             ended.get_or_insert_with(Ended::lost);
             lost
         });
-        // Done already, but after a panic.
+        // Normally the peripherals are already released. This covers a panic.
         let devices = self.context.devices.clone();
         self.context.engine.threads().spawn(async move { devices.release().await });
-        // Removing takes a while if it is full, and nobody has to wait for it.
+        // Removing a large directory is slow, so do it in the background.
         let own = std::mem::take(&mut self.own);
         if !own.is_empty() {
             self.context.engine.threads().spawn_blocking(move || drop(own));
@@ -453,7 +461,7 @@ impl Drop for End {
     }
 }
 
-/// Fills in what the image says, and what every container has.
+/// Fills in defaults from the image, and the environment variables that every container has.
 fn complete(config: &mut ContainerConfig) {
     let image = config.image.clone();
     config.working_dir = config.working_dir.take().or_else(|| image.working_dir().map(String::from));
@@ -472,7 +480,7 @@ fn complete(config: &mut ContainerConfig) {
     }
 }
 
-/// An id that no other instance of this node had, nor one of an earlier run of it.
+/// Returns an ID that is unique on this node, also across restarts of the agent.
 fn new_id() -> String {
     use std::hash::{BuildHasher as _, RandomState};
     static COUNT: AtomicU64 = AtomicU64::new(0);

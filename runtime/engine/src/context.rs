@@ -1,4 +1,4 @@
-//! What the instances of a container share, and how one of them is made and run.
+//! State shared by the instances of a container, and the code that creates and runs an instance.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,7 @@ use crate::stdio::Stdio;
 use crate::turns::Seat;
 use crate::wasi::{self, Setting};
 
-/// What all instances of a container have in common.
+/// State shared by all instances of a container: the main process and exec processes.
 #[derive(Debug)]
 pub(crate) struct ExecContext {
     pub(crate) engine: Engine,
@@ -38,15 +38,15 @@ pub(crate) struct ExecContext {
     pub(crate) acts_as: Option<ActsAs>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
     pub(crate) last_words: OnceLock<Vec<u8>>,
-    /// Fuel that they have burnt.
+    /// Fuel consumed by all instances.
     pub(crate) fuel: Arc<AtomicU64>,
-    /// Places for processes of people.
+    /// Permits that limit concurrent exec sessions.
     pub(crate) execs: Arc<Semaphore>,
     /// The stdout and stderr of the main process.
     pub(crate) outputs: [Arc<OwnOutput>; 2],
 }
 
-/// What differs from instance to instance.
+/// Per-instance settings.
 pub(crate) struct GuestParts<'a> {
     pub(crate) argv: &'a [String],
     pub(crate) stdio: Stdio,
@@ -55,13 +55,13 @@ pub(crate) struct GuestParts<'a> {
 }
 
 impl ExecContext {
-    /// The module and `argv` for a command.
+    /// Resolves a command to a module and its `argv`.
     pub(crate) fn module(&self, command: &[String], args: &[String]) -> (&ModuleFile, Vec<String>) {
         let path = self.config.env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, path)| path);
         self.config.image.resolve(command, args, path)
     }
 
-    /// The data of an instance.
+    /// Creates the store data for an instance.
     pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let bounds = &self.engine.0.bounds;
         let words = parts.argv.iter().chain(self.config.env.iter().flat_map(|(name, value)| [name, value]));
@@ -96,7 +96,8 @@ impl ExecContext {
         })
     }
 
-    /// Runs an instance, once it is to begin, until it ends or is stopped. When this returns nothing is left of it.
+    /// Waits for the start signal, then runs an instance until it exits or is stopped. All its resources are released
+    /// when this returns.
     pub(crate) async fn run(
         &self,
         program: Arc<Program>,
@@ -107,7 +108,7 @@ impl ExecContext {
         let (stopped, ended) = (stop.clone(), self.ended.subscribe());
         let running = async {
             if begin.wait_for(|begun| *begun).await.is_err() {
-                // Nobody will start it any more: it was killed.
+                // The container was dropped before it started, so the stop branch below completes.
                 std::future::pending::<()>().await;
             }
             let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
@@ -125,14 +126,14 @@ impl ExecContext {
             }
         };
         tokio::select! {
-            // Looked at before each turn of the guest, and by himself when he calls the host.
+            // The stop signal is checked before each time slice, and by the call hook at each host call.
             biased;
             signal = signal::said(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
             ended = self.seat.run(self.acting(running)) => ended,
         }
     }
 
-    /// Sees to it that an instance can be stopped wherever it is.
+    /// Configures the store to yield periodically, so that the instance can be stopped at any point.
     fn meter(&self, store: &mut wasmtime::Store<Guest>, fuel: u64) -> wasmtime::Result<()> {
         match self.engine.0.metering {
             Metering::Fuel => {
@@ -147,7 +148,7 @@ impl ExecContext {
         }
     }
 
-    /// Polls an instance as the owner of its files.
+    /// Polls an instance with the file system credentials of the container's user.
     async fn acting<T>(&self, running: impl Future<Output = T>) -> T {
         match &self.acts_as {
             Some(owner) => owner.run(running).await,

@@ -1,4 +1,4 @@
-//! The engine of a node: one wasmtime, one set of linkers, one cache, the threads that guests run on.
+//! The node's engine: the wasmtime engine, linkers, code cache and guest threads.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -31,52 +31,54 @@ use crate::ticker::Ticker;
 use crate::turns::Turns;
 use crate::{buffers, devices, lifecycle, listing, proc_fd, random, root, sockets};
 
-/// Compiled modules that are kept in memory though no container uses them.
+/// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
-/// Why a compiler was ended that nothing is wrong with.
-const STOPPED: &str = "the node is short of memory; it is tried again in some minutes";
-/// After which time the compiler is given again what it has failed at.
+/// Error detail for a compilation that was cancelled because of memory pressure.
+const STOPPED: &str = "the node is low on memory; compilation will be retried in a few minutes";
+/// Delay before a module is compiled again after a compiler failure.
 const TRY_AGAIN: Duration = Duration::from_secs(300);
 
-/// How to build an [`Engine`]. Start from `EngineConfig::default()`.
+/// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
-    /// Where compiled code is kept, in a directory that is this user's alone; none keeps it in memory only. A directory
-    /// that can't be used is an error of its own kind, [`EngineError::Cache`], for those who would rather go on without.
+    /// Directory for compiled code, which must be private to the current user. If `None`, code is kept in memory only.
+    /// An unusable directory yields [`EngineError::Cache`], so that callers can retry without one.
     pub cache_dir: Option<PathBuf>,
-    /// Bytes of compiled code that are kept there. What was unused the longest goes first; the latest stays, however big it is.
+    /// Maximum size of the code cache, in bytes. The least recently used code is evicted first. The newest entry is
+    /// always kept, whatever its size.
     pub cache_bytes: u64,
-    /// Where containers have their root directories. None makes a directory in the system's own for temporary files.
+    /// Directory for containers' root directories. If `None`, one is created in the system's temporary directory.
     pub scratch_dir: Option<PathBuf>,
-    /// When what containers of engines that are gone left there is removed, from the start on.
+    /// Delay after startup before scratch directories left by earlier engines are removed.
     pub leftovers_after: Duration,
-    /// Threads that guests run on.
+    /// Number of threads that run guests.
     pub workers: usize,
-    /// How modules are compiled. Without it that is done by this process, where nothing bounds it.
+    /// Settings for compiling in child processes. If `None`, modules are compiled in this process, without resource
+    /// limits.
     pub compiler: Option<Compiler>,
-    /// Modules that are compiled at the same time: each takes a multiple of its size in memory.
+    /// Maximum number of concurrent compilations. Each needs several times the module's size in memory.
     pub compilers: usize,
-    /// How guests are stopped.
+    /// How guests are preempted.
     pub metering: Metering,
-    /// Fuel (about one unit per Wasm instruction) after which a guest is looked at.
+    /// Fuel (about one unit per Wasm instruction) that a guest consumes between preemption checks.
     pub slice: u64,
-    /// What each container may have of what no manifest has a limit for.
+    /// Per-container limits on resources that a pod spec cannot limit.
     pub bounds: Bounds,
-    /// Address space reserved per linear memory. None is wasmtime's own choice, 4 GiB on 64-bit systems, which saves the
-    /// compiled code its bounds checks; give a few MiB where address space is short.
+    /// Address space reserved per linear memory. `None` selects wasmtime's default, 4 GiB on 64-bit systems, which lets
+    /// compiled code omit bounds checks. Use a few MiB where address space is scarce.
     pub memory_reservation: Option<u64>,
-    /// Bytes of stack for a guest's own frames; deeper recursion is a stack fault.
+    /// Stack size for a guest's own frames, in bytes. Deeper recursion traps with a stack overflow.
     pub stack: usize,
 }
 
-/// How guests are stopped that compute, so that others have their turns and they can be ended.
+/// The mechanism that preempts CPU-bound guests, so that others can run and they can be killed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Metering {
-    /// They count what they do, and are stopped after a slice of it.
+    /// Guests count the instructions that they execute, and yield after each slice of fuel.
     #[default]
     Fuel,
-    /// They look at a clock that ticks each millisecond. Calls and branches cost less; there are no budgets of fuel, and nobody can say
-    /// what a guest has done, only how long it took.
+    /// Guests check an epoch counter that advances every millisecond. Calls and branches are cheaper than with fuel,
+    /// but there are no fuel budgets, and only time is measured.
     Epochs,
 }
 
@@ -100,25 +102,25 @@ impl Default for EngineConfig {
     }
 }
 
-/// The engine could not be built.
+/// Error returned when the engine cannot be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EngineError {
-    /// wasmtime doesn't run here.
+    /// wasmtime could not be initialised on this machine.
     #[error("wasmtime could not be set up: {0}")]
     Wasmtime(String),
-    /// `cache_dir` can't be used. Without it the engine would start.
+    /// `cache_dir` is unusable. The engine would start without it.
     #[error("cache of compiled code: {0}")]
     Cache(String),
-    /// `scratch_dir` can't be used.
+    /// `scratch_dir` is unusable.
     #[error("directory for containers: {0}")]
     Scratch(std::io::Error),
-    /// The system gives no threads.
+    /// The guest threads could not be spawned.
     #[error("threads for guests could not be started: {0}")]
     Threads(std::io::Error),
 }
 
-/// The engine of a node. Cheap to clone; guests run for as long as one clone or [`Container`] lives.
+/// The node's engine. Cheap to clone. Guests run for as long as any clone or [`Container`] exists.
 #[derive(Clone)]
 pub struct Engine(pub(crate) Arc<Inner>);
 
@@ -131,7 +133,7 @@ pub(crate) struct Inner {
     linkers: Linkers,
     cache: Option<Arc<Cache>>,
     compiler: Option<(Compiler, CodeConfig)>,
-    /// Heard by those who wait for a process that compiles: it is to end.
+    /// Cancels the running compiler processes. Each compilation subscribes to it.
     compiling: watch::Sender<()>,
     /// Modules that could not be compiled.
     failures: Mutex<HashMap<[u8; 32], Failure>>,
@@ -146,15 +148,15 @@ pub(crate) struct Inner {
     owners: Owners,
 }
 
-/// Why a module could not be compiled.
+/// The reason why a module could not be compiled.
 enum Failure {
-    /// It takes more than this.
+    /// Compilation exceeded the limit described here.
     TooCostly(String),
-    /// The compiler failed, for this reason, at that time.
+    /// The compiler failed with this message at this time.
     Compiler(String, std::time::Instant),
 }
 
-/// A program, or its compilation under way: who comes second waits for the first.
+/// A compiled program, or a compilation in progress that later callers wait for.
 type Slot = Arc<OnceCell<Arc<Program>>>;
 
 impl std::fmt::Debug for Engine {
@@ -164,8 +166,8 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// Builds the engine and starts its threads. Raises this process's limit of open files to what it may have: each directory
-    /// and socket of each container is one.
+    /// Creates the engine and starts its threads. Also raises the process's soft limit on open files to the hard limit,
+    /// because every directory and socket of every container uses a file descriptor.
     pub fn new(config: EngineConfig) -> Result<Self, EngineError> {
         let open_files = raise_open_files();
         let code = CodeConfig {
@@ -180,7 +182,7 @@ impl Engine {
             Some(directory) => {
                 #[cfg(feature = "compile")]
                 let compatibility = crate::precompile::compatibility(&wasm);
-                // Nothing is compiled here.
+                // This build has no compiler.
                 #[cfg(not(feature = "compile"))]
                 let compatibility = "none".into();
                 let opened = Cache::open(directory, config.cache_bytes, compatibility)
@@ -221,8 +223,8 @@ impl Engine {
         })))
     }
 
-    /// Compiles all modules of an image, or loads them from the cache. Says what is wrong with them, if anything. Containers of
-    /// an image that is prepared start at once; of another one they wait for it.
+    /// Compiles all modules of an image, or loads them from the cache, and returns the first error. Containers of a
+    /// prepared image start immediately; others wait for compilation.
     pub async fn prepare(&self, image: &Image) -> Result<(), ImageError> {
         for module in image.modules() {
             self.program(module).await?;
@@ -230,48 +232,49 @@ impl Engine {
         Ok(())
     }
 
-    /// Makes a container, all but its first instruction: [`Container::start`] runs that.
+    /// Creates a container without running it. [`Container::start`] runs it.
     pub async fn create(&self, config: ContainerConfig, log: Log) -> Result<Container, StartError> {
         Container::create(self.clone(), config, log).await
     }
 
-    /// Makes a container and starts it: returns when the guest's first instruction is about to run.
+    /// Creates and starts a container. Returns when the guest's first instruction is about to run.
     pub async fn start(&self, config: ContainerConfig, log: Log) -> Result<Container, StartError> {
         let container = self.create(config, log).await?;
         container.start();
         Ok(container)
     }
 
-    /// A pod, whose containers compete as one with those of other pods ([`ContainerConfig::pod`]), and hold so many bytes of memory
-    /// together.
+    /// Creates a pod ([`ContainerConfig::pod`]). Its containers compete for CPU with other pods as a group, and share
+    /// `memory_limit` bytes.
     pub fn pod(&self, cpu: CpuShare, memory_limit: Option<u64>) -> Pod {
         Pod::new(self, cpu, memory_limit)
     }
 
-    /// Bytes of memory that all containers may hold together, from now on: more is nobody's, whatever his own limit
-    /// (`enforceNodeAllocatable`).
+    /// Sets the memory limit for all containers together, in bytes (`enforceNodeAllocatable`). It applies regardless of
+    /// their own limits.
     pub fn set_memory_limit(&self, limit: Option<u64>) {
         self.0.memory.set_limit(limit);
     }
 
-    /// Bytes of memory that all containers hold together.
+    /// Returns the memory used by all containers, in bytes.
     pub fn memory_used(&self) -> u64 {
         self.0.memory.usage().used
     }
 
-    /// Ends what compiles in processes of its own, for it is tried again later. False if nothing does.
+    /// Kills the running compiler processes; their modules are retried later. Returns `false` if none was running.
     pub fn stop_compiling(&self) -> bool {
         let is_compiling = self.0.compiling.receiver_count() > 0;
         self.0.compiling.send_replace(());
         is_compiling
     }
 
-    /// Modules that were compiled since the engine runs. Those that were loaded from the cache don't count.
+    /// Returns the number of compilations since the engine started, not counting cache hits.
     pub fn compiled(&self) -> u64 {
         self.0.compiled.load(Ordering::Relaxed)
     }
 
-    /// Forgets compiled code that no container uses, on the disk and in memory. Bytes that are free now on the disk; waits for it.
+    /// Removes compiled code that no container uses from memory and disk, and returns the disk space freed in bytes.
+    /// Blocks on disk I/O.
     pub fn forget_unused_code(&self) -> u64 {
         let used = {
             let mut programs = self.0.programs.lock().unwrap_or_else(PoisonError::into_inner);
@@ -281,37 +284,37 @@ impl Engine {
         self.0.cache.as_ref().map_or(0, |cache| cache.clear(&used))
     }
 
-    /// The ports that guests can reach on the node's loopback addresses.
+    /// Returns the table of loopback ports that guests can reach.
     pub(crate) fn ports(&self) -> &Ports {
         &self.0.ports
     }
 
-    /// Where containers have their root directories.
+    /// Returns the directory that holds containers' root directories.
     pub(crate) fn scratch(&self) -> &Path {
         self.0.scratch.path()
     }
 
-    /// The threads that guests run on.
+    /// Returns the runtime that guests run on.
     pub(crate) fn threads(&self) -> &Handle {
         self.0.threads.handle()
     }
 
-    /// Memory of all containers.
+    /// Returns the node's memory account.
     pub(crate) fn memory(&self) -> &Arc<Account> {
         &self.0.memory
     }
 
-    /// Whose turn it is on them.
+    /// Returns the CPU scheduler for the guest threads.
     pub(crate) fn turns(&self) -> &Turns {
         &self.0.turns
     }
 
-    /// Those who use files on behalf of guests.
+    /// Returns the registry of identities under which guests access files.
     pub(crate) fn owners(&self) -> &Owners {
         &self.0.owners
     }
 
-    /// The program of a module, compiled at most once however many ask for it at the same time.
+    /// Returns the compiled program for a module. Concurrent callers share one compilation.
     pub(crate) async fn program(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
         let slot = self.slot(&module.digest);
         let program = slot.get_or_try_init(|| self.build(module)).await?;
@@ -327,7 +330,7 @@ impl Engine {
         if let Some(error) = self.known_failure(module) {
             return Err(error);
         }
-        // The turn ends with the compilation, also when nobody waits for that any more. The semaphore is never closed.
+        // The permit is held until compilation ends, even if the caller is cancelled. The semaphore is never closed.
         let turn = self.0.compilers.clone().acquire_owned().await.ok();
         self.0.compiled.fetch_add(1, Ordering::Relaxed);
         let code = match &self.0.compiler {
@@ -358,7 +361,8 @@ impl Engine {
         .await
     }
 
-    /// What is known to fail isn't tried again: a module that is too costly not at all, and one that the compiler failed at not at once.
+    /// Returns the remembered error for a module, if any. A module that exceeded a limit is not retried, and one that
+    /// hit a compiler failure is retried after a delay.
     fn known_failure(&self, module: &ModuleFile) -> Option<ImageError> {
         let path = module.path.clone();
         match self.failures().get(&module.digest)? {
@@ -401,23 +405,23 @@ impl Engine {
     }
 }
 
-/// By a container, or by somebody who waits for it.
+/// Returns whether a container uses the program or a caller is waiting for it.
 fn is_used(slot: &Slot) -> bool {
     Arc::strong_count(slot) > 1 || slot.get().is_some_and(|program| Arc::strong_count(program) > 1)
 }
 
-/// Returns what this process may have open then.
+/// Raises the soft limit on open files, and returns the limit in effect.
 fn raise_open_files() -> u64 {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };
     let now = match rustix::process::setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(error) => {
-            tracing::warn!("limit of open files stays at {:?}: {error}", limit.current);
+            tracing::warn!("cannot raise the open file limit from {:?}: {error}", limit.current);
             limit.current
         }
     };
-    // None is no limit.
+    // `None` means unlimited.
     now.unwrap_or(u64::MAX)
 }
 
@@ -450,7 +454,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     let mut core = wasmtime::Linker::<Guest>::new(engine);
     p1::add_to_linker_async(&mut core, |guest: &mut Guest| &mut guest.wasi)?;
     core.allow_shadowing(true);
-    // wasmtime-wasi's own takes 126 and above for a mistake; exit codes are to stay exact.
+    // wasmtime-wasi's `proc_exit` rejects codes from 126 up, but exit codes must be preserved exactly.
     core.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
         Err(I32Exit(code).into())
     })?;

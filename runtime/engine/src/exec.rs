@@ -1,4 +1,4 @@
-//! exec: another instance in a container's context, for probes, hooks and people.
+//! Exec: additional instances in a container's context, for probes, hooks and interactive sessions.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,26 +13,27 @@ use crate::signal::{self, Control};
 use crate::stdio::{Channel, Nowhere, Sink, Stdio};
 use crate::terminal;
 
-/// Bytes of output that are kept; what comes after them is thrown away.
+/// Maximum number of bytes of output captured. The rest is discarded.
 const MAX_OUTPUT: usize = 64 * 1024;
 
-/// Lines of a terminal that wait until the guest reads them.
+/// Maximum number of terminal input lines queued for the guest.
 const LINES: usize = 16;
 
-/// The streams of a process, those that somebody wants. It waits while there is no room in a channel for its output.
+/// Standard streams of a process, each of them optional. The process blocks while an output channel is full.
 #[derive(Debug, Default)]
 pub struct Streams {
-    /// What it reads; closing the channel is the end of the input. There is nothing to read without one.
+    /// Standard input. Closing the channel signals end of file. If `None`, the input is empty.
     pub stdin: Option<mpsc::Receiver<Bytes>>,
-    /// What it writes to standard output. To a terminal this is all that it writes.
+    /// Standard output. With a terminal it also carries standard error.
     pub stdout: Option<mpsc::Sender<Bytes>>,
-    /// What it writes to standard error.
+    /// Standard error.
     pub stderr: Option<mpsc::Sender<Bytes>>,
-    /// They are a terminal to it.
+    /// Whether the process sees the streams as a terminal.
     pub tty: bool,
 }
 
-/// A process that was started in a container by [`Container::spawn`](crate::Container::spawn). Dropping it kills it.
+/// A process started in a container by [`Container::spawn`](crate::Container::spawn). Dropping the handle kills the
+/// process.
 #[derive(Debug)]
 pub struct Process {
     control: Control,
@@ -48,7 +49,7 @@ impl Process {
         let place = context.execs.clone().try_acquire_owned().map_err(|_| StartError {
             reason: "ExecError",
             message: format!(
-                "exec: {} processes run in this container, which is all that this node allows (husk.guestExecs); end one of them",
+                "exec: this container has reached the limit of {} sessions (husk.guestExecs); close one of them",
                 context.engine.0.bounds.execs
             ),
         })?;
@@ -78,7 +79,7 @@ impl Process {
         Ok(process)
     }
 
-    /// `channels` are given what is still to be read when it has ended.
+    /// Starts the process. `channels` are flushed after it exits.
     async fn start_with(
         context: Arc<ExecContext>,
         command: &[String],
@@ -106,14 +107,14 @@ impl Process {
             let mut given_up = stopped.clone();
             let outcome = tokio::select! {
                 biased;
-                // The container is gone, and all that is in it with it.
+                // Exec processes are killed when their container exits.
                 _ = signal::said(&mut container) => Ended::signal(signal::KILL),
                 outcome = context.run(program, guest, at_once, stopped) => outcome,
             };
             drop(place);
             ended.send_replace(Some(outcome));
             tokio::select! {
-                // Nobody reads any more.
+                // The process handle was dropped or killed, so there is no reader to flush to.
                 _ = signal::said(&mut given_up) => {}
                 () = async { for channel in channels.iter().flatten() { channel.flush().await } } => {}
             }
@@ -121,13 +122,13 @@ impl Process {
         Ok(Self { control, ended: receiver })
     }
 
-    /// Ends it now.
+    /// Kills the process immediately.
     pub fn kill(&self) {
         self.control.deliver(signal::KILL);
     }
 
-    /// Waits for its end: how it ended, and why in words, if it trapped. What it wrote may still be in its channels. Can be given up
-    /// and called again.
+    /// Waits for the process to exit, and returns its outcome and the trap details, if any. Output may still be
+    /// buffered in its channels. This method is cancel safe.
     pub async fn wait(&mut self) -> (Outcome, Option<String>) {
         let Ended { outcome, detail } = signal::said(&mut self.ended).await.unwrap_or_else(Ended::lost);
         (outcome, detail)
@@ -140,23 +141,23 @@ impl Drop for Process {
     }
 }
 
-/// An instance that was started by [`Container::exec`](crate::Container::exec). Dropping it kills the instance.
+/// An instance started by [`Container::exec`](crate::Container::exec). Dropping the handle kills the instance.
 #[derive(Debug)]
 pub struct Exec {
     process: Process,
     output: Arc<Capture>,
 }
 
-/// What came of an exec.
+/// Result of an exec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExecOutput {
-    /// How it ended.
+    /// How the process exited.
     pub outcome: Outcome,
-    /// What it wrote to both its outputs, in the order it did, up to 64 KiB.
+    /// The first 64 KiB of stdout and stderr, interleaved in the order written.
     pub output: Vec<u8>,
-    /// It wrote more than that.
+    /// Whether the output was truncated.
     pub truncated: bool,
-    /// Why it ended in words, if it trapped.
+    /// Trap details, if the process trapped.
     pub detail: Option<String>,
 }
 
@@ -167,12 +168,12 @@ impl Exec {
         Ok(Self { process: Process::start_with(context, command, stdio, [None, None], None).await?, output })
     }
 
-    /// Ends it now.
+    /// Kills the instance immediately.
     pub fn kill(&self) {
         self.process.kill();
     }
 
-    /// Waits for its end. Can be given up and called again.
+    /// Waits for the instance to exit. This method is cancel safe.
     pub async fn wait(&mut self) -> ExecOutput {
         let (outcome, detail) = self.process.wait().await;
         let kept = self.output.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -180,7 +181,7 @@ impl Exec {
     }
 }
 
-/// The first bytes of output.
+/// A sink that captures the beginning of the output.
 #[derive(Debug, Default)]
 struct Capture(Mutex<Kept>);
 

@@ -1,4 +1,5 @@
-//! Mounts of single files, which WASI doesn't know: they are put into a folder that the guest sees anyway.
+//! Single-file mounts. WASI can only mount directories, so each file is placed in a directory that the guest already
+//! sees.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -14,13 +15,13 @@ use crate::mount::Mount;
 use crate::remove::Scratch;
 use crate::root::{self, inside, place};
 
-/// Bytes of a file that is copied.
+/// Maximum size of a file that is mounted by copying, in bytes.
 const MAX_COPY: u64 = 64 << 20;
 
-/// Why a file can't be mounted.
+/// Error returned when a file cannot be mounted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
-    #[error("mount {guest}: {}: neither a folder nor a file: nothing else can be mounted", host.display())]
+    #[error("mount {guest}: {}: only directories and regular files can be mounted", host.display())]
     Special { host: PathBuf, guest: String },
     #[error(
         "mount {guest}: a file can't be mounted into {place}, which is a volume; mount it elsewhere, or put it into that volume"
@@ -30,7 +31,8 @@ pub(crate) enum FileError {
     Failed { host: PathBuf, guest: String, source: io::Error },
 }
 
-/// Takes the mounts of single files out of a container's mounts. What isn't there is left to who opens it.
+/// Removes the single-file mounts from a container's mounts and returns them. Missing paths stay, and fail when they
+/// are opened.
 pub(crate) fn take(config: &mut ContainerConfig) -> Result<Vec<Mount>, FileError> {
     let mut files = Vec::new();
     for mount in std::mem::take(&mut config.mounts) {
@@ -45,7 +47,7 @@ pub(crate) fn take(config: &mut ContainerConfig) -> Result<Vec<Mount>, FileError
     Ok(files)
 }
 
-/// Puts files where the guest wants to see them. What is made for that becomes the container's own.
+/// Places files at their guest paths. Directories created for this are added to `own`.
 pub(crate) fn put(
     files: Vec<Mount>,
     config: &mut ContainerConfig,
@@ -78,7 +80,7 @@ fn failed(file: &Mount, source: io::Error) -> FileError {
     FileError::Failed { host: file.host.clone(), guest: file.guest.clone(), source }
 }
 
-/// Puts a folder with these files and all that the image has there in the place of a folder of the image.
+/// Overlays a directory of the image with a new one that contains both its entries and `files`.
 fn cover(config: &mut ContainerConfig, folder: &Path, files: &[Mount], scratch: &Path) -> io::Result<Scratch> {
     let made = Scratch::new("files-", scratch)?;
     let guest = |rest: &Path| Path::new("/").join(folder).join(rest).display().to_string();
@@ -102,7 +104,7 @@ fn cover(config: &mut ContainerConfig, folder: &Path, files: &[Mount], scratch: 
     for (file, name) in files.iter().zip(&names) {
         put_one(file, &made.path().join(name), writable)?;
     }
-    // So that a listing shows what is mounted below.
+    // Create mount points so that nested mounts appear in listings.
     for rest in
         config.mounts.iter().filter_map(|mount| inside(&mount.guest).strip_prefix(folder).ok().map(PathBuf::from))
     {
@@ -113,7 +115,8 @@ fn cover(config: &mut ContainerConfig, folder: &Path, files: &[Mount], scratch: 
     Ok(made)
 }
 
-/// What the image has in a folder: name, and what it leads to inside the image.
+/// Returns the name and resolved path of each entry in a directory of the image. Entries that resolve to outside the
+/// image are skipped.
 fn in_image(config: &ContainerConfig, folder: &Path) -> Vec<(PathBuf, PathBuf)> {
     let Some(root) = config.image.root() else { return Vec::new() };
     let Ok(there) = root.join(folder).canonicalize() else { return Vec::new() };
@@ -122,21 +125,21 @@ fn in_image(config: &ContainerConfig, folder: &Path) -> Vec<(PathBuf, PathBuf)> 
     entries.filter_map(|e| Some((e.file_name().into(), e.path().canonicalize().ok().filter(inside)?))).collect()
 }
 
-/// Gives a file another name, or copies it if what the guest writes must not reach it.
+/// Hard-links a file to `target`, or copies it if the guest's writes must not reach the original.
 fn put_one(file: &Mount, target: &Path, is_writable: bool) -> io::Result<()> {
     if file.read_only && is_writable {
         return copy(file, target);
     }
     match linkat(CWD, &file.host, CWD, target, AtFlags::SYMLINK_FOLLOW) {
         Ok(()) => Ok(()),
-        // Of what this node can't write itself a copy is as good.
+        // A copy is equivalent if the file is read-only or the agent cannot write it anyway.
         Err(Errno::XDEV | Errno::PERM | Errno::ACCESS | Errno::MLINK)
             if file.read_only || accessat(CWD, &file.host, Access::WRITE_OK, AtFlags::empty()).is_err() =>
         {
             copy(file, target)
         }
         Err(Errno::XDEV) => Err(io::Error::other(
-            "is on another disk than the node's data, so it can't be written from here; mount it with readOnly: true, or mount its folder",
+            "cannot be mounted writable because it is not on the file system of the node's data directory; set readOnly: true, or mount its directory",
         )),
         Err(error) => Err(error.into()),
     }
@@ -146,11 +149,12 @@ fn copy(file: &Mount, target: &Path) -> io::Result<()> {
     let mut from = File::open(&file.host)?;
     let about = from.metadata()?;
     if about.len() > MAX_COPY {
-        return Err(io::Error::other(format!("bigger than the {MAX_COPY} bytes that are copied; mount its folder")));
+        return Err(io::Error::other(format!("exceeds the copy limit of {MAX_COPY} bytes; mount its directory")));
     }
     let mut to = File::create_new(target)?;
     io::copy(&mut io::Read::take(&mut from, MAX_COPY), &mut to)?;
-    // Who may read the file may read the copy, and nobody may write it. A node that isn't root can give nothing away.
+    // The copy keeps the original's owner and read permissions, and is not writable. Without root, changing the owner
+    // may be denied.
     match fchown(&to, Some(about.uid()), Some(about.gid())) {
         Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
         _ => {}

@@ -1,4 +1,4 @@
-//! What belongs to one instance: the data of its store.
+//! Per-instance state: the data of its wasmtime store.
 
 use std::sync::Arc;
 
@@ -15,23 +15,23 @@ use crate::net::PodNet;
 use crate::proc_fd::ProcFds;
 use crate::signal::Pending;
 
-/// The data of a store.
+/// The store data of one instance.
 pub(crate) struct Guest {
-    /// WASI; the context of preview 1 contains that of preview 2, so one serves modules and components.
+    /// WASI context. The preview 1 context wraps the preview 2 one, so it serves both modules and components.
     pub(crate) wasi: WasiP1Ctx,
-    /// Its share of the container's memory.
+    /// Charge for the instance's linear memories and tables.
     pub(crate) meter: Meter,
-    /// What the host keeps for it, of the same memory.
+    /// Charges for host buffers, on the same memory account.
     pub(crate) buffers: Buffers,
-    /// What it may hold open.
+    /// The instance's handle quota.
     pub(crate) handles: Lease,
-    /// Signals sent to it.
+    /// Pending signals.
     pub(crate) signals: Arc<Pending>,
-    /// What it says of itself (`husk:lifecycle/health`).
+    /// Readiness reported by the guest (`husk:lifecycle/health`).
     pub(crate) ready: watch::Sender<Option<bool>>,
-    /// The devices of its container.
+    /// Peripherals claimed by the container.
     pub(crate) devices: Arc<Claims>,
-    /// Its sockets.
+    /// The instance's socket state.
     pub(crate) net: PodNet,
     /// The container's stdout and stderr, as `/proc/1/fd/1` and `/proc/1/fd/2`.
     pub(crate) proc_fds: ProcFds,
@@ -43,7 +43,7 @@ impl WasiView for Guest {
     }
 }
 
-/// The memory that the addresses of a core module are in.
+/// Returns the exported linear memory of the calling core module.
 pub(crate) fn memory_of(caller: &mut Caller<'_, Guest>) -> wasmtime::Result<Memory> {
     let memory = caller.get_export("memory").and_then(Extern::into_memory);
     memory.ok_or_else(|| wasmtime::Error::msg("the module exports no `memory`"))

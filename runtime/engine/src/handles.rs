@@ -1,38 +1,40 @@
-//! Files, folders, sockets, streams and timers that guests hold open: so many each, and so many together that the agent has what it
-//! needs however many guests want them all (RES-06).
+//! Limits on open handles (files, directories, sockets, streams and timers). There is a limit per instance, and a
+//! node-wide one that leaves the agent enough file descriptors (RES-06).
 //!
-//! Each is an entry in the table of an instance, and none takes more than one file descriptor of the process. Tables don't say how full
-//! they are: they are counted now and then, before a guest calls the host, and the more seldom the more it may still add.
+//! Each handle is an entry in an instance's resource table and uses at most one file descriptor. Tables do not report
+//! their size, so they are counted periodically before host calls. The more quota is left, the less often they are
+//! counted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use wasmtime::component::{ResourceTable, ResourceTableError};
 
-/// What an instance may hold however much the others do. The rest is there for who comes first.
+/// Number of handles guaranteed to each instance. Further handles come from the shared pool, first come, first served.
 const ASSURED: usize = 64;
-/// So many are free after a table was counted, or a quarter of those that it has.
+/// Minimum spare quota leased after a count. A quarter of the open handles is leased if that is more.
 const ROOM: usize = 64;
-/// What a call of the host adds. One that adds more, as one that waits for many things does for as long as it waits, is counted late.
+/// Assumed number of handles that one host call adds. A call that adds more, such as a poll on many pollables, is
+/// counted late.
 const PER_CALL: usize = 8;
 
-/// What all guests of a node may hold beyond what each is assured of.
+/// The node-wide pool of handles beyond those guaranteed to each instance.
 #[derive(Debug)]
 pub(crate) struct Handles {
-    /// What one instance may hold.
+    /// Maximum number of handles per instance.
     most: usize,
     left: AtomicUsize,
 }
 
 impl Handles {
-    /// `most` for each instance. What all share is half of what the process may have open; the other half is for the agent and for what
-    /// each instance is assured of.
+    /// Creates a pool of half of `open_files`, with the given per-instance limit. The other half is for the agent and
+    /// the guaranteed handles.
     pub(crate) fn new(most: usize, open_files: u64) -> Self {
         let together = usize::try_from(open_files / 2).unwrap_or(usize::MAX);
         Self { most, left: AtomicUsize::new(together) }
     }
 
-    /// Takes so many, or what there is of it.
+    /// Takes up to `wanted` handles from the pool and returns how many were taken.
     fn take(&self, wanted: usize) -> usize {
         let mut got = 0;
         let _ = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
@@ -47,13 +49,13 @@ impl Handles {
     }
 }
 
-/// What one instance may hold at the moment.
+/// An instance's current handle quota.
 #[derive(Debug)]
 pub(crate) struct Lease {
     of: Arc<Handles>,
-    /// Of those that all share.
+    /// Number of handles leased from the shared pool.
     shared: usize,
-    /// What can be added before the table is counted again.
+    /// Number of handles that can be added before the table is counted again.
     uncounted: usize,
 }
 
@@ -62,10 +64,11 @@ impl Lease {
         Self { of, shared: 0, uncounted: 0 }
     }
 
-    /// Before the guest calls the host, which may put something into its table. True if that was counted.
+    /// Checks the quota before a host call, which may add entries to the table. Returns `true` if the table was
+    /// counted.
     ///
     /// # Errors
-    /// It holds more than it may.
+    /// Fails if the instance holds more handles than it is allowed.
     pub(crate) fn look(&mut self, table: &mut ResourceTable) -> Result<bool, ResourceTableError> {
         if let Some(left) = self.uncounted.checked_sub(PER_CALL) {
             self.uncounted = left;
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
     use wasmtime::component::Resource;
 
-    /// An instance that opens and closes what it can.
+    /// An instance that opens as many handles as it can.
     struct Hog {
         lease: Lease,
         table: ResourceTable,
@@ -121,42 +124,42 @@ mod tests {
 
         fn closes(&mut self) {
             for handle in self.held.drain(..) {
-                self.lease.look(&mut self.table).expect("it holds less and less");
-                self.table.delete(handle).expect("it is there");
+                self.lease.look(&mut self.table).expect("closing stays within the quota");
+                self.table.delete(handle).expect("handle exists");
             }
         }
 
-        /// How many it gets before it is ended.
+        /// Opens handles until that fails, and returns how many are open.
         fn opens_all(&mut self) -> usize {
             while self.opens() {}
             self.held.len()
         }
     }
 
-    /// Who holds so many is ended, or at the next call.
+    /// Returns whether `held` is at the limit or one above it, because the limit may be enforced one call late.
     fn is_about(held: usize, most: usize) -> bool {
         (most..=most + 1).contains(&held)
     }
 
     // spec: RES-06
     #[test]
-    fn each_holds_so_many_and_all_together_so_many_more_than_each_is_assured_of() {
+    fn per_instance_and_shared_limits_apply() {
         let handles = Arc::new(Handles::new(1000, 4000));
         let [mut first, mut second, mut third, mut late] = [(); 4].map(|()| Hog::new(&handles));
         assert_eq!(first.opens_all(), 1000);
         assert_eq!(second.opens_all(), 1000);
-        // 2,000 are shared: 936 of them each of the two has.
+        // The pool has 2,000 handles, and each of the first two instances holds 936 of them.
         let held = third.opens_all();
         assert!(is_about(held, ASSURED + 128), "{held}");
         let held = late.opens_all();
         assert!(is_about(held, ASSURED), "{held}");
         drop((first, second, third, late));
-        assert_eq!(handles.left.load(Ordering::Relaxed), 2000, "all of it is there again");
+        assert_eq!(handles.left.load(Ordering::Relaxed), 2000, "the pool is full again");
     }
 
     // spec: RES-06
     #[test]
-    fn who_has_held_many_has_no_claim_to_them() {
+    fn closed_handles_return_to_the_pool() {
         let handles = Arc::new(Handles::new(1000, 1000));
         let [mut first, mut second] = [(); 2].map(|()| Hog::new(&handles));
         for _ in 0..ASSURED + 500 {
@@ -164,15 +167,15 @@ mod tests {
         }
         first.closes();
         for _ in 0..ASSURED + 400 {
-            assert!(second.opens(), "the first has given back what it doesn't hold: {handles:?}");
+            assert!(second.opens(), "the first instance returned its unused quota: {handles:?}");
         }
-        // Its table has room for them still.
+        // The first instance's table still has its old capacity.
         let held = first.opens_all();
         assert!(held <= ASSURED + 101, "{held}");
     }
 
     #[test]
-    fn few_may_come_and_go_without_end() {
+    fn guaranteed_handles_can_be_reopened_indefinitely() {
         let handles = Arc::new(Handles::new(1000, 0));
         let mut modest = Hog::new(&handles);
         for _ in 0..1000 {

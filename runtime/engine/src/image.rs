@@ -1,8 +1,8 @@
 //! Images: a Wasm file, or a directory with modules and files.
 //!
-//! In a directory the entry module is the one that the file `entrypoint` names (a path relative to the directory, then default
-//! arguments, split at spaces), or else the only module there is. Every other module can be started by its name, looked up
-//! along `PATH` as a command would be.
+//! In a directory, the file `entrypoint` names the entry module: a path relative to the directory, followed by default
+//! arguments, separated by spaces. Without that file the directory must contain exactly one module. Other modules can
+//! be run by name, and are looked up along `PATH`.
 
 mod file;
 
@@ -17,103 +17,104 @@ use sha2::{Digest as _, Sha256};
 use self::file::{is_module, read, read_bounded};
 use crate::target::Target;
 
-/// Where commands are looked up when the container has no `PATH`.
+/// Search path for commands when the container has no `PATH`.
 pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The file of a directory image that names its entry module.
 const ENTRYPOINT: &str = "entrypoint";
 
-/// Folders below folders that are searched for modules.
+/// Maximum directory depth that is searched for modules.
 const MAX_DEPTH: usize = 8;
 
-/// Bytes of the file `entrypoint`.
+/// Maximum size of the `entrypoint` file, in bytes.
 const MAX_ENTRYPOINT: u64 = 64 << 10;
 
-/// Why something is no image. Each message names the file and, where there is one, the remedy.
+/// Error returned when an image cannot be opened or compiled. Each message names the file and, where there is one, the
+/// remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImageError {
-    /// Nothing is there.
+    /// The path does not exist.
     #[error("{path}: not found; give a .wasm file or a directory with one")]
     NotFound {
         /// The file.
         path: PathBuf,
     },
-    /// Something is there that can't be read.
+    /// The path cannot be read.
     #[error("{path}: {source}")]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// It is neither a file nor a directory.
+    /// The path is not a regular file or a directory.
     #[error("{path}: a {kind}, not a file; give a .wasm file or a directory with one")]
     NotAFile {
         /// The file.
         path: PathBuf,
-        /// What it is instead.
+        /// The actual file type.
         kind: &'static str,
     },
-    /// It is bigger than a module may be.
-    #[error("{path}: bigger than the {limit} bytes that this node takes; remove debug information, or split it")]
+    /// The file exceeds the size limit.
+    #[error("{path}: exceeds this node's size limit of {limit} bytes; remove debug information, or split it")]
     TooBig {
         /// The file.
         path: PathBuf,
-        /// The bound.
+        /// The limit in bytes.
         limit: u64,
     },
-    /// It is no Wasm.
+    /// The file is not WebAssembly.
     #[error("{path}: not a Wasm file ({found}); build the program for wasm32-wasip2 or wasm32-wasip1")]
     NotWasm {
         /// The file.
         path: PathBuf,
-        /// What it is instead.
+        /// Description of the actual content.
         found: String,
     },
-    /// Its text form has a mistake.
+    /// The text format has a syntax error.
     #[error("{path}: {detail}")]
     Text {
         /// The file.
         path: PathBuf,
-        /// Line and mistake.
+        /// The position and description of the error.
         detail: String,
     },
-    /// It is cut off.
+    /// The file is truncated.
     #[error("{path}: truncated: {detail}; copy or build it again")]
     Truncated {
         /// The file.
         path: PathBuf,
-        /// Where it ends.
+        /// Description of where the file ends.
         detail: String,
     },
-    /// It is Wasm, but not valid.
+    /// The module failed validation.
     #[error("{path}: not valid: {detail}")]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// The validator's words.
+        /// The validator's message.
         detail: String,
     },
-    /// To compile it takes more than the node gives to that.
+    /// Compilation exceeded one of the node's limits.
     #[error(
-        "{path}: to compile it takes more than {most}, which is the most that one module may take; build it smaller, or raise that (husk.compileTimeout and husk.compileMemory of an agent)"
+        "{path}: compilation exceeded the limit of {most}; make the module smaller, or raise the agent's husk.compileTimeout or husk.compileMemory"
     )]
     TooCostly {
         /// The file.
         path: PathBuf,
-        /// The bound.
+        /// Description of the limit.
         most: String,
     },
-    /// The process that was to compile it can't, which is not the module's fault as far as is known.
+    /// The compiler process failed, for a reason not known to be the module's fault.
     #[error("{path}: could not be compiled: {detail}")]
     Compiler {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause of the failure.
         detail: String,
     },
-    /// There is no compiler here, and no code came with it.
+    /// This build has no compiler, and the image has no precompiled code.
     #[error(
         "{path}: this husk has no compiler and the image has no code for {here}: build a bundle with `husk bundle build --target {here}` and sign it, or use a husk with a compiler",
         here = Target::here()
@@ -122,18 +123,18 @@ pub enum ImageError {
         /// The file.
         path: PathBuf,
     },
-    /// The code that came with it is not for this node.
+    /// The image's precompiled code is incompatible with this node.
     #[error(
-        "{path}: the code that came with it can't be run here ({detail}): build the bundle again with a husk of this version and `--target {here}`",
+        "{path}: the precompiled code is incompatible with this node ({detail}); rebuild the bundle with this version of husk and `--target {here}`",
         here = Target::here()
     )]
     OtherCode {
         /// The file.
         path: PathBuf,
-        /// What is different.
+        /// Description of the incompatibility.
         detail: String,
     },
-    /// It wants something that this node doesn't have.
+    /// The module has an import that this node does not provide.
     #[error(
         "{path}: imports `{import}`, which this node does not provide; it has WASI 0.2 (without wasi:http), WASI preview 1 and husk:lifecycle"
     )]
@@ -143,48 +144,48 @@ pub enum ImageError {
         /// Interface, or module and field.
         import: String,
     },
-    /// It wants something that this node has, in another form.
-    #[error("{path}: imports `{import}` with another type than this node provides: {detail}")]
+    /// The module has an import whose type differs from the one that this node provides.
+    #[error("{path}: imports `{import}` with a different type than this node provides: {detail}")]
     WrongImport {
         /// The file.
         path: PathBuf,
         /// Interface, or module and field.
         import: String,
-        /// What differs.
+        /// Description of the mismatch.
         detail: String,
     },
-    /// It can't be started.
-    #[error("{path}: has no entry: {wanted}; build it as a program, not as a library")]
+    /// The module has no entry point.
+    #[error("{path}: has no entry point: {wanted}; build it as a program, not as a library")]
     NoEntry {
         /// The file.
         path: PathBuf,
-        /// What is missing.
+        /// Description of the missing export.
         wanted: &'static str,
     },
-    /// A directory without modules.
+    /// The directory contains no modules.
     #[error("{path}: no Wasm module in this directory; put a .wasm file into it")]
     NoModule {
         /// The directory.
         path: PathBuf,
     },
-    /// A directory with modules but without a word which one to start.
+    /// The directory contains several modules and no `entrypoint` file.
     #[error(
         "{path}: {count} modules and no file `entrypoint` that names the one to start, for example with the line `{example}`"
     )]
     NoEntrypoint {
         /// The directory.
         path: PathBuf,
-        /// How many.
+        /// Number of modules.
         count: usize,
-        /// One of them.
+        /// Path of one of the modules.
         example: String,
     },
-    /// The file `entrypoint` names no module.
-    #[error("{path}: names `{entry}`, which is no Wasm module of this image; give a path relative to the image")]
+    /// The entrypoint does not name a module of the image.
+    #[error("{path}: names `{entry}`, which is not a Wasm module in this image; give a path relative to the image")]
     BadEntrypoint {
         /// The file.
         path: PathBuf,
-        /// What it names.
+        /// The name given as the entrypoint.
         entry: String,
     },
     /// The file was changed after the image was opened.
@@ -200,40 +201,40 @@ impl ImageError {
         Self::Compiler { path: module.path.clone(), detail: error.to_string() }
     }
 
-    /// The image is whole and what is in it is valid; it can't be compiled here, or not now.
+    /// Returns whether the error concerns compiling the image on this node, rather than a defect in the image.
     pub fn is_of_compiler(&self) -> bool {
         use ImageError::{Compiler, NoCode, OtherCode, TooCostly};
         matches!(self, TooCostly { .. } | Compiler { .. } | NoCode { .. } | OtherCode { .. })
     }
 }
 
-/// What an image says of itself beside its files, as the configuration of an OCI image does.
+/// Image metadata, corresponding to the configuration of an OCI image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageConfig {
-    /// Name of the program of an image that is one file; the file's own if it is empty.
+    /// Program name for a single-file image. If empty, the file's name is used.
     pub name: String,
-    /// `Entrypoint`: a module of the image and arguments that it always has. If it is empty, what
-    /// [`cmd`](Self::cmd) or the files say.
+    /// `Entrypoint`: a module of the image, followed by fixed arguments. If empty, [`cmd`](Self::cmd) or the image's
+    /// files determine the entry module.
     pub entrypoint: Vec<String>,
-    /// `Cmd`: arguments unless the container has its own.
+    /// `Cmd`: default arguments, used unless the container specifies its own.
     pub cmd: Vec<String>,
     /// `Env`.
     pub env: Vec<(String, String)>,
     /// `WorkingDir`.
     pub working_dir: Option<String>,
-    /// `User`, as it is written.
+    /// `User`, unparsed.
     pub user: Option<String>,
-    /// Code of its modules that was compiled elsewhere.
+    /// Precompiled code for the image's modules.
     pub code: Vec<PrecompiledCode>,
 }
 
-/// Code of a module that was compiled elsewhere. It is run without further checks, so whoever names it has to know where it is from: by
-/// a signature, say.
+/// Code for a module that was compiled elsewhere. It runs without further checks, so the caller must have verified its
+/// origin, for example by a signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrecompiledCode {
     /// SHA-256 of the module.
     pub module: [u8; 32],
-    /// The file with the code, which nobody but this user and root can write to.
+    /// Path of the code file, which must be writable only by the current user and root.
     pub path: PathBuf,
     /// SHA-256 of the code.
     pub digest: [u8; 32],
@@ -245,7 +246,7 @@ pub struct Image(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// Of a directory image: the directory, without symbolic links in its path.
+    /// Canonical path of the directory, for a directory image.
     root: Option<PathBuf>,
     entry: Entry,
     env: Vec<(String, String)>,
@@ -256,13 +257,13 @@ struct Inner {
     id: String,
 }
 
-/// What is started unless the container says otherwise.
+/// The module and arguments that run unless the container overrides them.
 #[derive(Clone, Debug)]
 struct Entry {
     module: ModuleFile,
-    /// Arguments that it always has.
+    /// Fixed arguments.
     args: Vec<String>,
-    /// Arguments if the container has none.
+    /// Arguments used if the container specifies none.
     default_args: Vec<String>,
 }
 
@@ -270,30 +271,30 @@ struct Entry {
 #[derive(Clone, Debug)]
 pub(crate) struct ModuleFile {
     pub(crate) path: PathBuf,
-    /// `toolbox` for `toolbox.wasm`: what the guest sees as `argv[0]`.
+    /// Name that the guest sees as `argv[0]`, such as `toolbox` for `toolbox.wasm`.
     pub(crate) name: String,
     /// SHA-256 of the file.
     pub(crate) digest: [u8; 32],
-    /// Its code, if that came with the image.
+    /// Precompiled code, if the image includes it.
     pub(crate) code: Option<PrecompiledCode>,
 }
 
 impl Image {
-    /// Bytes of a module, at most.
+    /// Maximum size of a module, in bytes.
     pub const MAX_MODULE: u64 = file::MAX_MODULE;
 
-    /// The bytes of a module file, from its text form if it has that.
+    /// Reads a module file, converting it from the text format if necessary.
     pub fn read_module(path: impl AsRef<Path>) -> Result<Vec<u8>, ImageError> {
         read(path.as_ref())
     }
 
-    /// Opens a `.wasm` file, its text form (`.wat`), or a directory image, and looks whether it can be one at all.
+    /// Opens a `.wasm` file, a `.wat` file or a directory image, and performs basic format checks.
     /// [`Engine::prepare`](crate::Engine::prepare) validates it in full.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, ImageError> {
         Self::open_with(path, ImageConfig::default())
     }
 
-    /// Opens a file or directory that has a configuration beside it.
+    /// Opens a file or directory image with the given configuration.
     pub fn open_with(path: impl AsRef<Path>, config: ImageConfig) -> Result<Self, ImageError> {
         let path = path.as_ref();
         let metadata = fs::metadata(path).map_err(|error| unreadable(path, error))?;
@@ -334,58 +335,59 @@ impl Image {
         Ok(Self(Arc::new(Inner { root: Some(root), entry, env, working_dir, user, modules, id })))
     }
 
-    /// The user that its containers are unless they say otherwise, as the image has it written: `USER[:GROUP]`.
+    /// Returns the default user for the image's containers, unparsed: `USER[:GROUP]`.
     pub fn user(&self) -> Option<&str> {
         self.0.user.as_deref()
     }
 
-    /// Digest of its modules (`imageID`): `sha256:` and 64 hexadecimal digits.
+    /// Returns the digest of the image's modules (`imageID`): `sha256:` followed by 64 hexadecimal digits.
     pub fn id(&self) -> &str {
         &self.0.id
     }
 
-    /// Name of the entry module, without `.wasm`.
+    /// Returns the name of the entry module, without `.wasm`.
     pub fn entry_name(&self) -> &str {
         &self.0.entry.module.name
     }
 
-    /// Its environment, which a container's own is added to.
+    /// Returns the image's environment, which a container's environment extends.
     pub(crate) fn env(&self) -> &[(String, String)] {
         &self.0.env
     }
 
-    /// Its working directory, unless the container has its own.
+    /// Returns the default working directory.
     pub(crate) fn working_dir(&self) -> Option<&str> {
         self.0.working_dir.as_deref()
     }
 
-    /// The directory of a directory image.
+    /// Returns the directory of a directory image.
     pub fn root(&self) -> Option<&Path> {
         self.0.root.as_deref()
     }
 
-    /// Its modules, the entry first: the file of each, and its digest as [`PrecompiledCode`] has it.
+    /// Returns the path and SHA-256 (as in [`PrecompiledCode`]) of each module, starting with the entry module.
     pub fn module_files(&self) -> impl Iterator<Item = (&Path, [u8; 32])> {
         self.modules().map(|module| (&*module.path, module.digest))
     }
 
-    /// The module, as binary, and the `argv` that a container with this `command` and `args` would start.
+    /// Returns the binary module and the `argv` that a container with this `command` and `args` would run.
     ///
     /// # Errors
-    /// Its file can't be read, or has changed.
+    /// Fails if the module's file cannot be read or has changed.
     pub fn program(&self, command: &[String], args: &[String]) -> Result<(Vec<u8>, Vec<String>), ImageError> {
         let (module, argv) = self.resolve(command, args, DEFAULT_PATH);
         Ok((module.read()?, argv))
     }
 
-    /// All modules, the entry first.
+    /// Returns all modules, starting with the entry module.
     pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleFile> {
         let entry = &self.0.entry.module;
         std::iter::once(entry).chain(self.0.modules.values().filter(move |module| module.digest != entry.digest))
     }
 
-    /// The module and `argv` of a container with this `command` and `args`. A command that is a module of the image starts that
-    /// one; any other starts the entry module, which sees the command as its own name (multi-call programs go by it).
+    /// Returns the module and `argv` for a container's `command` and `args`. A command that names a module of the image
+    /// runs that module. Any other runs the entry module with the command as `argv[0]`, which multi-call programs
+    /// dispatch on.
     pub(crate) fn resolve(&self, command: &[String], args: &[String], path: &str) -> (&ModuleFile, Vec<String>) {
         let entry = &self.0.entry;
         match command.first() {
@@ -402,7 +404,7 @@ impl Image {
     }
 }
 
-/// A module of an image by the name of a command.
+/// Looks up a module of the image by command name.
 fn find<'a>(modules: &'a BTreeMap<String, ModuleFile>, name: &str, path: &str) -> Option<&'a ModuleFile> {
     let at = |place: String| {
         let place = place.replace("//", "/");
@@ -422,7 +424,7 @@ impl ModuleFile {
         Ok(Self { path: path.to_path_buf(), name, digest, code })
     }
 
-    /// Reads the module again: as binary, and the same that was there when the image was opened.
+    /// Reads the module in binary format, and verifies that it has not changed since the image was opened.
     pub(crate) fn read(&self) -> Result<Vec<u8>, ImageError> {
         let bytes = read(&self.path)?;
         if <[u8; 32]>::from(Sha256::digest(&bytes)) != self.digest {
@@ -432,7 +434,7 @@ impl ModuleFile {
     }
 }
 
-/// Finds the modules of a directory image. Symbolic links are followed as long as they stay inside.
+/// Finds the modules of a directory image. Symlinks are followed if they stay inside the image.
 fn collect(
     root: &Path,
     folder: &Path,
@@ -448,7 +450,7 @@ fn collect(
             continue;
         }
         if target.is_dir() {
-            // A folder reached through a link is found at its own place as well, and links can go in circles.
+            // Skip symlinked directories: they are visited at their real path, and symlinks can form cycles.
             if depth > 0 && !path.is_symlink() {
                 collect(root, &path, depth - 1, code, modules)?;
             }
@@ -460,8 +462,9 @@ fn collect(
     Ok(())
 }
 
-/// The entry that the configuration names. As for a Linux image, `Cmd` is the command where there is no `Entrypoint`; unless it names
-/// no module, then it is arguments for the one that the files name.
+/// Returns the entry that the configuration specifies. As in a Linux image, `Cmd` is the command if there is no
+/// `Entrypoint`. If `Cmd` names no module, this returns `None`, and `Cmd` becomes the arguments of the default entry
+/// module.
 fn configured_entry(
     path: &Path,
     config: &ImageConfig,
@@ -505,7 +508,7 @@ fn entry_of(
     distinct.dedup_by_key(|module| module.digest);
     match distinct.as_slice() {
         [] => Err(ImageError::NoModule { path: path.to_path_buf() }),
-        // Of several names (links) for the only module, a regular file is the one it was built as.
+        // If the only module has several names, prefer the regular file to its symlinks.
         [_] => {
             let own = modules.values().find(|module| !module.path.is_symlink()).or_else(|| modules.values().next());
             own.map(|module| (module.clone(), Vec::new())).ok_or(ImageError::NoModule { path: path.to_path_buf() })

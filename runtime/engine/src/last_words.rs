@@ -1,12 +1,14 @@
-//! The file that a container may write its last words to: Kubernetes' termination message.
+//! The termination message file (`terminationMessagePath`).
 //!
-//! Elsewhere that file is mounted over whatever is in its place. WASI knows directories only, so here it is in
+//! The kubelet bind-mounts this file over whatever is at its path. WASI can only mount directories, so the file is
+//! placed in the first of these that applies:
 //!
-//! * the container's own root directory, where its path leads there; or else
-//! * a directory of its own in the place of the one that the file is in, if that is empty or not there; or else
-//! * the volume that its path leads into.
+//! * the container's own root directory, if the path is in it;
+//! * a new directory mounted over the file's parent, if the parent is empty or missing;
+//! * the volume that contains the path.
 //!
-//! A read-only directory with other files in it, or a volume that can't be written, stays as it is, and then there is no such file.
+//! If the path is in a non-empty read-only directory or an unwritable volume, the container has no termination message
+//! file.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,27 +23,27 @@ use crate::mount::Mount;
 use crate::remove::Scratch;
 use crate::root::{RootError, inside, make, place, walk};
 
-/// So many bytes are read, the last of the file.
+/// Maximum number of bytes read, from the end of the file.
 const MOST_BYTES: u64 = husk_core::termination_message::MOST_OF_FILE as u64;
 
-/// A file that was not there.
+/// Open flags that create a new file and fail if it exists.
 const NEW: OFlags =
     OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Where the file is.
+/// Location of a container's termination message file.
 #[derive(Debug)]
 pub(crate) struct LastWords {
     host: PathBuf,
-    /// Below `host`.
+    /// Parent directory, relative to `host`.
     folder: PathBuf,
     name: PathBuf,
-    /// User and group that the guest acts as, if not as the node's.
+    /// UID and GID of the guest, if it does not run as the agent's user.
     owner: Option<(u32, u32)>,
-    /// What a volume had there when the container started: that is somebody's, and no word of this container's.
+    /// Version of the file that a volume held when the container started. It is not this container's message.
     before: Option<Stamp>,
 }
 
-/// Tells versions of a file apart.
+/// Identifies a version of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     number: (u64, u64),
@@ -57,8 +59,8 @@ impl Stamp {
 }
 
 impl LastWords {
-    /// Makes the file, empty; in a volume only if there is none, and not for guests that act as others than the node, who make it
-    /// themselves where they may. What is made for it becomes the container's own.
+    /// Creates the empty file, and adds any directory created for it to `own`. In a volume, an existing file is kept,
+    /// and a guest that runs as another user must create the file itself, subject to its permissions.
     pub(crate) fn prepare(
         config: &mut ContainerConfig,
         scratch: &Path,
@@ -77,7 +79,7 @@ impl LastWords {
         } else if !folder.as_os_str().is_empty() && is_free(&mount.host, &folder) {
             let made = Scratch::new("last-words-", scratch).map_err(failed)?;
             if is_own {
-                // So that a listing of the root shows it.
+                // Create the mount point so that it appears in a listing of the root.
                 make(&mount.host, &folder).map_err(failed)?;
             }
             let host = made.path().to_path_buf();
@@ -91,18 +93,19 @@ impl LastWords {
             return Ok(None);
         };
         if is_volume {
-            // Of a volume that can't be written, for whatever reason, the pod still may have its use.
+            // An unwritable volume must not prevent the container from starting.
             return Ok(file.keep().is_ok().then_some(file));
         }
         match file.clear() {
             Ok(()) => Ok(Some(file)),
-            // A directory in its place, or a link on the way: there is no such file.
+            // The path is a directory or passes through a symlink, so there is no termination message file.
             Err(Errno::ISDIR | Errno::NOTDIR | Errno::LOOP | Errno::PERM) => Ok(None),
             Err(error) => Err(failed(error.into())),
         }
     }
 
-    /// Makes an empty file if there is none, unless that would be somebody's who may not make it there.
+    /// Creates the file in a volume if it is missing, and records its version. It is not created for a guest that runs
+    /// as another user, which may lack permission.
     fn keep(&mut self) -> io::Result<()> {
         if self.owner.is_none() {
             make(&self.host, &self.folder)?;
@@ -116,7 +119,7 @@ impl LastWords {
         Ok(())
     }
 
-    /// Puts an empty file in the place of what an instance before may have left.
+    /// Replaces anything left by a previous instance with an empty file.
     fn clear(&self) -> Result<(), Errno> {
         let errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::IO);
         let folder = walk(&self.host, &self.folder).map_err(errno)?;
@@ -131,7 +134,7 @@ impl LastWords {
         }
     }
 
-    /// The end of what is in the file. Whatever a guest put in its place, nothing else is read.
+    /// Reads the tail of the file. Symlinks and special files that the guest put in its place are not read.
     pub(crate) fn read(&self) -> Option<Vec<u8>> {
         let (mut file, about) = self.open()?;
         if self.before == Some(Stamp::of(&about)) {
@@ -143,13 +146,14 @@ impl LastWords {
         Some(bytes)
     }
 
-    /// The file, if it is one.
+    /// Opens the file if it is a regular file.
     fn open(&self) -> Option<(File, Metadata)> {
         let folder = walk(&self.host, &self.folder).ok()?;
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::openat(&folder, &self.name, flags, Mode::empty()).ok()?);
         let about = file.metadata().ok().filter(Metadata::is_file)?;
-        // What is somebody else's is nothing that this guest wrote: it may have put it there to have it read.
+        // The guest did not write a file that another user owns, and may have moved it here to have the agent disclose
+        // it.
         if self.owner.is_some_and(|(user, _)| user != about.uid()) {
             return None;
         }
@@ -157,7 +161,7 @@ impl LastWords {
     }
 }
 
-/// Nothing would be hidden by a mount there.
+/// Returns whether a directory is empty or missing, so that a mount over it hides nothing.
 fn is_free(base: &Path, folder: &Path) -> bool {
     match fs::read_dir(base.join(folder)) {
         Ok(mut entries) => entries.next().is_none(),

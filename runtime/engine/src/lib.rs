@@ -1,9 +1,12 @@
-//! How a container runs: one [`Engine`] per node, an [`Image`] per program, a [`Container`] per running instance.
+//! Husk's container runtime: one [`Engine`] per node, an [`Image`] per program, and a [`Container`] per running
+//! instance.
 //!
-//! Guests are WASI components (p2) or core modules (p1). They run on the engine's own low-priority threads and give the thread
-//! back after a millisecond if others wait, so neither another guest nor the control plane waits for one that computes, and
-//! [`Container::kill`] ends any guest whatever it does. A container's memory is counted over all its instances; its output
-//! goes to a bounded [`Log`]; its sockets live on the pod's own loopback address ([`net`]).
+//! The programs, called *guests*, are WASI components (preview 2) or core modules (preview 1). They run on the engine's
+//! own low-priority threads and yield after a millisecond if others are waiting. A CPU-bound guest therefore blocks
+//! neither other guests nor the control plane, and [`Container::kill`] can always terminate it.
+//!
+//! A container's memory is accounted across all its instances. Its output goes to a bounded [`Log`], and its sockets
+//! are bound to the pod's own loopback address ([`net`]).
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -89,5 +92,5 @@ pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 
-/// Whether this build has a compiler. One without runs what was compiled elsewhere.
+/// Whether this build includes a compiler. A build without one runs only precompiled code.
 pub const HAS_COMPILER: bool = cfg!(feature = "compile");

@@ -1,7 +1,7 @@
-//! The lifecycle interface: how a guest hears of signals and says whether it is ready.
+//! The lifecycle interface, through which a guest receives signals and reports readiness.
 //!
-//! Components import `husk:lifecycle` (guest-sdk/wit), core modules plain functions of the same names. To import the signals is to
-//! declare that one handles them.
+//! Components import `husk:lifecycle` (guest-sdk/wit), and core modules import equivalent functions. A guest that
+//! imports the signal functions declares that it handles signals.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,16 +29,16 @@ mod bindings {
 
 use bindings::husk::lifecycle::{health, signals};
 
-/// Module name of the plain imports.
+/// Import module name for core modules.
 const MODULE: &str = "husk:lifecycle";
 
-/// Adds the interface to what components can import.
+/// Adds the interface to the component linker.
 pub(crate) fn add_to_components(linker: &mut component::Linker<Guest>) -> wasmtime::Result<()> {
     signals::add_to_linker::<Guest, component::HasSelf<Guest>>(linker, |guest| guest)?;
     health::add_to_linker::<Guest, component::HasSelf<Guest>>(linker, |guest| guest)
 }
 
-/// Adds the plain functions to what core modules can import.
+/// Adds the functions to the core module linker.
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
     linker.func_wrap(MODULE, "signal_next", |caller: Caller<'_, Guest>| caller.data().signals.take().unwrap_or(0))?;
     linker.func_wrap_async(MODULE, "signal_wait", |caller: Caller<'_, Guest>, (timeout,): (i64,)| {
@@ -56,12 +56,12 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     Ok(())
 }
 
-/// Whether a component imports the signals.
+/// Returns whether a component imports the signals interface.
 pub(crate) fn component_handles_signals(component: &Component, engine: &wasmtime::Engine) -> bool {
     component.component_type().imports(engine).any(|(name, _)| name.starts_with("husk:lifecycle/signals@"))
 }
 
-/// Whether a module imports the signals.
+/// Returns whether a core module imports a signal function.
 pub(crate) fn module_handles_signals(module: &Module) -> bool {
     module.imports().any(|import| import.module() == MODULE && import.name().starts_with("signal_"))
 }
@@ -90,7 +90,7 @@ impl health::Host for Guest {
     }
 }
 
-/// Ready while there is a signal to be taken.
+/// A pollable that is ready while a signal is pending.
 struct Arrival(Arc<Pending>);
 
 #[async_trait::async_trait]
@@ -100,7 +100,7 @@ impl Pollable for Arrival {
     }
 }
 
-/// The interface's name of a signal; one that has none is sent as TERM.
+/// Converts a signal number to the interface's enum. Signals without a variant are delivered as SIGTERM.
 fn named(signal: i32) -> signals::Signal {
     match signal {
         1 => signals::Signal::Hup,

@@ -1,4 +1,4 @@
-//! What one instance may grow to.
+//! Limits on the growth of an instance's memories and tables.
 
 use std::sync::Arc;
 
@@ -7,24 +7,26 @@ use wasmtime::ResourceLimiterAsync;
 
 use crate::account::Account;
 
-/// Bytes that one element of a table takes.
+/// Size of one table element, in bytes.
 const TABLE_ELEMENT: u64 = size_of::<usize>() as u64;
 
-/// Bytes that one memory may have, whatever its container may have. One that outgrows what is reserved for it is copied, which nobody
-/// can be asked in.
+/// Maximum size of one linear memory, regardless of the container's limit. A memory that outgrows its reservation is
+/// copied, and the copy cannot be interrupted.
 const MAX_MEMORY: u64 = 4 << 30;
 
-/// Linear memories that one guest may create. Each reserves 4 GiB of address space, and toolchains make one per module.
+/// Maximum number of linear memories per guest. Each reserves 4 GiB of address space, and toolchains emit one per
+/// module.
 const MAX_MEMORIES: usize = 16;
 
-/// Elements that one table may have, of which toolchains make one per function at most. A table grows by one instruction, which nobody can
-/// be asked in.
+/// Maximum number of elements in a table. Toolchains emit at most one per function. A table grows in a single
+/// instruction, which cannot be interrupted.
 const MAX_ELEMENTS: usize = 1 << 20;
 
-/// Instances, and tables, that one guest may create: more than toolchains make, few enough to bound the node.
+/// Maximum number of instances, and of tables, per guest: more than toolchains emit, and few enough to protect the
+/// node.
 const MAX_PARTS: usize = 256;
 
-/// One instance's part of its container's account; gives everything back when the instance is gone.
+/// Charges one instance's memories and tables to its container's account, and releases them on drop.
 #[derive(Debug)]
 pub(crate) struct Meter {
     account: Arc<Account>,
@@ -36,16 +38,16 @@ impl Meter {
         Self { account, held: 0 }
     }
 
-    /// Bytes of its memories and tables.
+    /// Returns the size of the instance's memories and tables, in bytes.
     pub(crate) fn held(&self) -> u64 {
         self.held
     }
 
-    /// Counts what is asked for. It stays counted if the growth fails after that: wasmtime reports failures that weren't asked
-    /// here as well, so to give back on a report is to give back what the guest still has.
+    /// Charges the requested growth. The charge stays even if the growth then fails: wasmtime also reports failures
+    /// that were never charged here, so refunding on a report could release memory that the guest still holds.
     async fn grow(&mut self, bytes: u64) -> wasmtime::Result<bool> {
-        // An error ends the guest here and now, where `Ok(false)` would make `memory.grow` answer -1: on Linux, too, the limit
-        // doesn't make malloc fail, it gets the process killed.
+        // An error kills the guest, whereas `Ok(false)` would make `memory.grow` return -1. This matches Linux, where
+        // exceeding the limit causes an OOM kill rather than a failed `malloc`.
         self.account.take(bytes).map_err(wasmtime::Error::from)?;
         self.held += bytes;
         let delay = self.account.delay_of(bytes);
@@ -71,7 +73,7 @@ impl ResourceLimiterAsync for Meter {
         if desired as u64 > MAX_MEMORY && self.account.has_room(asked) {
             return Ok(false);
         }
-        // With 32 bits there are too few addresses to reserve them: a memory grows by a copy, and is there twice meanwhile.
+        // 32-bit hosts lack the address space for reservations, so a memory grows by copying and briefly exists twice.
         if cfg!(target_pointer_width = "32") {
             self.account.node_lends(desired as u64).map_err(wasmtime::Error::from)?;
         }
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn instances_share_an_account_and_give_back_what_they_held() {
+    async fn instances_share_account_and_release_on_drop() {
         let account = Arc::new(limited(Some(100)));
         let mut first = Meter::new(account.clone());
         let mut second = Meter::new(account.clone());
@@ -137,7 +139,7 @@ mod tests {
 
     // spec: RES-12
     #[tokio::test]
-    async fn what_a_container_has_counts_for_its_pod_and_for_the_node() {
+    async fn container_usage_counts_against_pod_and_node() {
         let node = Arc::new(Account::of_node(Some(200)));
         let pod = Arc::new(Account::of_pod(node.clone(), Some(100)));
         let [first, second] = [Some(80), None].map(|limit| Arc::new(Account::of_container(pod.clone(), limit)));
@@ -145,40 +147,40 @@ mod tests {
         let (mut a, mut b, mut c) = (Meter::new(first.clone()), Meter::new(second.clone()), Meter::new(other.clone()));
         assert!(a.memory_growing(0, 70, None).await.is_ok());
         let refused = b.memory_growing(0, 31, None).await.expect_err("the pod has 30 left").to_string();
-        assert_eq!(refused, "memory limit of the pod, 100 bytes, crossed: 70 bytes in use, 31 more asked for");
+        assert_eq!(refused, "memory limit of the pod (100 bytes) exceeded: 70 bytes in use, 31 more requested");
         assert_eq!((second.usage().used, pod.usage().used, pod.usage().refused), (0, 70, 1));
         let refused = c.memory_growing(0, 131, None).await.expect_err("the node has 130 left").to_string();
-        assert!(refused.contains("of the node, 200 bytes"), "{refused}");
+        assert!(refused.contains("of the node (200 bytes)"), "{refused}");
         assert_eq!(other.usage().used, 0);
         assert!(c.memory_growing(0, 130, None).await.is_ok());
         assert!(b.memory_growing(0, 1, None).await.is_err(), "nothing is left");
         drop(a);
         assert!(b.memory_growing(0, 30, None).await.is_ok());
         pod.set_limit(Some(10));
-        assert!(b.memory_growing(30, 31, None).await.is_err(), "what it has stays, and is all");
+        assert!(b.memory_growing(30, 31, None).await.is_err(), "usage above the limit cannot grow");
         drop((b, c));
         assert_eq!((pod.usage().used, node.usage().used, node.usage().peak), (0, 0, 200));
     }
 
     // spec: RES-11
     #[tokio::test]
-    async fn a_limit_changes_in_place_but_takes_nothing_away() {
+    async fn limit_changes_in_place_but_not_below_usage() {
         let account = Arc::new(limited(Some(100)));
         let mut meter = Meter::new(account.clone());
         assert!(meter.memory_growing(0, 80, None).await.is_ok());
         assert_eq!(account.change_limit(Some(79)), Err(InUse { limit: 79, used: 80 }));
-        assert!(meter.memory_growing(80, 100, None).await.is_ok(), "it is what it was");
+        assert!(meter.memory_growing(80, 100, None).await.is_ok(), "the limit is unchanged");
         account.change_limit(Some(120)).expect("more");
         assert!(meter.memory_growing(100, 121, None).await.is_err());
         assert!(meter.memory_growing(100, 120, None).await.is_ok());
         account.change_limit(None).expect("no limit");
         assert!(meter.memory_growing(120, 1000, None).await.is_ok());
-        account.change_limit(Some(1000)).expect("as much as there is");
+        account.change_limit(Some(1000)).expect("equal to the usage");
     }
 
     // spec: RES-10
     #[tokio::test(start_paused = true)]
-    async fn growth_is_slowed_and_not_refused() {
+    async fn throttle_delays_growth_below_limit() {
         let account = Arc::new(limited(Some(100 << 20)));
         account.set_throttle(Some(Throttle { above: 60 << 20, limit: 100 << 20 }));
         let mut meter = Meter::new(account);
@@ -193,18 +195,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_that_was_not_asked_for_gives_nothing_back() {
+    async fn reported_grow_failure_releases_nothing() {
         let account = Arc::new(limited(Some(100)));
         let mut meter = Meter::new(account.clone());
         assert!(meter.memory_growing(0, 60, None).await.expect("within the limit"));
-        meter.table_grow_failed(wasmtime::Error::msg("overflow")).expect("goes on");
-        meter.memory_grow_failed(wasmtime::Error::msg("overflow")).expect("goes on");
+        meter.table_grow_failed(wasmtime::Error::msg("overflow")).expect("no trap");
+        meter.memory_grow_failed(wasmtime::Error::msg("overflow")).expect("no trap");
         assert_eq!(account.usage().used, 60);
         assert!(meter.memory_growing(60, 120, None).await.is_err());
     }
 
     #[tokio::test]
-    async fn what_no_memory_may_have_is_refused_without_a_limit_and_crosses_any_limit() {
+    async fn oversized_memory_is_denied_or_exceeds_limit() {
         let account = Arc::new(limited(None));
         for bytes in [usize::MAX, MAX_MEMORY as usize + 1] {
             assert!(!Meter::new(account.clone()).memory_growing(0, bytes, None).await.expect("refused, not an error"));
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_table_has_so_many_elements_and_no_more() {
+    async fn table_size_is_limited() {
         let account = Arc::new(limited(None));
         let mut meter = Meter::new(account.clone());
         assert!(meter.table_growing(0, MAX_ELEMENTS, None).await.expect("no error"));
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn growth_beyond_the_memorys_own_maximum_is_no_crossing_of_the_limit() {
+    async fn growth_beyond_declared_maximum_is_not_oom() {
         let account = Arc::new(limited(Some(100)));
         let mut meter = Meter::new(account.clone());
         assert!(!meter.memory_growing(0, 200, Some(150)).await.expect("refused, not an error"));

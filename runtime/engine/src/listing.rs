@@ -1,5 +1,5 @@
-//! Listings of folders. wasmtime-wasi reads all of a folder into memory at once, and a guest can make one as big as it likes: so that is
-//! counted before it is read (RES-04).
+//! Memory accounting for directory listings. wasmtime-wasi reads a whole directory into memory, and a guest can make a
+//! directory arbitrarily large, so the listing is charged before it is read (RES-04).
 
 use wasmtime::component::Resource;
 use wasmtime::{AsContextMut as _, Caller, StoreContextMut};
@@ -10,11 +10,11 @@ use wiggle::GuestMemory;
 
 use crate::guest::{Guest, memory_of};
 
-/// Bytes of a listing for each that a folder says it has: an entry has a name and a little more on the disk, a string and its
-/// allocation here.
+/// Estimated bytes of memory per byte of the directory's size. On disk an entry is little more than its name; in memory
+/// it is a string and its allocation.
 const PER_BYTE: u64 = 4;
 
-/// Takes the place of wasmtime-wasi's `read-directory`.
+/// Overrides wasmtime-wasi's `read-directory`.
 pub(crate) fn add_to_components(linker: &mut wasmtime::component::Linker<Guest>) -> wasmtime::Result<()> {
     linker.instance(&crate::wasi::interface("filesystem/types"))?.func_wrap_async(
         "[method]descriptor.read-directory",
@@ -35,7 +35,7 @@ pub(crate) fn add_to_components(linker: &mut wasmtime::component::Linker<Guest>)
     )
 }
 
-/// Takes the place of wasmtime-wasi's `fd_readdir`, whose listing is gone when it returns.
+/// Overrides wasmtime-wasi's `fd_readdir`, whose listing is freed when the call returns.
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
     linker.func_wrap_async(
         "wasi_snapshot_preview1",

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What the rate of a log allows in this time may come at once.
+/// Burst allowance of the rate limit, as a duration at the configured rate.
 const BURST: Duration = Duration::from_secs(1);
 
-/// Which of a guest's two outputs.
+/// A guest's stdout or stderr.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Stream {
     /// Standard output.
@@ -20,7 +20,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// `stdout` or `stderr`.
+    /// Returns `stdout` or `stderr`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Stdout => "stdout",
@@ -29,16 +29,16 @@ impl Stream {
     }
 }
 
-/// Bounds of a log. The oldest lines go first.
+/// Limits of a log. The oldest lines are dropped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// Bytes of text that are kept.
+    /// Maximum number of bytes of text retained.
     pub max_bytes: usize,
-    /// Lines that are kept.
+    /// Maximum number of lines retained.
     pub max_lines: usize,
-    /// Bytes of a line; what is longer is cut into several, all but the last marked `partial`.
+    /// Maximum line length in bytes. Longer lines are split, and all parts but the last are marked `partial`.
     pub max_line: usize,
-    /// Bytes that a guest may write in a second; it waits with what is more.
+    /// Rate limit in bytes per second. A guest that writes faster is blocked.
     pub rate: u64,
 }
 
@@ -51,19 +51,19 @@ impl Default for LogConfig {
 /// A line of output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// 0 for the first line of the log, one more for each that followed.
+    /// Sequence number, starting at 0.
     pub seq: u64,
-    /// Where it was written to.
+    /// The stream that the line was written to.
     pub stream: Stream,
-    /// When its first byte was written.
+    /// Time at which its first byte was written.
     pub time: SystemTime,
-    /// Without its line feed. What isn't UTF-8 is shown as U+FFFD.
+    /// The text without its line feed. Invalid UTF-8 is replaced by U+FFFD.
     pub text: Arc<str>,
-    /// The line goes on in the next one of this stream: it was too long, or its writer ended in the middle of it.
+    /// Whether the line has no line feed, because it was split for length or its writer exited in the middle of it.
     pub partial: bool,
 }
 
-/// A log; clones are the same log.
+/// A container log. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct Log(Arc<Shared>);
 
@@ -78,16 +78,16 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Ring {
     lines: VecDeque<Line>,
-    /// Of the lines of each stream.
+    /// Bytes retained per stream.
     bytes: [usize; 2],
-    /// When all that was written would have been, at the rate of the log.
+    /// Time by which all output so far would have been written at the configured rate.
     caught_up: Option<Instant>,
     next: u64,
     open: [Open; 2],
     closed: bool,
 }
 
-/// A line that has no end yet.
+/// An unterminated line.
 #[derive(Debug, Default)]
 struct Open {
     bytes: Vec<u8>,
@@ -101,13 +101,13 @@ impl Default for Log {
 }
 
 impl Log {
-    /// An empty log.
+    /// Creates an empty log.
     pub fn new(config: LogConfig) -> Self {
         let config = LogConfig { max_lines: config.max_lines.max(1), max_line: config.max_line.max(4), ..config };
         Self(Arc::new(Shared { config, ring: Mutex::default(), grown: watch::Sender::new(0) }))
     }
 
-    /// Appends output. Never waits: what is too much pushes out the oldest lines.
+    /// Appends output without blocking. If the log is full, the oldest lines are dropped.
     pub fn write(&self, stream: Stream, bytes: &[u8]) {
         let now = SystemTime::now();
         let mut ring = self.ring();
@@ -129,17 +129,17 @@ impl Log {
         }
     }
 
-    /// Until when a guest has to wait before it writes more, if it has to (RES-06).
+    /// Returns the time until which the rate limit blocks the guest, if it does (RES-06).
     pub(crate) fn pause_until(&self) -> Option<Instant> {
         self.ring().caught_up?.checked_sub(BURST).filter(|until| *until > Instant::now())
     }
 
-    /// Bytes of text that are kept of a stream.
+    /// Returns the number of bytes retained for a stream.
     pub(crate) fn bytes(&self, stream: Stream) -> usize {
         self.ring().bytes[stream as usize]
     }
 
-    /// Ends the lines that were begun: their writer is gone.
+    /// Emits unterminated lines as partial ones, after their writer has exited.
     pub(crate) fn flush(&self) {
         let mut ring = self.ring();
         for stream in [Stream::Stdout, Stream::Stderr] {
@@ -152,24 +152,24 @@ impl Log {
         self.0.grown.send_replace(next);
     }
 
-    /// Nothing will be written any more: followers end when they have read all. A later write opens it again.
+    /// Closes the log, so that followers finish once they have read every line. A later write reopens it.
     pub fn close(&self) {
         self.flush();
         self.ring().closed = true;
         self.0.grown.send_modify(|_| {});
     }
 
-    /// The lines that are kept, oldest first.
+    /// Returns the retained lines, oldest first.
     pub fn lines(&self) -> Vec<Line> {
         self.ring().lines.iter().cloned().collect()
     }
 
-    /// Lines that were ever written: the sequence number of the next one.
+    /// Returns the number of lines ever written, which is the next sequence number.
     pub fn written(&self) -> u64 {
         self.ring().next
     }
 
-    /// Lines that were pushed out by newer ones.
+    /// Returns the number of lines dropped to make room for newer ones.
     pub fn dropped(&self) -> u64 {
         let ring = self.ring();
         ring.next - ring.lines.len() as u64
@@ -180,7 +180,7 @@ impl Log {
         self.follow_from(0)
     }
 
-    /// Follows the log from the line of that number.
+    /// Follows the log from the line with sequence number `next`.
     pub fn follow_from(&self, next: u64) -> Follower {
         Follower { log: self.clone(), next, missed: 0, grown: self.0.grown.subscribe() }
     }
@@ -228,7 +228,7 @@ impl Ring {
     }
 }
 
-/// Where to cut so that no character is torn, if the end of `bytes` lies in one.
+/// Returns the position at which to split `bytes` without cutting a trailing UTF-8 character.
 fn end_of_last_character(bytes: &[u8]) -> usize {
     match std::str::from_utf8(bytes) {
         Err(error) if error.error_len().is_none() && error.valid_up_to() > 0 => error.valid_up_to(),
@@ -246,7 +246,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// The next line; none when the log is closed and read to its end. Can be given up and called again.
+    /// Returns the next line, or `None` once the log is closed and fully read. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Line> {
         loop {
             self.grown.mark_unchanged();
@@ -263,12 +263,12 @@ impl Follower {
                     return None;
                 }
             }
-            // The sender lives in the log that this holds.
+            // The channel cannot close, because `self.log` owns the sender.
             let _ = self.grown.changed().await;
         }
     }
 
-    /// Lines that were pushed out before they could be read.
+    /// Returns the number of lines that were dropped before they could be read.
     pub fn missed(&self) -> u64 {
         self.missed
     }

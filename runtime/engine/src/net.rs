@@ -1,27 +1,31 @@
-//! The pod's address: what guests may bind and reach (NET-01).
+//! Pod networking: the addresses that guests may bind and connect to (NET-01).
 //!
-//! Each pod has its own loopback address. A guest that binds `0.0.0.0`, `[::]`, `127.0.0.1` or `[::1]` gets that address, and one
-//! that connects to localhost reaches it, so that two pods may both use port 8080 and don't see each other's localhost. Other
-//! pods are reached at their addresses. Ports below 1024 that the node itself may not bind, since it doesn't run as root, are bound
-//! elsewhere on the pod's address; guests don't notice, and the node finds them by [`Container::locate`](crate::Container::locate).
-//! The rest of the loopback network is the host's: a port there is reachable only if a guest listens on it, so a service of the
-//! host that listens on every address can't be reached through a pod's. Names resolve from the pod's own list; everything beyond the node is denied unless [`Egress`] says
-//! otherwise.
+//! Each pod has its own loopback address. Binding `0.0.0.0`, `[::]`, `127.0.0.1` or `[::1]`, or connecting to
+//! localhost, uses that address instead. Two pods can therefore both use port 8080, and neither sees the other's
+//! localhost. Other pods are reachable at their addresses.
+//!
+//! If the agent is not root and cannot bind a port below 1024, another port on the pod's address is bound instead. This
+//! is transparent to guests, and the agent finds the real port with [`Container::locate`](crate::Container::locate).
+//!
+//! The rest of the loopback network belongs to the host. A loopback port is reachable only if a guest listens on it, so
+//! a host service that listens on all addresses cannot be reached through a pod's address.
+//!
+//! Names resolve from the pod's own host list. Traffic that leaves the node is denied unless [`Egress`] allows it.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Senders of datagrams that a guest may answer although it couldn't have addressed them itself.
+/// Maximum number of remembered UDP peers, to which a guest may reply even if it could not otherwise reach them.
 const MAX_PEERS: usize = 256;
 
-/// What a guest may reach beyond the node.
+/// Policy for traffic from a guest to addresses outside the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Egress {
-    /// Nothing.
+    /// Deny all such traffic.
     #[default]
     Deny,
-    /// Everything, and the host's resolver answers for names that the pod doesn't know.
+    /// Allow all such traffic, and use the host's resolver for names that are not in the pod's host list.
     Allow,
 }
 
@@ -34,20 +38,20 @@ pub enum Protocol {
     Udp,
 }
 
-/// Ports on loopback addresses that guests may reach. Clones are the same table.
+/// Table of the loopback ports that guests may reach. Clones share the table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ports(Arc<Mutex<HashMap<(Protocol, SocketAddrV4), Listeners>>>);
 
 #[derive(Debug)]
 struct Listeners {
-    /// Where they are in fact.
+    /// The address that is actually bound.
     at: SocketAddrV4,
-    /// More than one: the successor of a container may listen before the last socket of its predecessor is gone.
+    /// Number of listeners. A restarted container may listen before its predecessor's last socket is closed.
     count: usize,
 }
 
 impl Ports {
-    /// Lets guests reach a port for as long as the answer lives: who wants `address` is led to `at`.
+    /// Makes `address` reachable for guests, redirected to `at`, until the returned guard is dropped.
     pub(crate) fn open(&self, protocol: Protocol, address: SocketAddrV4, at: SocketAddrV4) -> OpenPort {
         let mut ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let listeners = ports.entry((protocol, address)).or_insert(Listeners { at, count: 0 });
@@ -56,13 +60,13 @@ impl Ports {
         OpenPort { ports: self.clone(), key: (protocol, address) }
     }
 
-    /// Where a port is that guests may reach.
+    /// Returns the real address of a port, if guests may reach it.
     pub(crate) fn locate(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddrV4> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(protocol, address)).map(|listeners| listeners.at)
     }
 }
 
-/// An open port; dropping it closes it.
+/// Guard that keeps a port reachable until it is dropped.
 #[derive(Debug)]
 #[must_use = "the port is closed again when this is dropped"]
 pub(crate) struct OpenPort {
@@ -82,14 +86,14 @@ impl Drop for OpenPort {
     }
 }
 
-/// Why an address can't be used.
+/// The reason why an address cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// It isn't the pod's.
+    /// The address does not belong to the pod.
     NotOurs,
-    /// Nobody listens there, as far as this pod can see.
+    /// No guest listens on the address.
     NobodyThere,
-    /// The policy.
+    /// The egress policy denies the address.
     Denied,
 }
 
@@ -104,7 +108,7 @@ pub(crate) struct PodAddress {
 }
 
 impl PodAddress {
-    /// The address that binding `wanted` means.
+    /// Translates an address that the guest wants to bind.
     pub(crate) fn bind(&self, wanted: SocketAddr) -> Result<SocketAddr, Refused> {
         match unmapped(wanted.ip()) {
             IpAddr::V4(ip) if ip == self.ip || ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => {
@@ -115,13 +119,13 @@ impl PodAddress {
         }
     }
 
-    /// The address that connecting or sending to `wanted` means, if it may be reached.
+    /// Translates an address that the guest wants to connect or send to, and checks that it is reachable.
     pub(crate) fn remote(&self, protocol: Protocol, wanted: SocketAddr) -> Result<SocketAddr, Refused> {
         let ip = match unmapped(wanted.ip()) {
             IpAddr::V4(ip) if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => self.ip,
             IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => self.ip,
             IpAddr::V4(ip) => ip,
-            // Sockets are IPv4 underneath.
+            // The underlying sockets are IPv4.
             IpAddr::V6(_) => return Err(Refused::Denied),
         };
         let address = SocketAddrV4::new(ip, wanted.port());
@@ -132,7 +136,7 @@ impl PodAddress {
         }
     }
 
-    /// The address of a name that the pod knows by itself.
+    /// Resolves localhost, the pod's hostname, or a name in the pod's host list.
     pub(crate) fn resolve(&self, name: &str) -> Option<Ipv4Addr> {
         let name = name.trim_end_matches('.');
         let is = |other: &str| name.eq_ignore_ascii_case(other.trim_end_matches('.'));
@@ -147,14 +151,14 @@ impl PodAddress {
     }
 }
 
-/// The sockets of one instance, by their handle in its resource table.
+/// Socket state of one instance, keyed by resource table handle.
 pub(crate) struct PodNet {
     pub(crate) address: Arc<PodAddress>,
-    /// Sockets that the guest made as IPv6 ones; they are IPv4 underneath, as the pod's address is.
+    /// Sockets that the guest created as IPv6. The underlying sockets are IPv4, like the pod's address.
     pub(crate) as_v6: HashSet<u32>,
     /// Ports that the guest has opened.
     pub(crate) open: HashMap<u32, OpenPort>,
-    /// Ports that sockets stand for; they are bound to others.
+    /// The port that the guest requested, for sockets that are bound to a substitute.
     pub(crate) stands_for: HashMap<u32, u16>,
     peers: VecDeque<SocketAddr>,
 }
@@ -170,7 +174,7 @@ impl PodNet {
         }
     }
 
-    /// How the guest sees the address that this socket is bound to.
+    /// Returns a socket's local address as the guest sees it.
     pub(crate) fn shown_local(&self, handle: u32, mut address: SocketAddr) -> SocketAddr {
         if let Some(port) = self.stands_for.get(&handle) {
             address.set_port(*port);
@@ -178,7 +182,7 @@ impl PodNet {
         self.shown(handle, address)
     }
 
-    /// How the guest sees an address that this socket has to do with.
+    /// Returns an address as the guest sees it on this socket: IPv4-mapped if the socket is IPv6.
     pub(crate) fn shown(&self, handle: u32, address: SocketAddr) -> SocketAddr {
         match address.ip() {
             IpAddr::V4(ip) if self.as_v6.contains(&handle) => {
@@ -188,7 +192,8 @@ impl PodNet {
         }
     }
 
-    /// Remembers who sent a datagram, so that it can be answered: a client on the node has no address that a guest may call.
+    /// Records the sender of a datagram so that the guest can reply. A client on the host is otherwise unreachable for
+    /// guests.
     pub(crate) fn heard_from(&mut self, peer: SocketAddr) {
         if !self.peers.contains(&peer) {
             self.peers.truncate(MAX_PEERS - 1);
@@ -196,7 +201,7 @@ impl PodNet {
         }
     }
 
-    /// As [`PodAddress::remote`], for datagrams.
+    /// Like [`PodAddress::remote`], for datagrams. Known peers are always reachable.
     pub(crate) fn destination(&self, wanted: SocketAddr) -> Result<SocketAddr, Refused> {
         let plain = SocketAddr::new(unmapped(wanted.ip()), wanted.port());
         if self.peers.contains(&plain) {
@@ -205,12 +210,12 @@ impl PodNet {
         self.address.remote(Protocol::Udp, wanted)
     }
 
-    /// How many of its sockets listen for calls.
+    /// Returns the number of bound TCP sockets, which are treated as listeners.
     pub(crate) fn listeners(&self) -> u64 {
         self.open.values().filter(|port| port.key.0 == Protocol::Tcp).count() as u64
     }
 
-    /// Forgets a socket that is gone.
+    /// Removes the state of a closed socket.
     pub(crate) fn forget(&mut self, handle: u32) {
         self.as_v6.remove(&handle);
         self.open.remove(&handle);
@@ -218,7 +223,7 @@ impl PodNet {
     }
 }
 
-/// The IPv4 address that an IPv6 one stands for.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn unmapped(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(ip, IpAddr::V4),
@@ -245,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_say_here_is_the_pods_address() {
+    fn wildcard_and_loopback_bind_to_pod_address() {
         for wanted in ["0.0.0.0:80", "127.0.0.1:80", "[::]:80", "[::1]:80", "[::ffff:127.0.0.1]:80", "127.9.0.1:80"] {
             assert_eq!(pod().bind(address(wanted)), Ok(address("127.9.0.1:80")), "{wanted}");
         }

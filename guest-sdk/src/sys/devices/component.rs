@@ -1,4 +1,4 @@
-//! Devices of components (wasm32-wasip2): the interfaces of `wit/deps/devices`.
+//! Peripheral backend for components (wasm32-wasip2), which uses the interfaces in `wit/deps/devices`.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -95,7 +95,7 @@ impl From<serial::ErrorCode> for SerialError {
     }
 }
 
-/// Waits for something, for so long at most.
+/// Blocks until `event` is ready or `timeout` expires.
 fn wait(event: &Pollable, timeout: Option<Duration>) {
     match timeout {
         None => event.block(),
@@ -127,7 +127,7 @@ impl Output {
 #[derive(Debug)]
 pub(crate) struct Input {
     pin: gpio::DigitalInPin,
-    /// Of the first one who waited.
+    /// Edge subscription, created on the first wait.
     watch: RefCell<Option<gpio::EdgeWatch>>,
 }
 
@@ -180,7 +180,7 @@ impl Bus {
     }
 }
 
-/// As much as there is; it is as much as was asked for.
+/// Copies `read` into `buffer`, up to the length of the shorter one. The host returns exactly the requested length.
 fn fill(buffer: &mut [u8], read: &[u8]) {
     let length = buffer.len().min(read.len());
     buffer[..length].copy_from_slice(&read[..length]);
@@ -272,7 +272,7 @@ impl Port {
     }
 }
 
-/// What is written while so many bytes are read: zeros when there is nothing more.
+/// Returns the bytes to write in a transfer: `write`, padded with zeros to the read length.
 fn padded(write: &[u8], read: usize) -> Vec<u8> {
     let mut data = write.to_vec();
     data.resize(write.len().max(read), 0);

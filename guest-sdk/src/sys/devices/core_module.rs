@@ -1,4 +1,5 @@
-//! Devices of core modules (wasm32-wasip1): plain imports, the same that `include/husk-devices.h` declares for C.
+//! Peripheral backend for core modules (wasm32-wasip1), which uses the imports that `include/husk-devices.h` declares
+//! for C.
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
@@ -11,7 +12,7 @@ use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, Refusal, Sample, SerialError, SpiError};
 use crate::time::milliseconds;
 
-/// The functions of the node, by their names.
+/// Host functions.
 mod node {
     #[link(wasm_import_module = "husk:devices")]
     unsafe extern "C" {
@@ -31,7 +32,7 @@ mod node {
     }
 }
 
-/// What the functions answer that can't do what they are asked.
+/// Error codes returned by the host functions.
 mod failure {
     pub(super) const WRONG_DIRECTION: i32 = -2;
     pub(super) const NO_EDGES: i32 = -4;
@@ -51,12 +52,12 @@ mod failure {
     pub(super) const CHIP_SELECT_FAULT: i32 = -18;
 }
 
-/// A part of a transaction.
+/// One operation of an I2C or SPI transaction.
 #[repr(C)]
 struct Step {
     what: u32,
     at: *mut u8,
-    /// Bytes, or the nanoseconds of a delay.
+    /// Length in bytes, or the duration in nanoseconds for a delay.
     length: u32,
 }
 
@@ -73,7 +74,7 @@ struct Measured {
     scaled: f64,
 }
 
-/// What is not negative is an answer.
+/// Converts a host function's return value to a `Result`. Negative values are error codes.
 fn answer<E>(answer: i32, error: impl FnOnce(i32) -> E) -> Result<u32, E> {
     u32::try_from(answer).map_err(|_| error(answer))
 }
@@ -122,7 +123,7 @@ fn serial_error(code: i32) -> SerialError {
 pub(crate) fn names() -> Vec<String> {
     let mut text = Vec::new();
     loop {
-        // SAFETY: the node writes so many bytes there at most.
+        // SAFETY: the host writes at most `text.len()` bytes to the buffer.
         let length = unsafe { node::names(text.as_mut_ptr(), text.len()) };
         match usize::try_from(length) {
             Ok(length) if length > text.len() => text.resize(length, 0),
@@ -135,13 +136,13 @@ pub(crate) fn names() -> Vec<String> {
     }
 }
 
-/// An open device of any kind.
+/// Handle to an open peripheral of any kind.
 #[derive(Debug)]
 struct Handle(i32);
 
 impl Handle {
     fn open(kind: i32, name: &str) -> Result<Self, Refusal> {
-        // SAFETY: the node reads the name and nothing else.
+        // SAFETY: the host only reads `name`.
         let handle = unsafe { node::open(kind, name.as_ptr(), name.len()) };
         match handle {
             failure::WRONG_DIRECTION => Err(Refusal::WrongDirection),
@@ -195,7 +196,7 @@ impl Input {
     }
 }
 
-/// Bytes of a step; what doesn't fit is more than any node takes.
+/// Returns the length of a buffer, saturated to `u32::MAX`, which exceeds the limit of every node.
 fn length(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX)
 }
@@ -216,7 +217,7 @@ impl Bus {
                 I2cOperation::Write(data) => Step { what: WRITE, length: length(data), at: data.as_ptr().cast_mut() },
             })
             .collect();
-        // SAFETY: the node writes to what is read and to nothing else, within the call.
+        // SAFETY: the host writes only to the buffers of read operations, and only during the call.
         let done = unsafe { node::i2c_transaction(self.0.0, address.into(), steps.as_ptr(), steps.len()) };
         answer(done, i2c_error).map(drop)
     }
@@ -231,7 +232,8 @@ impl Selected {
     }
 
     pub(crate) fn transaction(&self, operations: &mut [SpiOperation<'_, u8>]) -> Result<(), SpiError> {
-        // What is written and read in different places goes through one that is as long as both.
+        // The host transfers in place, so separate read and write buffers go through a temporary one as long as the
+        // longer of the two.
         let mut both: Vec<Vec<u8>> = operations
             .iter()
             .map(|operation| match operation {
@@ -256,7 +258,7 @@ impl Selected {
                 SpiOperation::DelayNs(ns) => Step { what: DELAY, length: *ns, at: core::ptr::null_mut() },
             })
             .collect();
-        // SAFETY: the node writes to what is read and transferred and to nothing else, within the call.
+        // SAFETY: the host writes only to the buffers of read and transfer operations, and only during the call.
         let done = unsafe { node::spi_transaction(self.0.0, steps.as_ptr(), steps.len()) };
         answer(done, spi_error)?;
         for (operation, both) in operations.iter_mut().zip(&both) {
@@ -296,7 +298,7 @@ impl Converter {
 
     pub(crate) fn read(&self) -> Result<Sample, AdcError> {
         let mut measured = Measured::default();
-        // SAFETY: the node writes as much as that.
+        // SAFETY: the host writes one value of this type.
         let done = unsafe { node::adc_read(self.0.0, &raw mut measured) };
         answer(done, |_| AdcError)?;
         Ok(Sample { raw: measured.raw, scaled: measured.scaled })
@@ -312,13 +314,13 @@ impl Port {
     }
 
     pub(crate) fn read(&self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, SerialError> {
-        // SAFETY: the node writes so many bytes there at most.
+        // SAFETY: the host writes at most `buffer.len()` bytes to the buffer.
         let read = unsafe { node::serial_read(self.0.0, buffer.as_mut_ptr(), buffer.len(), milliseconds(timeout)) };
         Ok(answer(read, serial_error)? as usize)
     }
 
     pub(crate) fn write(&self, data: &[u8]) -> Result<(), SerialError> {
-        // SAFETY: the node reads so many bytes there.
+        // SAFETY: the host reads `data.len()` bytes from the buffer.
         let done = unsafe { node::serial_write(self.0.0, data.as_ptr(), data.len()) };
         answer(done, serial_error).map(drop)
     }

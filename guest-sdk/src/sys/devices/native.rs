@@ -1,4 +1,4 @@
-//! The host stands in for a node, so that a guest's own tests run natively: each thread claims its own devices, and moves them.
+//! Mock peripherals for running a guest's unit tests natively. Each thread claims and controls its own set of mocks.
 //!
 //! ```
 //! use embedded_hal::digital::OutputPin;
@@ -47,17 +47,17 @@ fn find<T>(domain: &'static str, name: &str, of: impl FnOnce(&Device) -> Result<
     CLAIMED.with_borrow(|claimed| claimed.get(&(domain, name.to_owned())).map(of).unwrap_or(Err(Refusal::NotClaimed)))
 }
 
-/// A pin, from the other side. Clones are the same pin.
+/// The test's handle to a mock pin. Clones refer to the same pin.
 #[derive(Clone, Debug, Default)]
 pub struct Line(Rc<(Cell<bool>, RefCell<VecDeque<Edge>>)>);
 
 impl Line {
-    /// Whether it is high.
+    /// Returns `true` if the pin is high.
     pub fn get(&self) -> bool {
         self.0.0.get()
     }
 
-    /// Makes it high or low.
+    /// Sets the pin's level, and queues an edge if the level changes.
     pub fn set(&self, is_high: bool) {
         if self.0.0.replace(is_high) != is_high {
             self.0.1.borrow_mut().push_back(if is_high { Edge::Rising } else { Edge::Falling });
@@ -65,27 +65,27 @@ impl Line {
     }
 }
 
-/// Claims a pin that is driven. It is low.
+/// Claims a mock output pin, initially low.
 pub fn output(name: &str) -> Line {
     let line = Line::default();
     claim("gpio", name, Device::Output(line.clone()));
     line
 }
 
-/// Claims a pin that is looked at. It is low.
+/// Claims a mock input pin, initially low.
 pub fn input(name: &str) -> Line {
     let line = Line::default();
     claim("gpio", name, Device::Input(line.clone()));
     line
 }
 
-/// Claims a bus; `slave` carries out what is done on it.
+/// Claims a mock I2C bus. `slave` is called with the address and operations of each transaction.
 pub fn i2c(name: &str, slave: impl FnMut(u8, &mut [I2cOperation<'_>]) -> Result<(), I2cError> + 'static) {
     claim("i2c", name, Device::I2c(Rc::new(RefCell::new(slave))));
 }
 
-/// Claims a bus with one chip that has registers of two bytes, the higher one first, as sensors do: who writes a byte chooses the register
-/// that he writes next, or reads.
+/// Claims a mock I2C bus with one chip at `address` that has 16-bit big-endian registers, like many sensors. The first
+/// byte of a write selects the register for the rest of that write and for later reads.
 pub fn i2c_registers(name: &str, address: u8) -> Registers {
     let registers = Registers::default();
     let (values, mut pointer) = (registers.clone(), 0);
@@ -114,60 +114,60 @@ pub fn i2c_registers(name: &str, address: u8) -> Registers {
     registers
 }
 
-/// Registers of a chip. Clones are of the same chip.
+/// The registers of a mock I2C chip. Clones refer to the same chip.
 #[derive(Clone, Debug, Default)]
 pub struct Registers(Rc<RefCell<BTreeMap<u8, u16>>>);
 
 impl Registers {
-    /// What is in one; 0 if nothing was put there.
+    /// Returns the value of a register, or 0 if it was never written.
     pub fn get(&self, register: u8) -> u16 {
         self.0.borrow().get(&register).copied().unwrap_or_default()
     }
 
-    /// Puts something into one.
+    /// Sets the value of a register.
     pub fn set(&self, register: u8, value: u16) {
         self.0.borrow_mut().insert(register, value);
     }
 }
 
-/// Claims a device on a bus of SPI; `chip` carries out what is done with it.
+/// Claims a mock SPI device. `chip` is called with the operations of each transaction.
 pub fn spi(name: &str, chip: impl FnMut(&mut [SpiOperation<'_, u8>]) -> Result<(), SpiError> + 'static) {
     claim("spi", name, Device::Spi(Rc::new(RefCell::new(chip))));
 }
 
-/// An output that is on for a part of the time, from the other side.
+/// The test's handle to a mock PWM output.
 #[derive(Clone, Debug, Default)]
 pub struct Duty(Rc<Cell<u16>>);
 
 impl Duty {
-    /// What most is always on.
+    /// Maximum duty cycle, at which the output is always on.
     pub const MOST: u16 = u16::MAX;
 
-    /// Parts of [`MOST`](Self::MOST).
+    /// Returns the duty cycle, from 0 to [`MOST`](Self::MOST).
     pub fn get(&self) -> u16 {
         self.0.get()
     }
 }
 
-/// Claims an output that is on for a part of the time.
+/// Claims a mock PWM output.
 pub fn pwm(name: &str) -> Duty {
     let duty = Duty::default();
     claim("pwm", name, Device::Pwm(duty.clone()));
     duty
 }
 
-/// An input that measures, from the other side.
+/// The test's handle to a mock ADC channel.
 #[derive(Clone, Debug, Default)]
 pub struct Measure(Rc<Cell<Option<Sample>>>);
 
 impl Measure {
-    /// What is measured from now on; nothing if the converter fails.
+    /// Sets the sample that later reads return. `None` makes them fail.
     pub fn set(&self, sample: Option<Sample>) {
         self.0.set(sample);
     }
 }
 
-/// Claims an input that measures.
+/// Claims a mock ADC channel that initially returns `sample`.
 pub fn adc(name: &str, sample: Sample) -> Measure {
     let measure = Measure::default();
     measure.set(Some(sample));
@@ -175,15 +175,15 @@ pub fn adc(name: &str, sample: Sample) -> Measure {
     measure
 }
 
-/// A serial port, from the other side.
+/// The test's handle to a mock serial port.
 #[derive(Clone, Debug, Default)]
 pub struct Wire(Rc<Ends>);
 
 #[derive(Debug, Default)]
 struct Ends {
-    /// What the guest has not read yet.
+    /// Bytes that the guest has not read yet.
     to_guest: RefCell<VecDeque<u8>>,
-    /// What it has written.
+    /// Bytes that the guest has written.
     from_guest: RefCell<Vec<u8>>,
     is_closed: Cell<bool>,
 }
@@ -194,25 +194,26 @@ impl Wire {
         self.0.to_guest.borrow_mut().extend(bytes);
     }
 
-    /// Takes what the guest has sent.
+    /// Removes and returns the bytes that the guest has sent.
     pub fn take(&self) -> Vec<u8> {
         std::mem::take(&mut self.0.from_guest.borrow_mut())
     }
 
-    /// Pulls the plug.
+    /// Closes the port, as if it had been unplugged.
     pub fn close(&self) {
         self.0.is_closed.set(true);
     }
 }
 
-/// Claims a serial port.
+/// Claims a mock serial port.
 pub fn serial(name: &str) -> Wire {
     let wire = Wire::default();
     claim("serial", name, Device::Serial(wire.clone()));
     wire
 }
 
-/// Waits for something of this thread, which nobody else can bring about.
+/// Returns the result of `take`, or sleeps until the timeout if there is none. Mocks are thread-local, so nothing can
+/// arrive during the sleep.
 fn wait<T>(timeout: Option<Duration>, mut take: impl FnMut() -> Option<T>) -> Option<T> {
     let over = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     take().or_else(|| match over {
@@ -220,7 +221,7 @@ fn wait<T>(timeout: Option<Duration>, mut take: impl FnMut() -> Option<T>) -> Op
             thread::sleep(over.saturating_duration_since(Instant::now()));
             None
         }
-        None => panic!("this thread waits for something that only it could bring about"),
+        None => panic!("deadlock: waiting on a thread-local mock peripheral without a timeout"),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Inputs that measure (`husk:devices/adc`).
+//! ADC channels (`husk:devices/adc`).
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::hardware::{Driver, Sample};
 use crate::guest::Guest;
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Channel(Opened);
 
 impl Channel {
@@ -22,7 +22,7 @@ impl Channel {
 
     pub(super) async fn read(&self) -> Result<Sample, ErrorCode> {
         let read = self.0.with(|hardware| match &mut hardware.0 {
-            Driver::Adc(channel) => channel.read().inspect_err(|error| tracing::debug!(error, "a device")).ok(),
+            Driver::Adc(channel) => channel.read().inspect_err(|error| tracing::debug!(error, "ADC read failed")).ok(),
             _ => None,
         });
         read.await.flatten().ok_or(ErrorCode::Other)

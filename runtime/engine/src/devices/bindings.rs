@@ -1,4 +1,4 @@
-//! What components import, from guest-sdk/wit/deps/devices.
+//! Host bindings for components, generated from guest-sdk/wit/deps/devices.
 
 mod generated {
     #![allow(missing_docs, unreachable_pub, reason = "generated")]

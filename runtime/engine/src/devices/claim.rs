@@ -1,4 +1,4 @@
-//! What a container claims: it alone has it, from before its first instruction until it has ended.
+//! Exclusive claims on peripherals, held from before a container's first instruction until it exits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,22 +11,23 @@ use tokio::time::timeout;
 use super::device::{Device, Kind, State};
 use super::hardware::Hardware;
 
-/// How long a call of one who had a device before is waited for, by whoever ends and by whoever is next.
+/// Timeout for a previous holder's hardware call to return, both when releasing a peripheral and when claiming it.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How long a device may take to be opened. A container can't be killed before it is made, so this is what ends one whose device hangs.
+/// Timeout for opening a peripheral. A container cannot be killed while it is being created, so this prevents a hung
+/// peripheral from blocking it forever.
 const OPENING: Duration = Duration::from_secs(5);
 
-/// A device can't be had.
+/// Error returned when a peripheral cannot be claimed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("device {device}: {why}")]
 pub struct ClaimError {
-    /// Its name.
+    /// Resource name of the peripheral.
     pub device: String,
-    /// Why, and what to do.
+    /// The cause and the remedy.
     pub why: String,
 }
 
-/// The devices of a container. Dropping it lets go of them, too, without waiting for that.
+/// The peripherals that a container has claimed. Dropping this releases them in the background.
 #[derive(Debug)]
 pub(crate) struct Claims {
     id: u64,
@@ -41,10 +42,10 @@ impl Claims {
         Self { id: 0, devices: Vec::new(), threads: Handle::current(), is_released: AtomicBool::new(true) }
     }
 
-    /// Takes and opens devices.
+    /// Claims and opens peripherals.
     ///
     /// # Errors
-    /// One of them can't be had; then none is.
+    /// Fails if any of them is unavailable, in which case none is claimed.
     pub(crate) async fn take(devices: Vec<Device>, threads: Handle) -> Result<Self, ClaimError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let id = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -52,10 +53,10 @@ impl Claims {
         for device in devices {
             let failed = |why: String| ClaimError { device: device.name().to_owned(), why };
             let Some(mut state) = lock(&device).await else {
-                return Err(failed("a call of the container that had it before has not come back yet".into()));
+                return Err(failed("a hardware call by the previous container has not returned yet".into()));
             };
             if state.holder.is_some() {
-                return Err(failed("another container has it".into()));
+                return Err(failed("in use by another container".into()));
             }
             let opening = device.clone();
             let opened = taken.threads.spawn_blocking(move || {
@@ -65,26 +66,26 @@ impl Claims {
                 }
                 opened
             });
-            // Already now: one that is given up is let go of when it has been opened after all.
+            // Record it before waiting, so that it is released if the open completes after the timeout.
             taken.devices.push(device.clone());
-            let opened = timeout(OPENING, opened).await.map_err(|_| failed("it doesn't answer".into()))?;
+            let opened = timeout(OPENING, opened).await.map_err(|_| failed("open timed out".into()))?;
             opened.unwrap_or_else(|error| Err(error.to_string())).map_err(failed)?;
         }
         Ok(taken)
     }
 
-    /// Full names of what is claimed.
+    /// Returns the full resource names of the claimed peripherals.
     pub(crate) fn names(&self) -> Vec<String> {
         self.devices.iter().map(|device| device.name().to_owned()).collect()
     }
 
-    /// What is claimed by that label.
+    /// Returns the claimed peripheral with the given kind and label.
     pub(super) fn find(&self, kind: Kind, label: &str) -> Option<Device> {
         self.devices.iter().find(|device| device.kind() == kind && device.label() == label).cloned()
     }
 
-    /// Does something with a device, where it may take its time. None if the container doesn't have it any more, or what drives it has
-    /// failed for good.
+    /// Runs `work` on a peripheral in a blocking thread. Returns `None` if the container has lost its claim or the
+    /// driver has failed permanently.
     pub(super) async fn with<T: Send + 'static>(
         &self,
         device: &Device,
@@ -94,12 +95,13 @@ impl Claims {
         if state.holder != Some(self.id) {
             return None;
         }
-        // Who gives this up leaves it behind, and with it the lock.
+        // If this future is dropped, the blocking task continues and keeps the lock.
         let working = self.threads.spawn_blocking(move || state.hardware.as_mut().map(work));
-        working.await.inspect_err(|error| tracing::error!(%error, "a device")).ok()?
+        working.await.inspect_err(|error| tracing::error!(%error, "hardware call panicked or was cancelled")).ok()?
     }
 
-    /// Lets go of them: they are in their safe state then, but for those of which a call hasn't come back, which follow as soon as it has.
+    /// Releases the peripherals and puts them in their safe state. One with a call still in progress is made safe when
+    /// that call returns.
     pub(crate) async fn release(&self) {
         if self.is_released.swap(true, Ordering::Relaxed) {
             return;
@@ -108,7 +110,7 @@ impl Claims {
         for (device, releasing) in self.devices.iter().zip(releasing) {
             if timeout(PATIENCE, releasing).await.is_err() {
                 let device = device.name();
-                tracing::warn!(device, "a call has not come back; the device is made safe when it does");
+                tracing::warn!(device, "hardware call still in progress; the safe state is set when it returns");
             }
         }
     }
@@ -147,7 +149,7 @@ async fn lock(device: &Device) -> Option<OwnedMutexGuard<State>> {
     timeout(PATIENCE, device.state().clone().lock_owned()).await.ok()
 }
 
-/// An open device of an instance.
+/// An instance's handle to an open peripheral.
 #[derive(Clone, Debug)]
 pub(super) struct Opened {
     pub(super) claims: Arc<Claims>,
@@ -155,13 +157,13 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// What is claimed by that label.
+    /// Looks up the claimed peripheral with the given kind and label.
     pub(super) fn of(claims: &Arc<Claims>, kind: Kind, label: &str) -> Option<Self> {
         let device = claims.find(kind, label)?;
         Some(Self { claims: claims.clone(), device })
     }
 
-    /// As [`Claims::with`].
+    /// Runs `work` on the peripheral; see [`Claims::with`].
     pub(super) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Hardware) -> T + Send + 'static,

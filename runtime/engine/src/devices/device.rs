@@ -1,4 +1,4 @@
-//! A device of the node, whoever has it.
+//! A peripheral of the node, independent of which container claims it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,28 +7,28 @@ use tokio::sync::Mutex;
 
 use super::hardware::Hardware;
 
-/// What a device is. It is the first part of its name.
+/// Kind of a peripheral, which determines the prefix of its resource name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// A digital pin.
     Gpio,
-    /// A bus of I2C.
+    /// An I2C bus.
     I2c,
-    /// A device on a bus of SPI.
+    /// A device on an SPI bus.
     Spi,
-    /// An output that is on for a part of the time.
+    /// A PWM output.
     Pwm,
-    /// An input that measures.
+    /// An ADC channel.
     Adc,
     /// A serial port.
     Serial,
 }
 
 impl Kind {
-    /// All there are.
+    /// All kinds.
     pub const ALL: [Self; 6] = [Self::Gpio, Self::I2c, Self::Spi, Self::Pwm, Self::Adc, Self::Serial];
 
-    /// What names of its devices begin with, as in `gpio.husk.dev`.
+    /// Returns the resource name prefix for this kind, such as `gpio.husk.dev`.
     pub fn domain(self) -> &'static str {
         match self {
             Self::Gpio => "gpio.husk.dev",
@@ -40,20 +40,20 @@ impl Kind {
         }
     }
 
-    /// The kind of a resource of this name, if it is a device.
+    /// Returns the kind for a resource name, or `None` if the resource is not a peripheral.
     pub fn of_resource(name: &str) -> Option<Self> {
         let (domain, _) = name.split_once('/')?;
         Self::ALL.into_iter().find(|kind| kind.domain() == domain)
     }
 }
 
-/// Opens hardware, or says why not.
+/// Function that opens the hardware.
 type Open = dyn Fn() -> Result<Hardware, String> + Send + Sync;
 
-/// Says why hardware can't be used, if so.
+/// Function that checks whether the hardware is usable without opening it.
 type Look = dyn Fn() -> Result<(), String> + Send + Sync;
 
-/// A device of the node. Clones are the same device.
+/// A peripheral of the node. Clones refer to the same peripheral.
 #[derive(Clone)]
 pub struct Device(Arc<Inner>);
 
@@ -61,15 +61,15 @@ struct Inner {
     kind: Kind,
     name: String,
     open: Box<Open>,
-    /// None if it is opened for that.
+    /// Health check. If `None`, the peripheral is checked by opening it.
     look: Option<Box<Look>>,
     state: Arc<Mutex<State>>,
 }
 
-/// Who has it, and what drives it. Who holds the lock uses it.
+/// A peripheral's driver and current holder. The lock on this state serialises hardware calls.
 pub(super) struct State {
     pub(super) hardware: Option<Hardware>,
-    /// The claim that it belongs to.
+    /// ID of the claim that holds the peripheral.
     pub(super) holder: Option<u64>,
 }
 
@@ -80,12 +80,13 @@ impl fmt::Debug for Device {
 }
 
 impl Device {
-    /// A device that guests find by its label, as in `relay-1`. `open` is called when it is needed, and may block.
+    /// Creates a peripheral that guests open by `label`, such as `relay-1`. `open` is called on demand and may block.
     pub fn new(kind: Kind, label: &str, open: impl Fn() -> Result<Hardware, String> + Send + Sync + 'static) -> Self {
         Self::of(kind, label, Box::new(open), None)
     }
 
-    /// The same for what has no safe state, and is disturbed by being opened: [`check`](Self::check) calls `look` instead.
+    /// Like `new`, for a peripheral that has no safe state and is disturbed by being opened. [`check`](Self::check)
+    /// calls the given check function instead of opening it.
     pub fn with_look(
         kind: Kind,
         label: &str,
@@ -101,27 +102,28 @@ impl Device {
         Self(Arc::new(Inner { kind, name, open, look, state }))
     }
 
-    /// What it is.
+    /// Returns the kind of peripheral.
     pub fn kind(&self) -> Kind {
         self.0.kind
     }
 
-    /// The name of the resource, as in `gpio.husk.dev/relay-1`.
+    /// Returns the resource name, such as `gpio.husk.dev/relay-1`.
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// What guests call it, as in `relay-1`.
+    /// Returns the label by which guests open it, such as `relay-1`.
     pub fn label(&self) -> &str {
         self.0.name.split_once('/').map_or("", |(_, label)| label)
     }
 
-    /// Whether it can be used: opens it, and brings it into its safe state, unless somebody has it. Waits for it.
+    /// Checks that the peripheral is usable by opening it and putting it in its safe state. Does nothing while it is
+    /// claimed. May block.
     ///
     /// # Errors
-    /// Why it can't be used.
+    /// Returns the reason why it is unusable.
     pub fn check(&self) -> Result<(), String> {
-        // Who has it is told by its errors; a call of one who had it may still be under way.
+        // A holder learns of failures from its own calls. A previous holder's call may also still be in progress.
         let Ok(mut state) = self.0.state.try_lock() else { return Ok(()) };
         if state.holder.is_some() {
             return Ok(());
@@ -136,14 +138,14 @@ impl Device {
         checked
     }
 
-    /// What drives it.
+    /// Returns the hardware, opening it if needed.
     pub(super) fn opened<'a>(&self, state: &'a mut State) -> Result<&'a mut Hardware, String> {
         let hardware = match state.hardware.take() {
             Some(hardware) => hardware,
             None => (self.0.open)()?,
         };
         if hardware.kind() != self.0.kind {
-            return Err(format!("it is opened as {:?}", hardware.kind()));
+            return Err(format!("opened as the wrong kind: {:?}", hardware.kind()));
         }
         Ok(state.hardware.insert(hardware))
     }

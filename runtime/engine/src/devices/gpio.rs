@@ -1,4 +1,4 @@
-//! Pins (`husk:devices/gpio`).
+//! GPIO pins (`husk:devices/gpio`).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::device::Kind;
 use super::hardware::Driver;
 use crate::guest::Guest;
 
-/// Sees how a line changes.
+/// A source of edge events for a GPIO line.
 #[async_trait::async_trait]
 pub trait Edges: Send {
-    /// Waits for the next change of the line. Nothing is lost when this is given up.
+    /// Waits for the next edge. Implementations must be cancel safe.
     ///
     /// # Errors
-    /// The hardware fails.
+    /// Fails on a hardware error.
     async fn next(&mut self) -> Result<Change, EdgeError>;
 }
 
-/// How a line has changed, whatever is active on it.
+/// A change in a line's electrical level, regardless of whether the line is active-low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// From low to high.
@@ -34,25 +34,25 @@ pub enum Change {
     ToLow,
 }
 
-/// Changes can't be seen any more; the message is for people.
+/// Error returned when edge detection fails. Contains a human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct EdgeError(pub String);
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct OutPin(Opened);
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct InPin(Opened);
 
-/// Changes of a pin, as one who watches it takes them.
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+/// A guest's subscription to the edges of a pin.
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Watch {
     edges: tokio::sync::OwnedMutexGuard<Box<dyn Edges>>,
     active_low: bool,
-    /// Seen, and not taken yet.
+    /// An event that has been received but not yet returned to the guest.
     seen: Option<Result<Edge, ErrorCode>>,
 }
 
@@ -62,7 +62,7 @@ impl From<bool> for PinState {
     }
 }
 
-/// Which of the two a pin is, if the container claims it.
+/// Looks up a claimed pin, and returns it with whether it is an output.
 async fn direction(claims: &Arc<Claims>, name: &str) -> Result<(Opened, bool), OpenError> {
     let opened = Opened::of(claims, Kind::Gpio, name).ok_or(OpenError::NotClaimed)?;
     let is_output = opened.with(|hardware| matches!(hardware.0, Driver::Output(_))).await;
@@ -114,7 +114,7 @@ impl InPin {
         let (edges, active_low) = found.await.flatten().ok_or(ErrorCode::Other)?;
         let edges = edges.ok_or(ErrorCode::NoEdges)?;
         let mut edges = edges.try_lock_owned().map_err(|_| ErrorCode::AlreadyWatched)?;
-        // Those of before are nobody's.
+        // Discard edges from before the subscription.
         while let Some(before) = at_once(&mut **edges) {
             before.map_err(|_| ErrorCode::Other)?;
         }
@@ -122,7 +122,7 @@ impl InPin {
     }
 }
 
-/// The next change if it has happened.
+/// Returns the next edge if one is pending, without blocking.
 fn at_once(edges: &mut dyn Edges) -> Option<Result<Change, EdgeError>> {
     match pin!(edges.next()).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(change) => Some(change),
@@ -136,13 +136,13 @@ impl Watch {
             Ok(change) if (change == Change::ToHigh) != self.active_low => Ok(Edge::Rising),
             Ok(_) => Ok(Edge::Falling),
             Err(error) => {
-                tracing::debug!(%error, "a pin");
+                tracing::debug!(%error, "edge detection failed");
                 Err(ErrorCode::Other)
             }
         }
     }
 
-    /// The next change if it has happened.
+    /// Returns the next edge if one is pending.
     pub(super) fn take(&mut self) -> Result<Option<Edge>, ErrorCode> {
         let seen = self.seen.take().or_else(|| at_once(&mut **self.edges).map(|change| self.told(change)));
         seen.transpose()

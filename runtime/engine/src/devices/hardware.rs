@@ -1,4 +1,4 @@
-//! What drives a device: anything behind the traits of embedded-hal, with its own type forgotten.
+//! Type-erased peripheral drivers, for any implementation of the embedded-hal traits.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,25 +15,25 @@ use super::device::Kind;
 use super::gpio::Edges;
 use super::serial::Port;
 
-/// Measures. embedded-hal 1.0 has no trait for it.
+/// An ADC channel. embedded-hal 1.0 has no trait for this.
 pub trait Adc: Send {
-    /// Measures now.
+    /// Takes one sample.
     ///
     /// # Errors
-    /// Why it can't, for people.
+    /// Returns a human-readable message on failure.
     fn read(&mut self) -> Result<Sample, String>;
 }
 
-/// One value.
+/// A reading from an ADC channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Sample {
-    /// As the converter says it.
+    /// Raw value reported by the ADC.
     pub raw: i32,
-    /// What that means, in the unit of the channel.
+    /// Value scaled to the channel's unit.
     pub scaled: f64,
 }
 
-/// What drives a device.
+/// The driver of a peripheral.
 pub struct Hardware(pub(super) Driver);
 
 pub(super) enum Driver {
@@ -52,12 +52,12 @@ impl fmt::Debug for Hardware {
     }
 }
 
-/// How an output is wired.
+/// Wiring of an output pin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// Active is a low line.
+    /// Whether the low level is the active one.
     pub active_low: bool,
-    /// What it is while nobody has it.
+    /// Whether the pin is active while it is unclaimed.
     pub safe: bool,
 }
 
@@ -70,13 +70,13 @@ pub(super) struct OutputLine {
 pub(super) struct InputLine {
     pin: Box<dyn InputPin<Error = digital::ErrorKind> + Send>,
     pub(super) active_low: bool,
-    /// None if it has none.
+    /// Edge source, or `None` if the pin does not support edge detection.
     pub(super) edges: Option<Arc<Mutex<Box<dyn Edges>>>>,
 }
 
 pub(super) struct I2cBus {
     pub(super) bus: Box<dyn I2c<Error = i2c::ErrorKind> + Send>,
-    /// Those that can be talked to; all if none.
+    /// Allowed addresses, or `None` to allow all.
     pub(super) addresses: Option<Vec<u8>>,
 }
 
@@ -86,43 +86,43 @@ pub(super) struct PwmChannel {
 }
 
 impl Hardware {
-    /// A pin that is driven. It is as it is wired from the first call on.
+    /// Wraps an output pin. The wiring takes effect with the first call.
     pub fn output(pin: impl OutputPin + Send + 'static, wiring: Output) -> Self {
         Self(Driver::Output(OutputLine { pin: Box::new(Erased(pin)), wiring, is_active: wiring.safe }))
     }
 
-    /// A pin that is looked at. Active is a low line if `active_low`.
+    /// Wraps an input pin. If `active_low` is set, the low level is the active one.
     pub fn input(pin: impl InputPin + Send + 'static, active_low: bool, edges: Option<Box<dyn Edges>>) -> Self {
         let edges = edges.map(|edges| Arc::new(Mutex::new(edges)));
         Self(Driver::Input(InputLine { pin: Box::new(Erased(pin)), active_low, edges }))
     }
 
-    /// A bus, of which these addresses can be talked to; all if none are given.
+    /// Wraps an I2C bus. Access is restricted to `addresses` if they are given.
     pub fn i2c(bus: impl I2c + Send + 'static, addresses: Option<Vec<u8>>) -> Self {
         Self(Driver::I2c(I2cBus { bus: Box::new(Erased(bus)), addresses }))
     }
 
-    /// A device with a chip select of its own.
+    /// Wraps an SPI device with its own chip select.
     pub fn spi(device: impl SpiDevice + Send + 'static) -> Self {
         Self(Driver::Spi(Box::new(Erased(device))))
     }
 
-    /// An output that is on for a part of the time: for this one while nobody has it.
+    /// Wraps a PWM output. `safe` is the duty cycle while it is unclaimed.
     pub fn pwm(channel: impl SetDutyCycle + Send + 'static, safe: u16) -> Self {
         Self(Driver::Pwm(PwmChannel { channel: Box::new(Erased(channel)), safe }))
     }
 
-    /// An input that measures.
+    /// Wraps an ADC channel.
     pub fn adc(channel: impl Adc + 'static) -> Self {
         Self(Driver::Adc(Box::new(channel)))
     }
 
-    /// A serial port.
+    /// Wraps a serial port.
     pub fn serial(port: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         Self(Driver::Serial(Arc::new(Port::new(port))))
     }
 
-    /// What it is.
+    /// Returns the kind of peripheral.
     pub fn kind(&self) -> Kind {
         match &self.0 {
             Driver::Output(_) | Driver::Input(_) => Kind::Gpio,
@@ -134,11 +134,15 @@ impl Hardware {
         }
     }
 
-    /// Brings it into the state that it has while nobody has it.
+    /// Puts the peripheral in its safe state, which it has while unclaimed.
     pub(super) fn make_safe(&mut self) -> Result<(), String> {
         match &mut self.0 {
-            Driver::Output(line) => line.set(line.wiring.safe).map_err(|error| format!("it can't be driven: {error}")),
-            Driver::Pwm(channel) => channel.set(channel.safe).map_err(|error| format!("it can't be driven: {error}")),
+            Driver::Output(line) => {
+                line.set(line.wiring.safe).map_err(|error| format!("cannot set safe state: {error}"))
+            }
+            Driver::Pwm(channel) => {
+                channel.set(channel.safe).map_err(|error| format!("cannot set safe state: {error}"))
+            }
             Driver::Serial(port) => {
                 port.close();
                 Ok(())
@@ -147,7 +151,8 @@ impl Hardware {
         }
     }
 
-    /// Lines are kept, also those that nobody has: a line that is let go of is anybody's, and an output what its chip makes of it.
+    /// Returns whether the driver stays open while unclaimed. Lines do, because any process could take a released line,
+    /// and the level of a released output depends on the chip.
     pub(super) fn stays_open(&self) -> bool {
         matches!(self.0, Driver::Output(_) | Driver::Input(_) | Driver::Pwm(_))
     }
@@ -181,12 +186,12 @@ impl PwmChannel {
     }
 }
 
-/// Hardware whose errors are told by their kinds; what else they say is logged.
+/// Adapter that reduces a driver's errors to their embedded-hal kinds, and logs the details.
 struct Erased<T>(T);
 
 fn said<E: fmt::Debug, K>(kind: impl FnOnce(&E) -> K) -> impl FnOnce(E) -> K {
     move |error| {
-        tracing::debug!(?error, "a device");
+        tracing::debug!(?error, "hardware call failed");
         kind(&error)
     }
 }

@@ -1,4 +1,4 @@
-//! Buses of I2C (`husk:devices/i2c`).
+//! I2C buses (`husk:devices/i2c`).
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use super::device::Kind;
 use super::hardware::{Driver, I2cBus};
 use crate::guest::Guest;
 
-/// What Linux takes at once.
+/// Limits that Linux places on one transaction.
 const MOST_OPERATIONS: usize = 42;
 const MOST_BYTES: usize = 8192;
-/// The last address of seven bits.
+/// Highest 7-bit address.
 const LAST_ADDRESS: u16 = 0x7f;
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Bus(Opened);
 
 impl From<ErrorKind> for ErrorCode {
@@ -36,15 +36,16 @@ impl From<ErrorKind> for ErrorCode {
     }
 }
 
-/// What goes over the bus between two starts.
+/// Data transferred between two start conditions.
 #[derive(Debug, PartialEq)]
 enum Message {
     Read(Vec<u8>),
     Write(Vec<u8>),
 }
 
-/// Operations as messages: those of one direction that follow each other are one, as embedded-hal has it, for there is no start between
-/// them and many adapters can't do without one.
+/// Converts operations to messages, and also returns the length of each read. Adjacent operations in the same direction
+/// are merged, because embedded-hal specifies no start condition between them and many adapters cannot omit one between
+/// messages.
 fn messages(operations: Vec<Operation>) -> Result<(Vec<Message>, Vec<usize>), ErrorCode> {
     if operations.len() > MOST_OPERATIONS {
         return Err(ErrorCode::TooLong);
@@ -84,7 +85,7 @@ fn messages(operations: Vec<Operation>) -> Result<(Vec<Message>, Vec<usize>), Er
     Ok((messages, reads))
 }
 
-/// Carries a transaction out; waits for it.
+/// Performs a transaction, blocking until it completes.
 fn transfer(bus: &mut I2cBus, address: u16, operations: Vec<Operation>) -> Result<Vec<Vec<u8>>, ErrorCode> {
     let address = u8::try_from(address).ok().filter(|address| u16::from(*address) <= LAST_ADDRESS);
     let may = |address: &u8| bus.addresses.as_ref().is_none_or(|addresses| addresses.contains(address));
@@ -122,7 +123,7 @@ impl Bus {
         done.await.unwrap_or(Err(ErrorCode::Other))
     }
 
-    /// The same with one read in it.
+    /// Performs a transaction that contains one read, and returns its data.
     pub(super) async fn reading(&self, address: u16, operations: Vec<Operation>) -> Result<Vec<u8>, ErrorCode> {
         Ok(self.transaction(address, operations).await?.pop().unwrap_or_default())
     }
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_the_same_way_is_one_message() {
+    fn adjacent_operations_in_same_direction_are_merged() {
         let wanted = [Message::Write(vec![1, 2, 3]), Message::Read(vec![0; 5]), Message::Write(vec![4])];
         let (made, reads) =
             messages(vec![write(&[1, 2]), write(&[3]), read(2), read(0), read(3), write(&[4])]).expect("few");
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_bounds() {
+    fn transaction_size_is_limited() {
         for (operations, is_taken) in [
             (vec![read(1); 42], true),
             (vec![read(1); 43], false),
@@ -216,7 +217,7 @@ mod tests {
             (vec![], true),
         ] {
             let taken = messages(operations.clone());
-            assert_eq!(taken.is_ok(), is_taken, "{} of them", operations.len());
+            assert_eq!(taken.is_ok(), is_taken, "{} operations", operations.len());
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Devices of the node that containers claim: pins, buses, converters (RES-14).
+//! Peripherals that containers claim: GPIO pins, I2C and SPI buses, PWM outputs, ADC channels and serial ports
+//! (RES-14).
 //!
-//! A [`Device`] is a name and a way to open its [`Hardware`], which is anything behind the traits of embedded-hal 1.0. A container has those
-//! of [`ContainerConfig::devices`](crate::ContainerConfig::devices) for as long as it lives, nobody else has them meanwhile, and when it has
-//! ended, however it did, they are in their safe state.
+//! A [`Device`] is a name and a function that opens its [`Hardware`], which can be any implementation of the
+//! embedded-hal 1.0 traits. A container has exclusive use of those in
+//! [`ContainerConfig::devices`](crate::ContainerConfig::devices) for its lifetime. When it exits, for any reason, they
+//! return to their safe state.
 //!
-//! Calls of hardware block, and nothing can stop one. Each is made on a thread that may wait, one at a time for each device, so that a bus
-//! that hangs holds up its own container and nobody else; a container that is killed leaves its call behind.
+//! Hardware calls block and cannot be cancelled. They run on blocking threads, one at a time per peripheral, so a hung
+//! bus stalls only its own container. If the container is killed, its call continues in the background.
 
 mod adc;
 mod bindings;
@@ -30,7 +32,7 @@ pub use self::hardware::{Adc, Hardware, Output, Sample};
 pub(crate) use self::modules::add_to_modules;
 use crate::guest::Guest;
 
-/// Adds the interfaces to what components can import.
+/// Adds the peripheral interfaces to the component linker.
 pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     bindings::claims::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)?;
     bindings::gpio::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)?;
@@ -48,7 +50,7 @@ impl bindings::claims::Host for Guest {
 }
 
 impl Guest {
-    /// Keeps what was opened, for the guest's handle of it.
+    /// Stores a successfully opened resource in the table and returns its handle.
     fn keep<T: Send + 'static, E>(&mut self, opened: Result<T, E>) -> wasmtime::Result<Result<Resource<T>, E>> {
         Ok(match opened {
             Ok(opened) => Ok(self.ctx().table.push(opened)?),
@@ -56,7 +58,7 @@ impl Guest {
         })
     }
 
-    /// What a handle is of.
+    /// Returns a clone of the resource for a handle.
     fn kept<T: Clone + 'static>(&mut self, handle: &Resource<T>) -> wasmtime::Result<T> {
         Ok(self.ctx().table.get(handle)?.clone())
     }

@@ -1,6 +1,7 @@
-//! Devices for core modules: plain functions of the module `husk:devices`, which guest-sdk/include/husk-devices.h declares for C.
+//! Peripherals for core modules: the functions of the import module `husk:devices`, which
+//! guest-sdk/include/husk-devices.h declares for C.
 //!
-//! Each answers with a number: what it says, or one of the errors below.
+//! Each function returns a non-negative result or one of the negative error codes below.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,13 +19,13 @@ use crate::guest::{Guest, memory_of};
 /// Module name of the imports.
 const MODULE: &str = "husk:devices";
 
-/// What a function answers that can't do what it is asked.
+/// Error codes returned to the guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
 enum Failure {
     NotClaimed = -1,
     WrongDirection = -2,
-    /// The handle is none, or one of another kind of device; or a number that means nothing.
+    /// The handle is invalid or refers to another kind of peripheral, or an argument is invalid.
     Invalid = -3,
     NoEdges = -4,
     AlreadyWatched = -5,
@@ -110,7 +111,7 @@ impl From<serial::ErrorCode> for Failure {
     }
 }
 
-/// A failure, or a rule that was broken, which ends the guest.
+/// An error code for the guest, or an ABI violation that traps.
 enum Wrong {
     Told(Failure),
     Trap(wasmtime::Error),
@@ -132,7 +133,7 @@ fn answer(answer: Answer) -> wasmtime::Result<i32> {
     }
 }
 
-/// A device as a module has it.
+/// A core module's handle to an open peripheral.
 enum Handle {
     Out(OutPin),
     In(InPin, Option<Watch>),
@@ -143,10 +144,11 @@ enum Handle {
     Serial(serial_port::OpenPort),
 }
 
-/// A guest that calls.
+/// Context of a host call.
 struct Call<'a>(Caller<'a, Guest>);
 
-/// A part of a transaction, as it lies in memory: what is done, where, how many bytes (nanoseconds of a delay).
+/// One operation of a transaction as laid out in guest memory: opcode, address, and length in bytes (nanoseconds for a
+/// delay).
 struct Step {
     what: u32,
     at: i32,
@@ -158,9 +160,9 @@ const WRITE: u32 = 1;
 const TRANSFER: u32 = 2;
 const DELAY: u32 = 3;
 
-/// So many may be given; less is what a bus takes.
+/// Maximum number of operations read from guest memory. The buses apply their own limits afterwards.
 const MOST_STEPS: i32 = 64;
-/// Bytes of a transaction; less is what a bus takes.
+/// Maximum number of bytes in a transaction. The buses apply lower limits afterwards.
 const MOST_BYTES: u64 = 1 << 20;
 
 impl Call<'_> {
@@ -172,7 +174,7 @@ impl Call<'_> {
         let memory = self.memory()?;
         let place = place(at, length);
         let bytes = memory.data_mut(&mut self.0).get_mut(place);
-        bytes.ok_or_else(|| Wrong::Trap(wasmtime::Error::msg("a pointer to beyond its memory was given")))
+        bytes.ok_or_else(|| Wrong::Trap(wasmtime::Error::msg("pointer is outside the guest's memory")))
     }
 
     fn copy(&mut self, at: i32, length: u32) -> Result<Vec<u8>, Wrong> {
@@ -185,11 +187,12 @@ impl Call<'_> {
         found.and_then(|handle| table.get_mut(&handle).ok()).ok_or(Failure::Invalid.into())
     }
 
-    /// Writes names of what is claimed to memory, a line for each, as far as there is room. How many bytes they are.
+    /// Writes the names of the claimed peripherals to guest memory, one per line, truncated to the buffer. Returns the
+    /// untruncated length.
     fn names(&mut self, at: i32, length: i32) -> Answer {
         let mut text: String = self.0.data().devices.names().iter().flat_map(|name| [name.as_str(), "\n"]).collect();
         let all = i32::try_from(text.len()).map_err(|_| Failure::TooLong)?;
-        // All of them are ASCII.
+        // Names are ASCII, so any index is a character boundary.
         text.truncate(usize::try_from(length).unwrap_or(0));
         let room = u32::try_from(text.len()).map_err(|_| Failure::TooLong)?;
         self.bytes(at, room)?.copy_from_slice(text.as_bytes());
@@ -197,7 +200,7 @@ impl Call<'_> {
     }
 
     async fn open(&mut self, kind: i32, name: i32, length: i32) -> Answer {
-        // Names are short; what is longer is nobody's.
+        // No peripheral has a longer name.
         let length = u32::try_from(length).ok().filter(|length| *length < 256).ok_or(Failure::NotClaimed)?;
         let name = String::from_utf8(self.copy(name, length)?).map_err(|_| Failure::NotClaimed)?;
         let claims = self.0.data().devices.clone();
@@ -244,7 +247,7 @@ impl Call<'_> {
         Ok(0)
     }
 
-    /// The next change, of those since the first call: 1 or 2; 0 if the time is over before it.
+    /// Waits for the next edge since the first call. Returns 1 for rising, 2 for falling, or 0 on timeout.
     async fn gpio_edge(&mut self, handle: i32, timeout: i64) -> Answer {
         let Handle::In(pin, watch) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let (pin, watch) = (pin.clone(), watch.take());
@@ -278,7 +281,7 @@ impl Call<'_> {
         if moved > MOST_BYTES { Err(Failure::TooLong.into()) } else { Ok(steps) }
     }
 
-    /// Writes to memory what was read, a list for each step that reads.
+    /// Copies the data of each read or transfer operation to guest memory.
     fn put(&mut self, steps: &[Step], read: Vec<Vec<u8>>) -> Answer {
         let reading = steps.iter().filter(|step| matches!(step.what, READ | TRANSFER));
         for (step, read) in reading.zip(read) {
@@ -297,7 +300,7 @@ impl Call<'_> {
         for step in &steps {
             operations.push(match step.what {
                 READ => {
-                    // What can't be written there in the end is not to be read first.
+                    // Validate the destination buffer before reading from the bus.
                     self.bytes(step.at, step.length)?;
                     i2c::Operation::Read(step.length.into())
                 }
@@ -344,7 +347,7 @@ impl Call<'_> {
         Ok(0)
     }
 
-    /// Writes four bytes of the raw value to memory, four that are nothing, and eight of the scaled one.
+    /// Writes a sample to guest memory: the raw value (4 bytes), padding (4 bytes) and the scaled value (8 bytes).
     async fn adc_read(&mut self, handle: i32, at: i32) -> Answer {
         let Handle::Adc(channel) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let channel = channel.clone();
@@ -355,7 +358,7 @@ impl Call<'_> {
         Ok(0)
     }
 
-    /// Bytes that have come in, how many; 0 if the time is over before one.
+    /// Reads from a serial port and returns the number of bytes read, or 0 on timeout.
     async fn serial_read(&mut self, handle: i32, at: i32, length: i32, timeout: i64) -> Answer {
         let Handle::Serial(port) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let port = port.clone();
@@ -383,12 +386,12 @@ impl Call<'_> {
 }
 
 fn place(at: i32, length: u32) -> Range<usize> {
-    // Wasm's addresses have no sign; where they don't fit nothing is.
+    // Wasm addresses are unsigned. One that does not fit in `usize` saturates and is out of bounds.
     let at = usize::try_from(at.cast_unsigned()).unwrap_or(usize::MAX);
     at..at.saturating_add(usize::try_from(length).unwrap_or(usize::MAX))
 }
 
-/// Waits for so many milliseconds at most, for ever if they are less than none.
+/// Awaits a future for at most `timeout` milliseconds, or indefinitely if it is negative.
 async fn within<T>(timeout: i64, waiting: impl Future<Output = T>) -> Option<T> {
     match u64::try_from(timeout) {
         Err(_) => Some(waiting.await),
@@ -396,7 +399,7 @@ async fn within<T>(timeout: i64, waiting: impl Future<Output = T>) -> Option<T> 
     }
 }
 
-/// Adds the plain functions to what core modules can import.
+/// Adds the peripheral functions to the core module linker.
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
     linker.func_wrap(MODULE, "names", |caller: Caller<'_, Guest>, at: i32, length: i32| {
         answer(Call(caller).names(at, length))

@@ -1,4 +1,4 @@
-//! Outputs that are on for a part of the time (`husk:devices/pwm`).
+//! PWM outputs (`husk:devices/pwm`).
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::hardware::{Driver, PwmChannel};
 use crate::guest::Guest;
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Channel(Opened);
 
 impl Channel {

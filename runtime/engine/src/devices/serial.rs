@@ -17,10 +17,10 @@ use super::device::Kind;
 use super::hardware::Driver;
 use crate::guest::Guest;
 
-/// Bytes that one call takes in or gives out.
+/// Maximum number of bytes returned by one read.
 const MOST_BYTES: usize = 64 << 10;
 
-/// An open port, for one container: whoever is next opens another one.
+/// A port opened for one container. The next container opens it again.
 pub(super) struct Port {
     reader: Mutex<BufReader<Box<dyn AsyncRead + Send + Unpin>>>,
     writer: Mutex<Box<dyn AsyncWrite + Send + Unpin>>,
@@ -37,12 +37,12 @@ impl Port {
         }
     }
 
-    /// From now on nothing goes in or out.
+    /// Closes the port, which fails all pending and later reads and writes.
     pub(super) fn close(&self) {
         self.is_closed.send_replace(true);
     }
 
-    /// Does this unless the port is closed meanwhile.
+    /// Runs `work`, or fails if the port is closed first.
     async fn while_open<T>(&self, work: impl Future<Output = Result<T, ErrorCode>>) -> Result<T, ErrorCode> {
         let mut is_closed = self.is_closed.subscribe();
         tokio::select! {
@@ -52,7 +52,7 @@ impl Port {
         }
     }
 
-    /// Waits for bytes.
+    /// Waits until data is available.
     async fn filled(&self) -> Result<(), ErrorCode> {
         let filling = async {
             match self.reader.lock().await.fill_buf().await {
@@ -89,17 +89,17 @@ impl Port {
 }
 
 fn said(error: &std::io::Error) -> ErrorCode {
-    tracing::debug!(%error, "a serial port");
+    tracing::debug!(%error, "serial port I/O failed");
     match error.kind() {
         std::io::ErrorKind::BrokenPipe | std::io::ErrorKind::UnexpectedEof => ErrorCode::Closed,
-        // A terminal whose other end is gone.
+        // A terminal returns EIO after its peer has hung up.
         _ if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => ErrorCode::Closed,
         _ => ErrorCode::Other,
     }
 }
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct OpenPort(Arc<Port>);
 
 impl OpenPort {
@@ -112,7 +112,7 @@ impl OpenPort {
         port.await.flatten().map(Self).ok_or(OpenError::NotClaimed)
     }
 
-    /// What has come in, without waiting.
+    /// Reads the available data without blocking.
     pub(super) async fn read(&self, most: u64) -> Result<Vec<u8>, ErrorCode> {
         match usize::try_from(most).unwrap_or(usize::MAX).min(MOST_BYTES) {
             0 => Ok(Vec::new()),
@@ -120,7 +120,7 @@ impl OpenPort {
         }
     }
 
-    /// Waits until something has come in.
+    /// Waits until data is available.
     pub(super) async fn filled(&self) -> Result<(), ErrorCode> {
         self.0.filled().await
     }
@@ -133,7 +133,7 @@ impl OpenPort {
 #[async_trait::async_trait]
 impl Pollable for OpenPort {
     async fn ready(&mut self) {
-        // An error is what the next read says.
+        // The next read reports any error.
         let _ = self.filled().await;
     }
 }

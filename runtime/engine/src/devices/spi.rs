@@ -1,4 +1,4 @@
-//! Devices on buses of SPI (`husk:devices/spi`).
+//! SPI devices (`husk:devices/spi`).
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use crate::guest::Guest;
 
 const MOST_OPERATIONS: usize = 64;
 const MOST_BYTES: usize = 64 << 10;
-/// Nothing can end a delay.
+/// Maximum total delay in a transaction. Delays cannot be interrupted.
 const MOST_DELAY_NS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
-#[expect(unreachable_pub, reason = "what is generated exports it")]
+#[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Selected(Opened);
 
 impl From<ErrorKind> for ErrorCode {
@@ -33,7 +33,7 @@ impl From<ErrorKind> for ErrorCode {
     }
 }
 
-/// An operation with room for what is read.
+/// An operation with its buffer allocated.
 enum Step {
     Read(Vec<u8>),
     Write(Vec<u8>),
@@ -65,7 +65,7 @@ fn steps(operations: Vec<Operation>) -> Result<Vec<Step>, ErrorCode> {
     Ok(operations.into_iter().map(step).collect())
 }
 
-/// Carries a transaction out; waits for it.
+/// Performs a transaction, blocking until it completes.
 fn transfer(
     device: &mut dyn SpiDevice<Error = ErrorKind>,
     operations: Vec<Operation>,
@@ -101,7 +101,7 @@ impl Selected {
         done.await.unwrap_or(Err(ErrorCode::Other))
     }
 
-    /// One operation.
+    /// Performs a transaction that consists of one operation.
     pub(super) async fn one(&self, operation: Operation) -> Result<Vec<u8>, ErrorCode> {
         Ok(self.transaction(vec![operation]).await?.pop().unwrap_or_default())
     }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_bounds() {
+    fn transaction_size_is_limited() {
         for (operations, is_taken) in [
             (vec![Operation::Read(1); 64], true),
             (vec![Operation::Read(1); 65], false),

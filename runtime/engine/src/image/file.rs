@@ -1,4 +1,5 @@
-//! Reading the files of an image: bounded, regular files only, and what is no Wasm is called by what it is.
+//! Reading an image's files. Only regular files are read, sizes are limited, and errors describe what a non-Wasm file
+//! contains.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,10 +11,10 @@ use rustix::fs::{Mode, OFlags};
 
 use super::{ImageError, unreadable};
 
-/// Bytes of a module. It is read into memory, and compiling takes a multiple of its size.
+/// Maximum size of a module, in bytes. It is read into memory, and compiling it needs several times its size.
 pub(super) const MAX_MODULE: u64 = 256 << 20;
 
-/// Reads a module; its text form is turned into the binary one.
+/// Reads a module, converting the text format to binary.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     let bytes = read_bounded(path, MAX_MODULE)?;
     if bytes.starts_with(MAGIC) {
@@ -29,7 +30,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     Err(ImageError::NotWasm { path: path.to_path_buf(), found: describe(&bytes) })
 }
 
-/// Reads a regular file. Others may have no end, wait for somebody to write, or do something when they are opened.
+/// Reads a regular file of at most `limit` bytes. Other file types may be endless, block, or have side effects when
+/// opened.
 pub(super) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>, ImageError> {
     let failed = |error| unreadable(path, error);
     let regular = |metadata: &fs::Metadata| match special(metadata.file_type()) {
@@ -39,11 +41,11 @@ pub(super) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>, ImageErro
     fs::metadata(path).map_err(failed).and_then(|metadata| regular(&metadata))?;
     let file = open(path).map_err(failed)?;
     let metadata = file.metadata().map_err(failed)?;
-    // The name may mean something else by now.
+    // Check again, because the path may have been replaced before the open.
     regular(&metadata)?;
     let mut bytes = Vec::new();
     if metadata.len() <= limit {
-        // Bounded again: it may grow meanwhile.
+        // Limit the read too, because the file may grow.
         file.take(limit + 1).read_to_end(&mut bytes).map_err(failed)?;
     }
     if metadata.len().max(bytes.len() as u64) > limit {
@@ -52,13 +54,13 @@ pub(super) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>, ImageErro
     Ok(bytes)
 }
 
-/// Opens a file for reading without waiting for anybody, should it have become a pipe.
+/// Opens a file for reading without blocking, in case it has been replaced by a FIFO.
 fn open(path: &Path) -> io::Result<fs::File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// Whether a regular file is a module, by its name or its first bytes.
+/// Returns whether a regular file is a module, judging by its extension or magic number.
 pub(super) fn is_module(path: &Path) -> bool {
     if path.extension().is_some_and(|extension| extension == "wasm" || extension == "wat") {
         return true;
@@ -67,7 +69,7 @@ pub(super) fn is_module(path: &Path) -> bool {
     open(path).is_ok_and(|mut file| file.read_exact(&mut magic).is_ok() && magic == MAGIC)
 }
 
-/// What it is, if it isn't a regular file.
+/// Returns the name of the file type, unless it is a regular file.
 fn special(kind: fs::FileType) -> Option<&'static str> {
     let kinds = [
         (kind.is_dir(), "directory"),
@@ -79,7 +81,7 @@ fn special(kind: fs::FileType) -> Option<&'static str> {
 }
 
 #[cfg(feature = "compile")]
-/// The mistake and its place in one line, of a message with the piece of text below it.
+/// Reduces a multi-line `wat` error with a source excerpt to one line with the position and message.
 fn text_mistake(message: &str) -> String {
     let mut lines = message.lines();
     let mistake = lines.next().unwrap_or_default();
@@ -93,7 +95,7 @@ fn text_mistake(message: &str) -> String {
 
 const MAGIC: &[u8] = b"\0asm";
 
-/// What a file is that is no Wasm, for the message.
+/// Describes the content of a non-Wasm file for an error message.
 fn describe(bytes: &[u8]) -> String {
     match bytes {
         [] => "it is empty".into(),
@@ -111,7 +113,7 @@ fn describe(bytes: &[u8]) -> String {
     }
 }
 
-/// Walks the sections, which modules and components have in the same form, so that a file that is cut off is called so.
+/// Detects a truncated file by walking its sections, whose framing is the same in modules and components.
 fn look_for_truncation(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
     let truncated = |detail: String| ImageError::Truncated { path: path.to_path_buf(), detail };
     if bytes.len() < 8 {
@@ -134,7 +136,8 @@ fn look_for_truncation(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
     Ok(())
 }
 
-/// An unsigned LEB128 number of at most 32 bits; none at the end of the file. One that is malformed is left to the validator.
+/// Reads an unsigned LEB128 number of at most 32 bits, or returns `None` at the end of the file. Malformed numbers are
+/// left to the validator.
 fn leb128(bytes: &[u8], at: &mut usize) -> Option<usize> {
     let mut value = 0usize;
     for shift in [0, 7, 14, 21, 28] {

@@ -97,9 +97,8 @@ async fn pins_are_driven_and_looked_at_whatever_is_active_on_their_lines() {
 #[tokio::test]
 async fn a_pin_is_used_in_its_direction() {
     let devices = [Line::default().output("relay", OutputWiring::default()), Line::default().input("button", false)];
-    fails(&devices, &["set", "button", "high"], "gpio.husk.dev/button: the node has it in the other direction").await;
-    fails(&devices, &["edges", "relay", "1", "1s"], "gpio.husk.dev/relay: the node has it in the other direction")
-        .await;
+    fails(&devices, &["set", "button", "high"], "gpio.husk.dev/button: wrong pin direction").await;
+    fails(&devices, &["edges", "relay", "1", "1s"], "gpio.husk.dev/relay: wrong pin direction").await;
 }
 
 #[tokio::test]
@@ -152,11 +151,11 @@ async fn errors_of_a_bus_have_their_kinds() {
     let all: Vec<&str> = ["i2c", "bus0", "0x48"].into_iter().chain(["r1"; 43]).collect();
     fails(&bus, &all, "more than 42 reads and writes").await;
     fails(&bus, &["i2c", "bus0", "0x48", "r8193"], "more than 42 reads and writes, or 8192 bytes").await;
-    fails(&bus, &["i2c", "bus0", "0x49", "r1"], "nobody answers at that address").await;
-    fails(&bus, &["i2c", "bus0", "0x80", "r1"], "the node has this address for somebody else").await;
+    fails(&bus, &["i2c", "bus0", "0x49", "r1"], "I2C address not acknowledged").await;
+    fails(&bus, &["i2c", "bus0", "0x80", "r1"], "I2C address not allowed for this container").await;
     let part = [sensor.bus("bus0", Some(vec![0x50]))];
-    fails(&part, &["i2c", "bus0", "0x48", "r1"], "the node has this address for somebody else").await;
-    fails(&part, &["i2c", "bus0", "0x50", "r1"], "nobody answers at that address").await;
+    fails(&part, &["i2c", "bus0", "0x48", "r1"], "I2C address not allowed for this container").await;
+    fails(&part, &["i2c", "bus0", "0x50", "r1"], "I2C address not acknowledged").await;
     assert!(sensor.seen.lock().expect("a lock").is_empty());
 }
 
@@ -203,7 +202,7 @@ async fn a_driver_waits_for_at_least_its_delay_and_needs_no_claim() {
 async fn a_converter_measures_or_fails() {
     let sample = Sample { raw: -12, scaled: -9.5 };
     says(&[adc("light", Ok(sample))], &["adc", "light"], &["-12 -9.5"]).await;
-    fails(&[adc("light", Err("timed out".into()))], &["adc", "light"], "the converter fails").await;
+    fails(&[adc("light", Err("timed out".into()))], &["adc", "light"], "ADC read failed").await;
 }
 
 #[tokio::test]
@@ -220,7 +219,7 @@ async fn a_serial_port_goes_both_ways_until_its_cable_is_pulled() {
         assert_eq!(next_line(&log).await, "OK");
         drop(far);
         assert_eq!(container.wait().await, Outcome::Code(1), "{kind}");
-        assert!(text(&log).last().is_some_and(|last| last.contains("the other end is gone")), "{:?}", text(&log));
+        assert!(text(&log).last().is_some_and(|last| last.contains("serial port closed")), "{:?}", text(&log));
     }
 }
 
@@ -386,7 +385,7 @@ async fn a_pin_that_fails_says_so_and_its_node_goes_on() {
     let relay = line.output("relay", OutputWiring::default());
     relay.check().expect("it works still");
     line.break_down();
-    fails(std::slice::from_ref(&relay), &["set", "relay", "high"], "the pin fails").await;
+    fails(std::slice::from_ref(&relay), &["set", "relay", "high"], "GPIO pin failed").await;
     assert!(relay.check().is_err());
 }
 
