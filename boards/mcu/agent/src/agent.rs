@@ -1,4 +1,4 @@
-//! The start, and the loop.
+//! Boot sequence and main loop of the agent.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -23,10 +23,10 @@ use crate::pods::{Container, Pod, Process, share};
 use crate::slots::{Course, Slots};
 use crate::state::Wear;
 
-/// Milliseconds for which it sleeps at most: the watchdog wants to be fed, and nothing else is in a hurry that has no timer.
+/// Maximum sleep time in milliseconds. Only the watchdog needs this wake-up: all other deadlines have a timer.
 const NAP: u64 = 1000;
 
-/// The capacities of a board.
+/// Statically allocated tables, sized for one board.
 pub struct Tables<const PODS: usize, const CONTAINERS: usize, const PROCESSES: usize, const BYTES: usize> {
     pods: heapless::Vec<Pod, PODS>,
     containers: heapless::Vec<Container, CONTAINERS>,
@@ -35,7 +35,7 @@ pub struct Tables<const PODS: usize, const CONTAINERS: usize, const PROCESSES: u
 }
 
 impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C, R, B> {
-    /// Before the start.
+    /// Initial value: all tables are empty.
     pub const EMPTY: Self = Self {
         pods: heapless::Vec::new(),
         containers: heapless::Vec::new(),
@@ -43,7 +43,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
         bytes: [0; B],
     };
 
-    /// See [`run!`](crate::run).
+    /// Runs the agent. See [`run!`](crate::run).
     pub fn run(
         &'static mut self,
         board: &'static Board,
@@ -53,7 +53,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
     ) -> ! {
         let (scratch, events) = self.bytes.split_at_mut(board.record);
         let Range { start, end } = heap.as_mut_ptr_range();
-        // SAFETY: it was given for ever.
+        // SAFETY: `heap` is exclusively borrowed for `'static`.
         let heap = unsafe { Heap::at(start as usize..end as usize) };
         heap.within(|| {
             let mut agent = Agent {
@@ -95,40 +95,41 @@ pub(crate) struct Agent<'a> {
     pub(crate) board: &'static Board,
     pub(crate) hardware: Hardware<'a>,
     pub(crate) heap: &'static Heap,
-    /// Its address.
+    /// Start address of the memory pool.
     pool: usize,
     pub(crate) pods: &'static mut VecView<Pod>,
     pub(crate) containers: &'static mut VecView<Container>,
-    /// In the order in which they were asked for.
+    /// Processes in the order in which they were spawned.
     pub(crate) processes: &'static mut VecView<Process>,
     pub(crate) events: Ring<'static>,
-    /// For a record on its way to or from the flash, and for an answer on its way over the line.
+    /// Buffer for a record being read from or written to flash, or for a response being sent over the serial line.
     pub(crate) scratch: &'static mut [u8],
-    /// The answer that is there, and its length.
+    /// Subject and length of the response currently held in `scratch`.
     pub(crate) shown: Option<(Subject, usize)>,
     pub(crate) node: Node,
-    /// Of containers, by their places, with a ticket.
+    /// CPU run queue. An entry is a container index and a ticket.
     pub(crate) queue: RunQueue<(u8, u8)>,
     pub(crate) manifest: Option<Manifest<'static>>,
     pub(crate) programs: Programs,
-    /// Bytes at the beginning of the pool that those have.
+    /// Number of bytes at the start of the pool that the loaded programs occupy.
     pub(crate) engine_heap: u32,
-    /// Its address.
+    /// Start address of the memory region shared by all probes.
     pub(crate) probe_room: usize,
     pub(crate) fuel_per_second: u32,
     pub(crate) slots: Slots,
     pub(crate) course: Course,
-    /// Bytes that were written of a bundle.
+    /// Number of bytes written so far of the bundle being uploaded.
     pub(crate) upload: Option<usize>,
     pub(crate) wear: Wear,
-    /// The node's time when the clock began, in milliseconds.
+    /// Node time at which the hardware clock started, in milliseconds.
     pub(crate) booted: u64,
-    /// Milliseconds.
+    /// Total time spent sleeping, in milliseconds.
     pub(crate) slept: u64,
 }
 
 impl Agent<'_> {
-    // What is done once, or has a big frame, is not inlined: the loop would keep its stack for ever.
+    // Functions that run once or have a large frame are not inlined, because the main loop would hold their stack space
+    // forever.
     #[inline(never)]
     fn boot(&mut self) {
         self.note(NodeEvent::Started(self.hardware.cause));
@@ -143,7 +144,8 @@ impl Agent<'_> {
     #[inline(never)]
     fn load(&mut self, bundle: &Bundle<'static>) {
         let end = self.pool + self.board.pool;
-        // SAFETY: the signature was verified. Nothing is allocated there afterwards, and admission gives away only what was not.
+        // SAFETY: the signature was verified. Nothing is allocated from this heap afterwards, and admission assigns
+        // only its unused part.
         unsafe {
             let heap = Heap::at(self.pool..end);
             self.programs = engine::load(self.board, bundle, self.hardware.processor, heap);
@@ -158,10 +160,10 @@ impl Agent<'_> {
     #[inline(never)]
     fn admit(&mut self, manifest: &Manifest<'static>) {
         let (mut admission, pool) = (Admission::new(self.board, self.engine_heap), self.pool);
-        // SAFETY: admission gives each part of the pool once.
+        // SAFETY: admission assigns each part of the pool only once.
         let ring =
             |at: Range<usize>| Ring::new(unsafe { core::slice::from_raw_parts_mut((pool + at.start) as _, at.len()) });
-        // Admission has counted what is pushed here.
+        // Admission has checked the table capacities, so these pushes cannot fail.
         for (number, wanted) in manifest.pods.iter().take(MAX_PODS).enumerate() {
             let (pod, first) = (self.pods.len(), self.containers.len());
             let admitted = admission.admit(&wanted, &mut |spec, places| {
@@ -179,13 +181,13 @@ impl Agent<'_> {
         self.probe_room = pool + admission.end();
     }
 
-    /// Hands the pods to the core: by their records, and then those that have none (TERM-11).
+    /// Passes the pods to the core: first those with a saved record, then those without one (TERM-11).
     #[inline(never)]
     fn restore(&mut self, manifest: &Manifest<'_>) {
         let mut pods: Vec<usize> = (0..self.pods.len()).collect();
         pods.retain(|pod| !self.slots.is_deleted(self.pods[*pod].number));
         let records: Vec<_> = pods.iter().filter_map(|pod| self.read_record(*pod)).collect();
-        // Time goes on from the last that is known (RESTART-12).
+        // Node time resumes from the latest saved timestamp (RESTART-12).
         self.booted = records.iter().map(|record| millis(record.saved_at())).max().unwrap_or(0);
         for record in records {
             self.tell(Input::Restored { record, after: Interruption::Reboot });
@@ -212,7 +214,7 @@ impl Agent<'_> {
         loop {
             self.hardware.watchdog.feed();
             if self.hardware.clock.now() >= deaf_until {
-                // Guests get as much time as an answer has taken, if they want it.
+                // Ignore requests for as long as the last response took to send, unless the guests are idle.
                 deaf_until = self.listen(&mut reader) + self.hardware.clock.now();
             }
             let now = self.now();
@@ -243,7 +245,8 @@ impl Agent<'_> {
 
     #[inline(never)]
     pub(crate) fn tell(&mut self, input: Input) {
-        // None of these is ever told. That it is said here, at the only call, lets the compiler leave out what the core does about them.
+        // These inputs never occur on a microcontroller. Excluding them at the only call site lets the compiler drop
+        // the core's handlers for them.
         use Input::*;
         let now = self.now();
         match input {
@@ -260,7 +263,7 @@ impl Agent<'_> {
         }
     }
 
-    /// With the time since the start.
+    /// Records a node event, timestamped with the time since boot.
     pub(crate) fn note(&mut self, event: NodeEvent) {
         if let Ok(bytes) = postcard::to_slice(&(self.hardware.clock.now(), event), &mut [0; 32]) {
             self.events.push(bytes);
@@ -268,7 +271,7 @@ impl Agent<'_> {
     }
 }
 
-/// Rounded up: a sleep must not end before its time.
+/// Converts to milliseconds, rounding up so that a sleep never ends early.
 pub(crate) fn millis(instant: Instant) -> u64 {
     instant.as_nanos().div_ceil(1_000_000)
 }

@@ -1,4 +1,5 @@
-//! What guests ask of the node. None of it blocks: a call that has to wait is looked at again at every round of the loop.
+//! Host calls made by guests. No call blocks: a call that must wait is polled again on every iteration of the main
+//! loop.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -14,33 +15,33 @@ use crate::instance::{Asked, Ended};
 use crate::memory::{BadAddress, Memory};
 use crate::pods::Role;
 
-/// Most bytes of output that are taken at a time.
+/// Maximum number of output bytes accepted per write.
 const PIECE: usize = 96;
-/// Most bytes of a message.
+/// Maximum size of a mailbox message in bytes.
 const MESSAGE: u32 = 64;
 
-/// Errors of WASI.
+/// WASI error codes.
 const BADF: i32 = 8;
 const NOTSUP: i32 = 58;
-/// Errors of `husk:mailbox`.
+/// `husk:mailbox` error codes.
 const EMPTY: i32 = -1;
 const NOBODY: i32 = -2;
 const FULL: i32 = -3;
 const TOO_LONG: i32 = -4;
 
-/// What has become of a call.
+/// Result of serving a host call.
 pub(crate) enum Served {
     Answered(i32),
-    /// Until then at most.
+    /// The call is pending, at most until the given time.
     Waits(Option<Instant>),
     Ended(Ended),
 }
 
 impl Agent<'_> {
-    /// The call that a process waits for.
+    /// Serves the pending host call of a process.
     pub(crate) fn serve(&mut self, process: usize) -> Served {
         self.try_to_serve(process).unwrap_or_else(|BadAddress| {
-            Served::Ended((Outcome::Trap(Trap::Fault), "it gave the node an address outside its memory".into()))
+            Served::Ended((Outcome::Trap(Trap::Fault), "out-of-bounds address in a host call".into()))
         })
     }
 
@@ -111,7 +112,7 @@ impl Agent<'_> {
                 let all = self.board.devices.iter().copied().zip(&mut *self.hardware.devices).enumerate();
                 let claimed = all.filter(|(at, _)| claims >> at & 1 == 1).map(|(_, device)| device);
                 let answer = devices::serve(claimed, call, asked.arguments, &mut memory)?;
-                // The processor waits for a bus.
+                // The CPU busy-waits on a bus, so charge that time to the container.
                 self.queue.spend(self.now(), share, self.now() - now);
                 answer
             }
@@ -119,7 +120,8 @@ impl Agent<'_> {
     }
 }
 
-/// The clock counts milliseconds, of which the present one may be nearly over: a wait must not end before its time.
+/// Returns the deadline of a wait. Adds 1 ms, because the current clock tick may be nearly over and a wait must not end
+/// early.
 fn after(begun: Instant, wait: Duration) -> Instant {
     if wait.is_zero() { begun } else { begun + wait + Duration::from_millis(1) }
 }
@@ -138,7 +140,7 @@ fn strings(memory: &mut Memory<'_>, strings: &[u8], mut pointer: u32, mut at: u3
     Ok(0)
 }
 
-/// What is taken of a write: no more than a line, and the guest comes again with the rest.
+/// Returns the part of a write that is accepted: at most one line. The guest calls again with the rest.
 fn piece(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::Vec<u8, PIECE>, BadAddress> {
     let mut text = heapless::Vec::new();
     for index in 0..count.min(16) {
@@ -150,7 +152,7 @@ fn piece(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::
     Ok(text)
 }
 
-/// `poll_oneoff` for one clock, which is all that there is to wait for.
+/// Implements `poll_oneoff` for a single clock subscription, the only supported kind.
 fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], begun: Instant, now: Instant) -> Result<Served, BadAddress> {
     let [subscription, event, count, done] = arguments;
     let [data_low, data_high, tag, _, _, _, low, high, _, _, flags, _] = memory.record(subscription, 0)?;

@@ -1,4 +1,4 @@
-//! Pins and buses: `husk:devices` as `husk-devices.h` has it, over embedded-hal (RES-14).
+//! Pins and buses: implements `husk:devices`, as declared in `husk-devices.h`, on top of embedded-hal (RES-14).
 
 use core::convert::Infallible;
 
@@ -9,7 +9,8 @@ use husk_mcu_wire::call::DeviceCall;
 use crate::agent::Agent;
 use crate::memory::{BadAddress, Memory};
 
-/// Most steps and bytes of a transaction: nobody else runs meanwhile, for 12 ms at 100 kHz.
+/// Maximum number of steps and bytes in a transaction. Nothing else runs during a transaction, which takes up to 12 ms
+/// at 100 kHz.
 const STEPS: usize = 4;
 const BYTES: usize = 128;
 
@@ -19,19 +20,19 @@ const INVALID: i32 = -3;
 const NO_EDGES: i32 = -4;
 const TOO_LONG: i32 = -7;
 
-/// What a container can claim.
+/// A peripheral that a container can claim.
 pub enum Device<'a> {
-    /// A pin that is driven, and low while nobody has it.
+    /// An output pin. It is driven low while no container holds it.
     Output(&'a mut dyn StatefulOutputPin<Error = Infallible>),
-    /// A pin that is looked at.
+    /// An input pin.
     Input(&'a mut dyn InputPin<Error = Infallible>),
-    /// A bus.
+    /// An I2C bus.
     I2c(&'a mut dyn Bus),
 }
 
-/// Any [`I2c`], whatever its errors are.
+/// An [`I2c`] bus with its error type erased.
 pub trait Bus {
-    /// As [`I2c::transaction`].
+    /// Executes a transaction. See [`I2c::transaction`].
     fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind>;
 }
 
@@ -42,7 +43,7 @@ impl<T: I2c> Bus for T {
 }
 
 impl Agent<'_> {
-    /// Brings those whose bits are set into their safe state.
+    /// Puts the peripherals whose bits are set in `claims` into their safe state.
     pub(crate) fn release_devices(&mut self, claims: u32) {
         for (at, device) in self.hardware.devices.iter_mut().enumerate() {
             if let (1, Device::Output(pin)) = (claims >> at & 1, device) {
@@ -52,7 +53,7 @@ impl Agent<'_> {
     }
 }
 
-/// A call of a container that claims these devices. A handle is a place among them.
+/// Serves a device call from a container that has claimed the given peripherals. A handle is an index into `claimed`.
 pub(crate) fn serve<'a, 'b: 'a>(
     mut claimed: impl Iterator<Item = (&'static str, &'a mut Device<'b>)>,
     call: DeviceCall,
@@ -89,7 +90,7 @@ pub(crate) fn serve<'a, 'b: 'a>(
     })
 }
 
-/// Through a buffer, for a guest's steps may overlap.
+/// Executes an I2C transaction through a bounce buffer, because the buffers of a guest's steps may overlap.
 fn transact(
     bus: &mut dyn Bus,
     address: u8,

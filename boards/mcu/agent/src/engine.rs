@@ -1,4 +1,5 @@
-//! wasmtime, and the modules of a bundle: loaded once, where they are in flash, and kept until the board is reset.
+//! The wasmtime engine and the modules of a bundle. Modules are loaded once, in place in flash, and kept until the
+//! board is reset.
 
 use alloc::boxed::Box;
 use alloc::string::ToString as _;
@@ -14,24 +15,24 @@ use crate::Processor;
 use crate::heap::Heap;
 use crate::instance::{self, InRoom};
 
-/// A module with its imports.
+/// A module with its imports resolved.
 pub(crate) type Program = InstancePre<InRoom>;
 
-/// Those of a bundle, or why there are none.
+/// The programs of a bundle, or the reason why they could not be loaded.
 pub(crate) type Programs = Result<&'static [Program], &'static str>;
 
-/// Loads them.
+/// Loads the modules of a bundle.
 ///
 /// # Safety
-/// The bundle is trusted, for its code is not checked.
+/// The bundle must be trusted, because its code is not validated.
 pub(crate) unsafe fn load(
     board: &Board,
     bundle: &Bundle<'static>,
     processor: &dyn Processor,
     heap: &'static Heap,
 ) -> Programs {
-    let mut loaded = Err("the engine has too little memory for the modules of the bundle");
-    // SAFETY: the caller's; and nothing leads into the heap unless all was done.
+    let mut loaded = Err("not enough engine memory to load the bundle's modules");
+    // SAFETY: guaranteed by the caller. Nothing points into the heap unless the work completed.
     let _ = unsafe {
         let mut work = || loaded = programs(board, bundle).map_err(|error| &*error.root_cause().to_string().leak());
         heap.within(|| processor.attempt(None, &mut work))
@@ -43,9 +44,9 @@ unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<
     let engine = engine(board)?;
     let mut programs = Vec::with_capacity(bundle.manifest.modules.iter().count());
     for module in bundle.manifest.modules.iter() {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         let module = unsafe { Module::deserialize_raw(&engine, bundle.code(module).unwrap_or_default().into())? };
-        // One for each, so that the next module has the room that it leaves.
+        // Use one linker per module, so that the next module can reuse its memory.
         let mut linker = Linker::new(&engine);
         linker.allow_shadowing(true);
         for import in module.imports() {
@@ -61,7 +62,8 @@ unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<
     Ok(programs.leak())
 }
 
-/// As `husk-mcu-host` compiles for it; code that was compiled otherwise is refused.
+/// Creates an engine with the settings that `husk-mcu-host` compiles for. Code compiled with other settings is
+/// rejected.
 #[inline(never)]
 fn engine(board: &Board) -> wasmtime::Result<Engine> {
     let mut config = Config::new();

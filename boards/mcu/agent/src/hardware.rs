@@ -1,4 +1,4 @@
-//! What the agent needs of a board.
+//! Hardware interfaces that a board provides to the agent.
 
 use core::ops::Range;
 
@@ -6,89 +6,91 @@ use husk_mcu_wire::message::Cause;
 
 use crate::Device;
 
-/// All of it.
+/// All hardware that the agent uses.
 pub struct Hardware<'a> {
-    /// Why it has started.
+    /// Cause of the last reset.
     pub cause: Cause,
-    /// Its core.
+    /// The CPU.
     pub processor: &'a dyn Processor,
-    /// Its time.
+    /// The monotonic clock.
     pub clock: &'a mut dyn Clock,
-    /// Where bundles and records are.
+    /// Flash memory that holds the bundles and pod records.
     pub flash: &'a mut dyn Flash,
-    /// The line that it is managed over.
+    /// Serial line over which the board is managed.
     pub console: &'a mut dyn Console,
-    /// What resets it when the agent hangs.
+    /// Watchdog that resets the board if the agent hangs.
     pub watchdog: &'a mut dyn Watchdog,
-    /// In the order of [`Board::devices`](husk_mcu_wire::Board::devices).
+    /// Peripherals, in the order of [`Board::devices`](husk_mcu_wire::Board::devices).
     pub devices: &'a mut [Device<'a>],
 }
 
-/// Faults and resets.
+/// Fault handling and reset.
 pub trait Processor {
-    /// Does something. Where it can, it forbids the [`GUARD`](husk_mcu_wire::admission::GUARD) bytes at `guard` meanwhile.
+    /// Runs `work` and catches faults. If the CPU supports it, the [`GUARD`](husk_mcu_wire::admission::GUARD) bytes at
+    /// `guard` are inaccessible meanwhile.
     ///
     /// # Errors
-    /// A fault or a panic ended it where it was.
+    /// Returns the cause if a fault or a panic aborted `work`.
     ///
     /// # Safety
-    /// After an error nothing that `work` has touched may be used again, nor dropped.
+    /// After an error, nothing that `work` touched may be used or dropped.
     unsafe fn attempt(&self, guard: Option<usize>, work: &mut dyn FnMut()) -> Result<(), Cause>;
 
-    /// Starts anew, with this as [`Hardware::cause`].
+    /// Resets the board. `cause` becomes [`Hardware::cause`] on the next boot.
     fn reset(&self, cause: Cause) -> !;
 
-    /// Most bytes of the agent's stack that were in use.
+    /// Returns the peak usage of the agent's stack in bytes.
     fn stack_peak(&self) -> usize;
 }
 
 /// Monotonic time.
 pub trait Clock {
-    /// Milliseconds since the start.
+    /// Returns the milliseconds since boot.
     fn now(&self) -> u64;
 
-    /// Lets the core sleep until that time at most, and no longer than until the [`Console`] has a byte.
+    /// Puts the CPU to sleep until the given time or until the [`Console`] receives a byte, whichever is first.
     fn sleep_until(&mut self, millis: u64);
 }
 
-/// The flash could not be changed.
+/// A flash write or erase failed.
 #[derive(Clone, Copy, Debug)]
 pub struct FlashError;
 
-/// NOR flash that can be read as memory, and written byte by byte. Places are bytes from its beginning.
+/// Memory-mapped NOR flash that is writable byte by byte. Positions are byte offsets from its start.
 pub trait Flash {
-    /// The address of its beginning.
+    /// Returns the base address of the flash.
     fn address(&self) -> usize;
 
-    /// Sets all bits of the [`SECTOR`](husk_mcu_wire::SECTOR) that begins there.
+    /// Erases the [`SECTOR`](husk_mcu_wire::SECTOR) that starts at `at`, setting all its bits.
     fn erase(&mut self, at: usize) -> Result<(), FlashError>;
 
-    /// Clears bits.
+    /// Programs `bytes` at `at`. Programming can only clear bits.
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError>;
 }
 
 impl dyn Flash + '_ {
-    /// What is there.
+    /// Returns the contents of a flash range.
     ///
     /// # Safety
-    /// It is within the flash, and not erased or written while the answer is in use.
+    /// The range must lie within the flash, and must not be erased or written while the slice is in use.
     pub(crate) unsafe fn bytes(&self, range: Range<usize>) -> &'static [u8] {
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         unsafe { core::slice::from_raw_parts((self.address() + range.start) as *const u8, range.len()) }
     }
 }
 
 /// A serial line.
 pub trait Console {
-    /// The next byte that has come. It keeps a [frame](husk_mcu_wire::frame::MAX_FRAME) of them.
+    /// Returns the next received byte. An implementation must buffer a whole [frame](husk_mcu_wire::frame::MAX_FRAME).
     fn read(&mut self) -> Option<u8>;
 
     /// Sends a byte.
     fn write(&mut self, byte: u8);
 }
 
-/// Resets the board unless it is fed. It has to wait for longer than a second and the erasing of two sectors.
+/// A watchdog that resets the board unless it is fed. Its timeout must exceed one second plus the time to erase two
+/// sectors.
 pub trait Watchdog {
-    /// The agent is alive.
+    /// Restarts the watchdog's timeout.
     fn feed(&mut self);
 }

@@ -1,4 +1,4 @@
-//! An instance of a module, on a fiber, in its room.
+//! A module instance that runs on a fiber in its own memory region.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -23,70 +23,71 @@ use crate::engine::Program;
 use crate::heap::Heap;
 use crate::memory::Memory;
 
-/// What the guard is filled with, for processors that can't forbid it.
+/// Fill pattern of the stack guard, for CPUs that cannot protect it in hardware.
 const CANARY: u32 = 0x6875_736b;
 
-/// How an instance has ended, and in words if it wasn't by itself.
+/// Outcome of an instance, with a message if it did not exit by itself.
 pub(crate) type Ended = (Outcome, String);
 
-/// What a guest asks of the node.
+/// A host call made by a guest.
 #[derive(Clone, Copy)]
 pub(crate) struct Asked {
     pub(crate) call: Call,
     pub(crate) arguments: [u32; 4],
-    /// The one among them that has 64 bits.
+    /// The 64-bit argument, if the call has one.
     pub(crate) wide: i64,
 }
 
-/// All that both the agent and what runs in the room can reach.
+/// State shared between the agent and the code that runs in the instance's region.
 #[derive(Default)]
 pub(crate) struct Shared {
     room: Room,
-    /// Bytes of the linear memory.
+    /// Size of the linear memory in bytes.
     pub(crate) size: usize,
-    /// What that was not allowed to grow to.
+    /// Linear memory size that was requested and denied.
     refused: Option<usize>,
-    /// What it waits for.
+    /// The pending host call.
     pub(crate) asked: Option<Asked>,
-    /// What it gets when it goes on.
+    /// Return value of the host call, delivered when the guest resumes.
     pub(crate) answer: i32,
-    /// What it had left when it last asked for something.
+    /// Fuel that remained at the last host call.
     fuel: u64,
 }
 
-/// The exit code, or the trap; no trap where the engine says something else.
+/// Future that runs an instance. Yields the exit code or the trap; `Err(None)` is an engine error other than a trap.
 type Life = Pin<Box<dyn Future<Output = Result<i32, Option<wasmtime::Trap>>>>>;
 
-/// An instance. It has to be [ended](Self::end).
+/// A module instance. It must be released with [`end`](Self::end).
 pub(crate) struct Instance {
     pub(crate) shared: Shared,
     heap: &'static Heap,
-    /// None once it was given up.
+    /// `None` after the future was abandoned.
     life: Option<ManuallyDrop<Life>>,
-    /// What it has left, as far as it was charged.
+    /// Remaining fuel, according to what has been charged so far.
     fuel: u64,
     slice: u32,
 }
 
 impl Instance {
-    /// One that will call a function, with so much fuel in slices of so much. Nothing runs yet.
+    /// Creates an instance that will call `function` with `fuel` in total, yielding after every `slice`. Nothing runs
+    /// yet.
     ///
     /// # Safety
-    /// The room is nobody else's until it is ended.
+    /// The region must be reserved for this instance until it is ended.
     pub(crate) unsafe fn new(
         processor: &dyn Processor,
         (program, function): (&'static Program, &'static str),
         room: Room,
         (fuel, slice): (u64, u32),
     ) -> Self {
-        // SAFETY: the caller's. Nothing is left of who had the memory before.
+        // SAFETY: guaranteed by the caller. Zeroing the memory removes the data of its previous user.
         let heap = unsafe {
             (room.memory.start as *mut u8).write_bytes(0, room.memory.len());
             guard(&room).write([CANARY; _]);
             Heap::at(room.heap.clone())
         };
         let mut instance = Self { shared: Shared { room, ..Shared::default() }, heap, life: None, fuel, slice };
-        // If it fails there is no life, which the first slice finds.
+        // On failure the future stays `None`, which the first slice reports.
         let _ = instance.enter(processor, &mut |life| {
             *life = Some(ManuallyDrop::new(Box::pin(async move {
                 live(program, function, fuel, slice).await.map_err(|error| error.downcast_ref().copied())
@@ -95,7 +96,7 @@ impl Instance {
         instance
     }
 
-    /// Lets it run until it asks for something or a slice is over, and says how much fuel that took.
+    /// Runs the instance until it makes a host call or its slice ends. Returns the fuel consumed.
     pub(crate) fn run(&mut self, processor: &dyn Processor) -> Result<u64, Ended> {
         let mut polled = Poll::Ready(Err(None));
         let entered = self.enter(processor, &mut |life| {
@@ -107,20 +108,18 @@ impl Instance {
         let (trap, words) = match (entered, polled, self.shared.refused) {
             (Ok(()), Poll::Pending, _) => return Ok(self.burnt()),
             (Ok(()), Poll::Ready(Ok(code)), _) => return Err((Outcome::Code(code), String::new())),
-            (Err(Cause::StackOverflow), ..) => (Trap::Fault, "the stack of its fiber has overflowed".into()),
-            (.., Some(wanted)) => {
-                (Trap::OutOfMemory, format!("it wants {wanted} bytes of memory and may have {limit}"))
-            }
-            _ if self.heap.ran_out.get() => (Trap::OutOfMemory, "the engine has no more memory for it".into()),
+            (Err(Cause::StackOverflow), ..) => (Trap::Fault, "fiber stack overflow".into()),
+            (.., Some(wanted)) => (Trap::OutOfMemory, format!("requested {wanted} bytes of memory, limit is {limit}")),
+            _ if self.heap.ran_out.get() => (Trap::OutOfMemory, "engine heap exhausted".into()),
             (Err(cause), ..) => (Trap::Fault, cause.to_string()),
             (_, Poll::Ready(Err(Some(trap))), _) => (kind_of(trap), trap.to_string()),
-            _ => (Trap::Unreachable, "the engine can't run it".into()),
+            _ => (Trap::Unreachable, "engine error".into()),
         };
         Err((Outcome::Trap(trap), words))
     }
 
-    /// Since this was last asked. The store tells only when the guest calls; a guest that was stopped is taken to have burnt a
-    /// slice, and the difference is made up for at its next call.
+    /// Returns the fuel consumed since the last call. The store reports fuel only at host calls, so a preempted guest
+    /// is charged a full slice, and the difference is corrected at its next host call.
     fn burnt(&mut self) -> u64 {
         let left = match self.shared.asked {
             Some(_) => self.shared.fuel.min(self.fuel),
@@ -129,13 +128,13 @@ impl Instance {
         core::mem::replace(&mut self.fuel, left) - left
     }
 
-    /// Ends it wherever it is.
+    /// Terminates the instance, wherever it is suspended.
     pub(crate) fn end(mut self, processor: &dyn Processor) {
         let _ = self.enter(processor, &mut |life| drop(life.take().map(ManuallyDrop::into_inner)));
     }
 
     pub(crate) fn memory(&mut self) -> Memory<'_> {
-        // SAFETY: it is in its room, and the guest doesn't run while this is borrowed.
+        // SAFETY: the memory is in the instance's region, and the guest does not run while it is borrowed.
         Memory(unsafe { core::slice::from_raw_parts_mut(self.shared.room.memory.start as *mut u8, self.shared.size) })
     }
 
@@ -146,10 +145,11 @@ impl Instance {
     ) -> Result<(), Cause> {
         let guard = guard(&self.shared.room);
         RUNNING.store(&raw mut self.shared, Relaxed);
-        // SAFETY: all that it touches is in the room, and `life`, the only way there, is forgotten after an error.
+        // SAFETY: `work` touches only the instance's region, and the future, the only reference into it, is forgotten
+        // after an error.
         let done =
             self.heap.within(|| unsafe { processor.attempt(Some(guard as usize), &mut || work(&mut self.life)) });
-        // SAFETY: it is in its room.
+        // SAFETY: the guard is in the instance's region.
         let is_whole = unsafe { &*guard }.iter().all(|word| *word == CANARY);
         let done = if is_whole { done } else { Err(Cause::StackOverflow) };
         if done.is_err() {
@@ -164,7 +164,7 @@ fn guard(room: &Room) -> *mut [u32; GUARD / 4] {
     room.heap.end as *mut _
 }
 
-/// As on gateways (STATE-07).
+/// Classifies a trap in the same way as on gateways (STATE-07).
 fn kind_of(trap: wasmtime::Trap) -> Trap {
     use wasmtime::Trap::*;
     match trap {
@@ -175,7 +175,7 @@ fn kind_of(trap: wasmtime::Trap) -> Trap {
     }
 }
 
-// What follows runs in the room.
+// The code below runs in the instance's region.
 
 async fn live(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmtime::Result<i32> {
     let mut store = Store::try_new(program.module().engine(), InRoom)?;
@@ -189,7 +189,7 @@ async fn live(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmt
     Ok(code[0].i32().unwrap_or_default())
 }
 
-/// Every import.
+/// Implements every import: passes the call to the main loop and yields until it is served.
 pub(crate) async fn ask(
     call: Call,
     caller: Caller<'_, InRoom>,
@@ -207,16 +207,17 @@ pub(crate) async fn ask(
 static RUNNING: AtomicPtr<Shared> = AtomicPtr::new(null_mut());
 
 fn shared<T>(look: impl FnOnce(&mut Shared) -> T) -> T {
-    // SAFETY: this is called only within `enter`, which has set it and leaves it alone.
+    // SAFETY: this is called only within `enter`, which sets the pointer and does not access the target meanwhile.
     look(unsafe { &mut *RUNNING.load(Relaxed) })
 }
 
-/// Memory and stack of whoever runs, as wasmtime asks for them. An instance has one memory, and one fiber at a time.
+/// Provides wasmtime with the memory and stack of the running instance. An instance has one memory, and one fiber at a
+/// time.
 pub(crate) struct InRoom;
 
 impl ResourceLimiter for InRoom {
     fn memory_growing(&mut self, _: usize, wanted: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
-        // Beyond what the module itself allows it is told so, as WebAssembly has it.
+        // Growth beyond the module's own maximum fails without a trap, as WebAssembly specifies.
         let is_allowed = maximum.is_none_or(|maximum| wanted <= maximum);
         if is_allowed && wanted > self.byte_capacity() {
             shared(|shared| shared.refused = Some(wanted));
@@ -230,7 +231,7 @@ impl ResourceLimiter for InRoom {
     }
 }
 
-// SAFETY: the room's memory is zeroed and never moves, and the limiter is asked before each size.
+// SAFETY: the region's memory is zeroed and never moves, and the limiter checks every size first.
 unsafe impl MemoryCreator for InRoom {
     fn new_memory(
         &self,
@@ -245,7 +246,7 @@ unsafe impl MemoryCreator for InRoom {
     }
 }
 
-// SAFETY: the same.
+// SAFETY: as for `MemoryCreator`.
 unsafe impl LinearMemory for InRoom {
     fn byte_size(&self) -> usize {
         shared(|shared| shared.size)
@@ -265,14 +266,14 @@ unsafe impl LinearMemory for InRoom {
     }
 }
 
-// SAFETY: the room's stack is aligned, and used by nobody else.
+// SAFETY: the region's stack is aligned and used by nothing else.
 unsafe impl StackCreator for InRoom {
     fn new_stack(&self, _: usize, _: bool) -> wasmtime::Result<Box<dyn StackMemory>> {
         Ok(Box::new(Self))
     }
 }
 
-// SAFETY: the same.
+// SAFETY: as for `StackCreator`.
 unsafe impl StackMemory for InRoom {
     fn top(&self) -> *mut u8 {
         self.range().end as *mut u8
@@ -287,7 +288,7 @@ unsafe impl StackMemory for InRoom {
     }
 }
 
-/// What wasmtime has for each thread.
+/// Thread-local storage slots for wasmtime.
 static TLS: [AtomicPtr<u8>; 2] = [const { AtomicPtr::new(null_mut()) }; 2];
 
 #[unsafe(no_mangle)]

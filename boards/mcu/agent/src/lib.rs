@@ -1,11 +1,13 @@
-//! The node agent for microcontrollers: `husk-core` with wasmtime's interpreter, in one loop and without an operating system.
+//! The node agent for microcontrollers: `husk-core` and wasmtime's interpreter in a single loop, without an operating
+//! system.
 //!
-//! A board gives it its [`Hardware`] and says [`run!`]. From then on the loop in `agent` answers the serial line (`requests`), carries out
-//! what the core says (`orders`), writes records (`state`), gives one guest a slice (`turns`), and sleeps if there is none.
+//! A board passes its [`Hardware`] to [`run!`]. The main loop in `agent` then serves the serial line (`requests`),
+//! executes the core's actions (`actions`), writes pod records (`state`), runs one guest for a slice (`scheduler`), and
+//! sleeps if no guest is runnable.
 //!
-//! Guests are kept as a kernel keeps processes. An `instance` has a room of its own, in which is all that is allocated for it, and its
-//! imports do nothing but hand a call to the loop (`calls`). So whatever goes wrong while it runs has touched nothing of the agent's, and
-//! giving up the room is the end of it.
+//! Guests are isolated like processes under a kernel. Each `instance` has its own memory region that holds all its
+//! allocations, and its imports only pass a call to the loop (`calls`). A failure while it runs therefore cannot
+//! corrupt the agent's state, and discarding the region is all the cleanup it needs.
 
 #![no_std]
 
@@ -32,8 +34,8 @@ pub use devices::{Bus, Device};
 pub use hardware::{Clock, Console, Flash, FlashError, Hardware, Processor, Watchdog};
 pub use husk_mcu_wire as wire;
 
-/// Is the agent of a [`Board`](wire::Board) with this [`Hardware`], for ever. All memory that it will use is static, so that the linker
-/// says whether the board has it.
+/// Runs the agent for a [`Board`](wire::Board) on the given [`Hardware`] and never returns. All its memory is static,
+/// so the link fails if the board has too little.
 #[macro_export]
 macro_rules! run {
     ($board:expr, $hardware:expr) => {{
@@ -49,7 +51,7 @@ macro_rules! run {
             { B.record + B.event_ring },
         > = $crate::Tables::EMPTY;
         let (tables, heap, pool, hardware) = (&raw mut TABLES, &raw mut HEAP, &raw mut POOL, $hardware);
-        // SAFETY: nobody else can name them, and this never returns.
+        // SAFETY: no other code can name these statics, and this call never returns.
         unsafe { (*tables).run(B, hardware, &mut *heap, &mut (*pool).0) }
     }};
 }

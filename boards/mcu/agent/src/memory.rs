@@ -1,6 +1,6 @@
-//! A guest's memory, at addresses that the guest has named.
+//! Bounds-checked access to a guest's memory at guest-supplied addresses.
 
-/// It has named one that it doesn't have.
+/// The guest passed an address outside its memory.
 pub(crate) struct BadAddress;
 
 pub(crate) struct Memory<'a>(pub(crate) &'a mut [u8]);
@@ -14,7 +14,7 @@ impl Memory<'_> {
         self.bytes(at, bytes.len() as u32).map(|place| place.copy_from_slice(bytes))
     }
 
-    /// One of an array of records that have so many numbers each.
+    /// Reads element `index` of an array whose elements are `N` 32-bit words each.
     pub(crate) fn record<const N: usize>(&mut self, array: u32, index: u32) -> Result<[u32; N], BadAddress> {
         let size = 4 * N as u32;
         let (words, _) = self.bytes(array.saturating_add(index.saturating_mul(size)), size)?.as_chunks();

@@ -1,4 +1,4 @@
-//! What the core orders, carried out; and what it is told of the end of processes.
+//! Executes the core's actions and reports process exits to the core.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,11 +16,11 @@ use crate::pods::{Live, Process, Role, share};
 
 const KILL: i32 = 9;
 const TERM: i32 = 15;
-/// Those that `husk:lifecycle` has a name for; others arrive as TERM.
+/// Signals that `husk:lifecycle` has a name for. All others are delivered as TERM.
 const NAMED: [i32; 6] = [1, 2, 3, 10, 12, 28];
 
 impl Agent<'_> {
-    /// All that is ordered; says whether there was anything.
+    /// Executes all pending actions. Returns whether there were any.
     #[inline(never)]
     pub(crate) fn carry_out(&mut self) -> bool {
         let mut any = false;
@@ -31,26 +31,26 @@ impl Agent<'_> {
         any
     }
 
-    /// None if it is about somebody who is no more.
+    /// Executes one action. Returns `None` if its pod, container or process does not exist.
     fn obey(&mut self, action: Action) -> Option<()> {
         let pod = self.pods.iter_mut().find(|pod| pod.uid == *action.pod())?;
         match action {
             Action::StatusChanged { .. } | Action::Record { .. } | Action::Gone { .. } => {
                 pod.revision = pod.revision.wrapping_add(1);
             }
-            // What is calm is found out again, and worth no wear.
+            // Non-urgent state can be rediscovered after a reset, so it is not worth the flash wear.
             Action::Persist { urgency, .. } => pod.is_unsaved |= urgency == Urgency::Soon,
             Action::Forget { .. } => {
                 let number = pod.number;
                 self.forget(number);
             }
-            // Its rooms and its code are there since its admission.
+            // The pod's memory regions and code have been in place since admission.
             Action::SetUp { pod, attempt } => self.tell(Input::SandboxReady { pod, attempt, ips: Vec::new() }),
             Action::Teardown { pod, attempt } => self.tell(Input::TornDown { pod, attempt }),
             Action::PullImage { instance } => {
                 self.tell(Input::ImageReady { instance, image_id: String::new(), pulled: None })
             }
-            // The core knows of no resources here.
+            // Resource updates never reach the core on a microcontroller.
             Action::UpdateResources { .. } => {}
             Action::Start { instance } => self.start(instance)?,
             Action::Signal { instance, signal } => self.signal(self.running(&instance)?, signal::number(&signal)?)?,
@@ -61,7 +61,7 @@ impl Agent<'_> {
                 match container.spec.probes.iter().find(|probe| probe.0 == kind as u8)?.1 {
                     Some(command) => self.spawn(at, role, command, self.probe_room),
                     None if container.live.as_ref()?.is_ready => self.report(at, role, Ok(())),
-                    None => self.report(at, role, Err("it doesn't say that it is ready")),
+                    None => self.report(at, role, Err("guest has not reported ready")),
                 }
             }
             Action::RunHook { instance, hook } => {
@@ -94,7 +94,8 @@ impl Agent<'_> {
         let share = self.queue.add(now, self.pods[container.pod].share, share(container.spec.cpu))?;
         container.live = Some(Live { instance: instance.clone(), share, signal: None, is_ready: false, queued: 0 });
         let (command, room) = (container.spec.command, container.rooms.0);
-        // Only the first start: a container that its rules restart again and again must stay within the write budget.
+        // Only the first start: a container that its restart rules restart repeatedly must stay within the write
+        // budget.
         self.pods[container.pod].is_urgent |= instance.attempt == 0 && self.node.runs_at_most_once(&instance);
         self.tell(Input::Started { id: format!("husk://{}", instance.attempt), instance });
         self.spawn(at, Role::Main, command, room);
@@ -119,7 +120,7 @@ impl Agent<'_> {
         Some(())
     }
 
-    /// Ends a process without a word, and says whose it was.
+    /// Terminates a process without notifying the core. Returns its container index and role.
     pub(crate) fn remove(&mut self, process: usize) -> (usize, Role) {
         let Process { container, role, instance, .. } = self.processes.remove(process);
         if let Some(instance) = instance {
@@ -128,10 +129,10 @@ impl Agent<'_> {
         (container, role)
     }
 
-    /// A process of a container has ended; all others end with its own.
+    /// Handles the exit of a process. When a container's main process exits, all its other processes are terminated.
     pub(crate) fn ended(&mut self, at: usize, role: Role, (outcome, message): Ended) {
         if role != Role::Main {
-            return self.report(at, role, if outcome == Outcome::Code(0) { Ok(()) } else { Err("its command failed") });
+            return self.report(at, role, if outcome == Outcome::Code(0) { Ok(()) } else { Err("command failed") });
         }
         while let Some(process) = self.processes.iter().position(|process| process.container == at) {
             self.remove(process);
@@ -140,7 +141,7 @@ impl Agent<'_> {
         let container = &mut self.containers[at];
         let Some(Live { instance, share, .. }) = container.live.take() else { return };
         self.queue.remove(share);
-        // Its status is gone before anybody can ask for it.
+        // The status of a deleted pod is gone before a client can read it, so record the exit code as an event.
         if self.node.deletion(&instance.pod).is_some() {
             let stopped = NodeEvent::Stopped(self.pods[container.pod].number, container.number, outcome.exit_code());
             self.note(stopped);
@@ -149,7 +150,8 @@ impl Agent<'_> {
         self.tell(Input::Exited { instance, outcome, message });
     }
 
-    /// Of a probe or a hook. The words are never a guest's: each other one is another event in the agent's heap.
+    /// Reports the result of a probe or hook. The message never comes from a guest, because each distinct message costs
+    /// an event on the agent's heap.
     pub(crate) fn report(&mut self, at: usize, role: Role, result: Result<(), &'static str>) {
         let Some(instance) = self.containers[at].live.as_ref().map(|live| live.instance.clone()) else { return };
         match role {

@@ -1,4 +1,4 @@
-//! What the agent keeps of pods beside the core.
+//! Pod, container and process state that the agent keeps outside the core.
 
 use core::time::Duration;
 
@@ -12,61 +12,61 @@ use husk_mcu_wire::manifest::{self, Command, Cpu};
 
 use crate::instance::Instance;
 
-/// A pod that was admitted.
+/// An admitted pod.
 pub(crate) struct Pod {
-    /// Which of the manifest.
+    /// Index of the pod in the manifest.
     pub(crate) number: u8,
     pub(crate) uid: PodUid,
     pub(crate) share: cpu::Pod,
-    /// Grows with everything that happens to it.
+    /// Counter that is incremented on every change to the pod.
     pub(crate) revision: u32,
-    /// Its record in flash is out of date.
+    /// Whether the pod's record in flash is out of date.
     pub(crate) is_unsaved: bool,
-    /// Its record is written before the next guest instruction, whatever the write budget.
+    /// Whether the record must be written before the next guest instruction, regardless of the write budget.
     pub(crate) is_urgent: bool,
 }
 
-/// A container of one.
+/// A container of an admitted pod.
 pub(crate) struct Container {
-    /// Which of the agent's pods.
+    /// Index into the agent's pod table.
     pub(crate) pod: usize,
-    /// Which of that pod's containers.
+    /// Index of the container within its pod.
     pub(crate) number: u8,
     pub(crate) spec: manifest::Container<'static>,
-    /// Addresses of its own room, and of that for its hooks.
+    /// Start addresses of the memory regions for the main process and for hooks.
     pub(crate) rooms: (usize, usize),
     pub(crate) log: Ring<'static>,
     pub(crate) mailbox: Ring<'static>,
     pub(crate) live: Option<Live>,
 }
 
-/// A container while it runs.
+/// State of a running container.
 pub(crate) struct Live {
     pub(crate) instance: InstanceRef,
     pub(crate) share: cpu::Member,
-    /// One that it has not taken yet.
+    /// Pending signal that the guest has not yet received.
     pub(crate) signal: Option<i32>,
-    /// What it has said of itself.
+    /// Readiness as reported by the guest.
     pub(crate) is_ready: bool,
-    /// Its [tickets](Role::ticket) that are in the run queue.
+    /// Bit set of the container's [tickets](Role::ticket) that are in the run queue.
     pub(crate) queued: u8,
 }
 
-/// Something that runs in a container, or will when its room is free.
+/// A process that runs in a container, or waits for its memory region to become free.
 pub(crate) struct Process {
-    /// Which of the agent's containers.
+    /// Index into the agent's container table.
     pub(crate) container: usize,
     pub(crate) role: Role,
     pub(crate) command: Command<'static>,
     pub(crate) room: Room,
     pub(crate) instance: Option<Instance>,
-    /// When its last slice ended.
+    /// Time at which the last slice ended.
     pub(crate) paused: Instant,
-    /// When a probe has failed: time counts once it has its room.
+    /// Deadline of a probe. The timeout starts when the probe gets its memory region.
     pub(crate) deadline: Option<Instant>,
 }
 
-/// What a process is for.
+/// The purpose of a process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Main,
@@ -75,8 +75,8 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// A bit that stands for it in the run queue. One of a process that has ended serves the next, so that they don't pile up while a
-    /// container is throttled.
+    /// Returns the bit that represents this role in the run queue. The next process reuses the ticket of one that has
+    /// exited, so that tickets do not accumulate while a container is throttled.
     pub(crate) fn ticket(self) -> u8 {
         match self {
             Self::Main => 1,

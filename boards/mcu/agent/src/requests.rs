@@ -1,4 +1,5 @@
-//! What is asked over the serial line. Who has the cable may look, delete and reset; what runs has to be signed.
+//! Handles requests from the serial line. Anyone with access to the line may read state, delete pods and reset the
+//! board, but only signed bundles run.
 
 use husk_core::Input;
 use husk_mcu_wire::Ring;
@@ -13,7 +14,8 @@ use crate::slots::Course;
 use crate::state::write;
 
 impl Agent<'_> {
-    /// Takes a frame's worth of bytes at most: noise must not keep guests from running. Says for how many milliseconds it has sent.
+    /// Reads at most one frame's worth of bytes, so that line noise cannot starve the guests. Returns the milliseconds
+    /// spent sending a response.
     pub(crate) fn listen(&mut self, reader: &mut Reader) -> u64 {
         for _ in 0..MAX_FRAME {
             let Some(byte) = self.hardware.console.read() else { break };
@@ -57,7 +59,7 @@ impl Agent<'_> {
         Ok(Response::Done)
     }
 
-    /// It is on record before it is answered.
+    /// Deletes a pod. The deletion is persisted before the response is sent.
     #[inline(never)]
     fn delete(&mut self, number: u8, grace_seconds: Option<u32>) -> Result<(), Refusal> {
         self.object(number)?;

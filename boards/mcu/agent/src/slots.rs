@@ -1,7 +1,8 @@
-//! Two slots for bundles: a new one is tried, and the old one comes back unless its pods become Ready.
+//! A/B bundle slots. A new bundle runs on trial, and is rolled back unless its pods become Ready.
 //!
-//! A change is one write to the log, then the graceful end of all pods, then a reset. A bundle that is tried gets one start: whatever ends
-//! that before it is accepted, its own pods or a power cut, the next start is one of the bundle before.
+//! An update is one write to the log, then the graceful termination of all pods, then a reset. A bundle on trial gets a
+//! single boot. If that boot ends before the bundle is accepted, whether through its own pods or a power loss, the next
+//! boot uses the previous bundle.
 
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::{Input, reasons};
@@ -13,16 +14,16 @@ use serde::{Deserialize, Serialize};
 use crate::FlashError;
 use crate::agent::Agent;
 
-/// Milliseconds for which pods have to stay Ready: one without probes is so for the moment before it crashes.
+/// Milliseconds for which pods must stay Ready. A pod without probes is briefly Ready even if it then crashes.
 const STEADY: u64 = 3000;
 
-/// Which bundle runs.
+/// Persistent state that selects the active bundle.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slots {
     pub(crate) active: Slot,
     pub(crate) generation: u32,
     trial: Trial,
-    /// Of each slot, a bit for each pod.
+    /// Bit set of deleted pods for each slot.
     deleted: [u32; 2],
 }
 
@@ -30,12 +31,12 @@ pub(crate) struct Slots {
 enum Trial {
     #[default]
     None,
-    /// At the next start, for so many seconds.
+    /// The trial starts at the next boot and lasts this many seconds.
     Due(u32),
     Begun,
 }
 
-/// What the agent is about, with times of its clock.
+/// State of the A/B update. Times are readings of the hardware clock.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Course {
     Settled,
@@ -60,7 +61,7 @@ impl From<FlashError> for Refusal {
 }
 
 impl Agent<'_> {
-    /// The bundle of this start.
+    /// Selects and verifies the bundle for this boot.
     #[inline(never)]
     pub(crate) fn choose_bundle(&mut self) -> Option<Bundle<'static>> {
         let before = self.read_slots().unwrap_or_default();
@@ -68,7 +69,7 @@ impl Agent<'_> {
         let mut seconds = 0;
         match before.trial {
             Trial::None => {}
-            // Unless that is on record it would be tried for ever.
+            // The start of the trial must be persisted, or the bundle would be tried forever.
             Trial::Due(given) if self.save_slots(Slots { trial: Trial::Begun, ..before }).is_ok() => {
                 (self.slots.trial, seconds) = (Trial::Begun, given);
             }
@@ -77,7 +78,7 @@ impl Agent<'_> {
                 self.note(NodeEvent::RolledBack);
             }
         }
-        // In place of one that is damaged, the other is better than none.
+        // If the active bundle is corrupt, fall back to the other slot.
         let bundle;
         (self.slots, bundle) = [self.slots, self.slots.switched(Trial::None)].into_iter().find_map(|slots| {
             let verified = self.verify(slots.active);
@@ -98,7 +99,7 @@ impl Agent<'_> {
     #[inline(never)]
     fn verify(&mut self, slot: Slot) -> Result<Bundle<'static>, BundleError> {
         self.hardware.watchdog.feed();
-        // SAFETY: the key and the active slot are never written, and nothing is kept of the other.
+        // SAFETY: the key and the active slot are never written, and no reference into the other slot is kept.
         let [bytes, key] = [self.board.slot(slot), self.board.key()].map(|at| unsafe { self.hardware.flash.bytes(at) });
         let bundle = Bundle::verify(bytes, key)?;
         if bundle.manifest.board == self.board.name { Ok(bundle) } else { Err(BundleError::OtherBoard) }
@@ -111,7 +112,7 @@ impl Agent<'_> {
         } else if length > slot.len() {
             return Err(Refusal::TooBig);
         }
-        // Erasing takes long enough for who asked to ask again.
+        // Erasing is slow enough that the client may retry, so do not erase twice.
         if self.upload != Some(0) {
             self.upload = None;
             for at in slot.step_by(SECTOR) {
@@ -150,7 +151,7 @@ impl Agent<'_> {
         Ok(())
     }
 
-    /// A pod is gone, and stays so.
+    /// Persistently marks a pod as deleted.
     pub(crate) fn forget(&mut self, pod: u8) {
         if self.course != Course::Leaving {
             self.slots.deleted[self.slots.active as usize] |= 1 << pod;
@@ -158,7 +159,7 @@ impl Agent<'_> {
         }
     }
 
-    /// Goes on with a trial or a change.
+    /// Advances a trial or an update that is in progress.
     pub(crate) fn steer(&mut self) {
         match self.course {
             Course::Leaving if self.node.pods().next().is_none() => self.reset(Cause::Update),
@@ -180,7 +181,8 @@ impl Agent<'_> {
         }
     }
 
-    /// A container has ended: the pods have not stayed Ready, also if it is started again before anybody looks.
+    /// Restarts the Ready period of a trial after a container exit, even if the container restarts before the next
+    /// check.
     pub(crate) fn unsettle(&mut self) {
         if let Course::Trying { ready_since, .. } = &mut self.course {
             *ready_since = None;
@@ -205,7 +207,7 @@ impl Agent<'_> {
     }
 
     pub(crate) fn reset(&mut self, cause: Cause) -> ! {
-        // What was answered has left the line when more has been taken, and zeros mean nothing.
+        // Flush the last response out of the UART by sending zeros, which the receiver ignores.
         (0..32).for_each(|_| self.hardware.console.write(0));
         self.release_devices(u32::MAX);
         self.hardware.processor.reset(cause)

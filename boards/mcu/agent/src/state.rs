@@ -1,4 +1,4 @@
-//! What outlives a power cut, in a log in flash: the record of each pod, and which bundle runs (TERM-11).
+//! State that survives a power loss, stored in a log in flash: each pod's record and the active slot (TERM-11).
 
 use alloc::boxed::Box;
 
@@ -18,22 +18,23 @@ use crate::pods::Pod;
 use crate::slots::{Course, Slots};
 use crate::{Flash, FlashError, Watchdog};
 
-/// The key of [`Slots`]; that of a record is the pod's place among those that were admitted.
+/// Log key of [`Slots`]. The key of a pod record is the pod's index among the admitted pods.
 const SLOTS: u8 = u8::MAX;
 
-/// Bytes of records in a second, in the long run: two sectors that can be erased 10,000 times each last for ten years.
+/// Sustained write rate in bytes per second. At this rate, two sectors rated for 10,000 erase cycles each last ten
+/// years.
 const RATE: u64 = 8;
-/// Bytes that may be written at once.
+/// Maximum write burst in bytes.
 const BURST: u64 = 64 << 10;
 
-/// How much is written.
+/// Rate limiter for flash writes.
 #[derive(Default)]
 pub(crate) struct Wear {
-    /// Bytes since the start.
+    /// Bytes written since boot.
     pub(crate) written: u64,
-    /// When all of them would have been written at [`RATE`], in milliseconds.
+    /// Time in milliseconds at which all writes so far would have completed at [`RATE`].
     paid_at: u64,
-    /// The pod that is looked at first: one that fails all the time must not take all that is allowed.
+    /// Index of the pod to check first. It rotates so that a crash-looping pod cannot consume the whole budget.
     next: usize,
 }
 
@@ -48,13 +49,13 @@ impl Wear {
     }
 }
 
-/// Writes something in the postcard format, and says how many bytes that is; none if they don't fit.
+/// Serializes `value` with postcard. Returns the length, or `None` if it does not fit.
 pub(crate) fn write(value: &impl serde::Serialize, room: &mut [u8]) -> Option<usize> {
     postcard::to_slice(value, room).ok().map(|bytes| bytes.len())
 }
 
 impl Agent<'_> {
-    /// Those that have changed. What happens once in a pod's life is never put off.
+    /// Saves the records that have changed. Transitions that occur once in a pod's life are never deferred.
     pub(crate) fn save_records(&mut self) {
         for at in (self.wear.next..self.pods.len()).chain(0..self.wear.next) {
             let pod = &self.pods[at];
@@ -85,7 +86,7 @@ impl Agent<'_> {
     #[inline(never)]
     pub(crate) fn read_record(&mut self, pod: usize) -> Option<Box<PodRecord>> {
         let record = PodRecord::from_bytes(self.fetch(pod as u8)?).ok().map(Box::new)?;
-        // That of a bundle before is nobody's.
+        // Ignore a record left by a previous bundle.
         (*record.uid() == self.pods[pod].uid).then_some(record)
     }
 
@@ -103,7 +104,7 @@ impl Agent<'_> {
         block_on(log.fetch_item(scratch, &key)).ok()?
     }
 
-    /// A log that is beyond repair is begun anew, with all that there is to know.
+    /// Stores a value. If the log is corrupt or full, erases it and rewrites all state.
     fn store(&mut self, key: u8, value: Write<'_>) -> Result<(), FlashError> {
         let Err(error) = self.append(key, value) else { return Ok(()) };
         self.note(NodeEvent::StateFailed);
@@ -130,7 +131,7 @@ impl Agent<'_> {
     fn log(&mut self) -> (Log<'_>, &mut [u8], &Node) {
         self.shown = None;
         let place = self.board.state();
-        // Without it, emptying a full sector reads all of that for each record in it.
+        // Without the cache, compacting a full sector would read the whole sector for each record in it.
         let cache = Cache::new(Uncached, Uncached, ArrayKeyPointers::new());
         let sectors =
             Sectors { flash: self.hardware.flash, watchdog: self.hardware.watchdog, start: place.start, written: 0 };
@@ -141,7 +142,7 @@ impl Agent<'_> {
 type Log<'a> = MapStorage<u8, Sectors<'a>, Cache<Uncached, Uncached, ArrayKeyPointers<u8, { MAX_PODS + 1 }>, u8>>;
 type Write<'a> = &'a dyn Fn(&Node, &mut [u8]) -> Option<usize>;
 
-/// A value that is written straight into the log's buffer.
+/// A value that is serialized directly into the log's buffer.
 struct Written<'a>(Write<'a>, &'a Node);
 
 impl Value<'_> for Written<'_> {
@@ -154,7 +155,7 @@ impl Value<'_> for Written<'_> {
     }
 }
 
-/// The log's part of the flash.
+/// The flash sectors that hold the log.
 struct Sectors<'a> {
     flash: &'a mut dyn Flash,
     watchdog: &'a mut dyn Watchdog,
@@ -171,7 +172,7 @@ impl ReadNorFlash for Sectors<'_> {
 
     async fn read(&mut self, at: u32, bytes: &mut [u8]) -> Result<(), NorFlashErrorKind> {
         self.watchdog.feed();
-        // SAFETY: it is within the flash, and copied at once.
+        // SAFETY: the range is within the flash, and the bytes are copied immediately.
         let all = unsafe { self.flash.bytes(self.start..self.start + self.capacity()) };
         bytes.copy_from_slice(all.get(at as usize..at as usize + bytes.len()).ok_or(NorFlashErrorKind::OutOfBounds)?);
         Ok(())

@@ -1,6 +1,7 @@
-//! Who computes, and what that costs him (RES-02, RES-03, RES-05).
+//! CPU scheduling and accounting for guests (RES-02, RES-03, RES-05).
 //!
-//! The core's run queue counts time. Fuel is turned into that by what the processor burns in a second, which is measured at each start.
+//! The core's run queue accounts in time. Fuel is converted to time using the CPU's fuel rate, which is measured at
+//! each boot.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -15,21 +16,21 @@ use crate::calls::Served;
 use crate::instance::Instance;
 use crate::pods::{Process, Role};
 
-/// Fuel between two looks of the agent: a millisecond or two of a Cortex-M4.
+/// Fuel per slice, after which the agent regains control: one or two milliseconds on a Cortex-M4.
 const SLICE: u32 = 5000;
-/// What it costs to stop a guest and let it go on, in fuel.
+/// Cost of suspending and resuming a guest, in fuel.
 const SWITCH: u64 = 200;
-/// Milliseconds for which the processor is measured.
+/// Duration of the CPU calibration in milliseconds.
 const CALIBRATION: u64 = 50;
 
 impl Agent<'_> {
-    /// Finds out how much fuel a second is, in memory that nobody has yet.
+    /// Measures the fuel consumed per second, using memory that is not yet assigned.
     pub(crate) fn calibrate(&mut self, command: &Command<'static>, free: Range<usize>) {
         let room = Some(Room::new(self.board, command, free.start)).filter(|room| room.stack.end <= free.end);
-        // SAFETY: nobody has it.
+        // SAFETY: the region is unassigned.
         let Some(mut instance) = room.and_then(|room| unsafe { self.instantiate(command, room, None) }) else { return };
         let (processor, clock) = (self.hardware.processor, &self.hardware.clock);
-        // The first slice makes the instance.
+        // The first slice includes instantiation, so it is not measured.
         let mut slices = core::iter::from_fn(|| instance.run(processor).ok()).fuse();
         slices.next();
         let (begun, mut fuel) = (clock.now(), 0);
@@ -43,14 +44,14 @@ impl Agent<'_> {
     }
 
     /// # Safety
-    /// The room is nobody else's.
+    /// The region must not be used by anything else.
     unsafe fn instantiate(&self, command: &Command<'static>, room: Room, fuel: Option<u64>) -> Option<Instance> {
         let entry = (self.programs.ok()?.get(usize::from(command.module))?, command.function);
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         Some(unsafe { Instance::new(self.hardware.processor, entry, room, (fuel.unwrap_or(u64::MAX), SLICE)) })
     }
 
-    /// Lets those go on who can, and says when the next of the others does.
+    /// Makes runnable the processes that can proceed. Returns the earliest wake-up time of the others.
     #[inline(never)]
     pub(crate) fn tend_processes(&mut self) -> Option<Instant> {
         let (now, mut due) = (self.now(), None);
@@ -59,7 +60,7 @@ impl Agent<'_> {
             let served = match &self.processes[at].instance {
                 _ if deadline.is_some_and(|deadline| deadline <= now) => {
                     let (container, role) = self.remove(at);
-                    self.report(container, role, Err("its command timed out"));
+                    self.report(container, role, Err("command timed out"));
                     return Some(now);
                 }
                 None => self.begin(at),
@@ -79,13 +80,13 @@ impl Agent<'_> {
         due
     }
 
-    /// Gives a process its instance, unless one that was asked for earlier has its room or waits for it.
+    /// Instantiates a process, unless an earlier process holds or is waiting for its memory region.
     fn begin(&mut self, at: usize) -> Served {
         let Process { container, command, room, role, .. } = &self.processes[at];
         if self.processes[..at].iter().any(|earlier| earlier.room.overlaps(room)) {
             return Served::Waits(None);
         }
-        // SAFETY: no earlier one has it, and later ones wait.
+        // SAFETY: no earlier process holds the region, and later ones wait.
         let instance = unsafe { self.instantiate(command, room.clone(), self.containers[*container].spec.fuel) };
         let deadline = if let Role::Probe { timeout, .. } = role { Some(self.now() + *timeout) } else { None };
         let process = &mut self.processes[at];
@@ -106,7 +107,7 @@ impl Agent<'_> {
         }
     }
 
-    /// Lets somebody compute for a slice; false if nobody may.
+    /// Runs the next runnable process for one slice. Returns `false` if there is none.
     #[inline(never)]
     pub(crate) fn give_turn(&mut self) -> bool {
         let begun = self.now();
@@ -118,11 +119,12 @@ impl Agent<'_> {
         let (burnt, asks) = (instance.run(self.hardware.processor), instance.shared.asked.is_some());
         let now = self.now();
         self.processes[at].paused = now;
-        // The last slice counts as a whole one: making and ending the instance is paid with it.
+        // The last slice is charged in full, which covers the creation and teardown of the instance.
         let fuel = burnt.as_ref().map_or(SLICE.into(), |burnt| *burnt) + SWITCH;
         let used =
             Duration::from_nanos(fuel.saturating_mul(1_000_000_000) / u64::from(self.fuel_per_second.max(SLICE)));
-        // Some fuel burns slowly, as that of floating point does. The clock may be a millisecond off.
+        // Some instructions, such as floating point, are slow for their fuel, so charge at least the elapsed time, less
+        // 1 ms of clock error.
         self.queue.spend(now, member, used.max((now - begun).saturating_sub(Duration::from_millis(1))));
         match burnt {
             Ok(_) if asks => {}

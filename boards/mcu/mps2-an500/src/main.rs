@@ -1,4 +1,4 @@
-//! QEMU's MPS2 with a Cortex-M7.
+//! Firmware for QEMU's MPS2 board with a Cortex-M7.
 
 #![no_std]
 #![no_main]
@@ -10,7 +10,7 @@ use husk_mcu_rt::{Register, arch, run_emulated};
 
 const HERTZ: u32 = 25_000_000;
 
-// SAFETY: they are those of UART0.
+// SAFETY: these are the register addresses of UART0.
 const DATA: Register<u32> = unsafe { Register::at(0x4000_4000) };
 const STATE: Register<u32> = unsafe { Register::at(0x4000_4004) };
 const CONTROL: Register<u32> = unsafe { Register::at(0x4000_4008) };
@@ -45,7 +45,7 @@ unsafe fn DefaultHandler(_: i16) {
 fn main() -> ! {
     arch::start(HERTZ, UART0_RECEIVED);
     DIVIDER.write(HERTZ / 115_200);
-    // Both directions, with an interrupt for what is received.
+    // Enable the transmitter, the receiver and the receive interrupt.
     CONTROL.write(0b1011);
     run_emulated!(MPS2_AN500, 0, Uart, arch::Ticks)
 }

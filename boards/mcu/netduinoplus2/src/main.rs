@@ -1,4 +1,4 @@
-//! QEMU's STM32F405, which has a core, memory and serial ports. `stm32f405` is the same for the real chip.
+//! Firmware for QEMU's STM32F405, which emulates the CPU, memory and serial ports. See `stm32f405` for the real chip.
 
 #![no_std]
 #![no_main]
@@ -8,7 +8,7 @@ use husk_mcu::Console;
 use husk_mcu::wire::NETDUINOPLUS2;
 use husk_mcu_rt::{Register, arch, run_emulated};
 
-// SAFETY: they are those of USART1.
+// SAFETY: these are the register addresses of USART1.
 const STATUS: Register<u32> = unsafe { Register::at(0x4001_1000) };
 const DATA: Register<u32> = unsafe { Register::at(0x4001_1004) };
 const CONTROL: Register<u32> = unsafe { Register::at(0x4001_100c) };
@@ -37,7 +37,7 @@ unsafe fn DefaultHandler(_: i16) {
 #[entry]
 fn main() -> ! {
     arch::start(168_000_000, USART1);
-    // On, with an interrupt for what is received, in both directions.
+    // Enable the USART, the receive interrupt, the transmitter and the receiver.
     CONTROL.write(1 << 13 | 1 << 5 | 1 << 3 | 1 << 2);
     run_emulated!(NETDUINOPLUS2, 0x0800_0000, Usart, arch::Ticks)
 }

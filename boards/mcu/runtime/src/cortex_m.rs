@@ -1,7 +1,7 @@
-//! Cortex-M4 and M7.
+//! Support for Cortex-M4 and Cortex-M7.
 //!
-//! The agent and its fibers run on the process stack and handlers on one of their own, so that a handler has room when another has none.
-//! The MPU forbids the end of the agent's stack and that of the fiber that runs.
+//! The agent and its fibers run on the process stack and exception handlers on a separate one, so that a handler can
+//! run after a stack overflow. The MPU guards the end of the agent's stack and of the running fiber's stack.
 
 use core::arch::{asm, naked_asm};
 use core::cell::{Cell, RefCell};
@@ -19,7 +19,7 @@ use husk_mcu_wire::message::Cause;
 use crate::Core;
 use crate::faults::{self, STACK_GUARD};
 
-/// Milliseconds after which [`Ticks`] bites.
+/// Timeout of the [`Ticks`] watchdog in milliseconds.
 const PATIENCE: u64 = 8000;
 
 static mut HANDLER_STACK: [u64; 96] = [0; _];
@@ -27,15 +27,15 @@ static MILLIS: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
 static FED: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
 static RECEIVED: Mutex<RefCell<Deque<u8, MAX_FRAME>>> = Mutex::new(RefCell::new(Deque::new()));
 
-/// Sets up stacks, guard and clock of a core of so many hertz, and lets the console's interrupt in.
+/// Sets up the stacks, the stack guard and the clock for a CPU running at `hertz`, and enables the console interrupt.
 ///
 /// # Panics
-/// If it was done before.
+/// Panics if called twice.
 pub fn start(hertz: u32, console_interrupt: usize) {
     let mut core = cortex_m::Peripherals::take().expect("started once");
     faults::paint_stack();
     forbid(0, Some(faults::stack().start), STACK_GUARD);
-    // SAFETY: the stack pointer keeps its value, and all memory but the guards stays as it was.
+    // SAFETY: the stack pointer keeps its value, and all memory except the guards stays accessible.
     unsafe {
         let top = (&raw mut HANDLER_STACK).add(1);
         asm!("mov {0}, sp", "msr PSP, {0}", "msr CONTROL, {1}", "isb", "msr MSP, {2}", out(reg) _, in(reg) 2, in(reg) top);
@@ -49,17 +49,18 @@ pub fn start(hertz: u32, console_interrupt: usize) {
     core.SYST.enable_counter();
 }
 
-/// For the console's interrupt: a byte has come. One too many is lost, and its frame with it.
+/// Buffers a received byte. Call this from the console interrupt. If the buffer is full, the byte and thus its frame
+/// are lost.
 pub fn receive(byte: u8) {
     let _ = with(|cs| RECEIVED.borrow_ref_mut(cs).push_back(byte));
 }
 
-/// The oldest of those.
+/// Removes and returns the oldest buffered byte.
 pub fn received() -> Option<u8> {
     with(|cs| RECEIVED.borrow_ref_mut(cs).pop_front())
 }
 
-/// SysTick, as a clock and as a watchdog.
+/// Clock and software watchdog based on SysTick.
 pub struct Ticks;
 
 impl Clock for Ticks {
@@ -68,7 +69,7 @@ impl Clock for Ticks {
     }
 
     fn sleep_until(&mut self, millis: u64) {
-        // An interrupt that is held back ends the sleep all the same, so none is missed between looking and sleeping.
+        // A masked interrupt still wakes the CPU, so none is missed between the check and the sleep.
         let is_idle =
             |cs: critical_section::CriticalSection<'_>| self.now() < millis && RECEIVED.borrow_ref(cs).is_empty();
         while with(|cs| is_idle(cs).then(cortex_m::asm::wfi)).is_some() {}
@@ -91,16 +92,16 @@ fn SysTick() {
     });
 }
 
-/// Every fault ends here, since no other handler of faults is switched on.
+/// Handles every fault, since no other fault handler is enabled.
 #[exception(trampoline = false)]
 unsafe fn HardFault() -> ! {
-    /// In CFSR: the MPU has forbidden an access to data, or registers could not be put on the stack.
+    /// CFSR bits for an MPU data access violation or a failure to stack registers.
     const OVERFLOW: u32 = 1 << 1 | 1 << 4 | 1 << 12;
-    /// In ICSR: no other handler was interrupted.
+    /// ICSR bit that is set if no other handler was preempted.
     const FROM_THREAD: u32 = 1 << 11;
     const THUMB: usize = 1 << 24;
     const TO_THREAD: u32 = 0xffff_fffd;
-    // SAFETY: the frame that is read was written by the processor, and the one that is written is below all that goes on.
+    // SAFETY: the CPU wrote the frame that is read, and the frame that is written lies below all live stack data.
     unsafe {
         let status = (*SCB::PTR).cfsr.read();
         (*SCB::PTR).cfsr.write(status);
@@ -111,7 +112,7 @@ unsafe fn HardFault() -> ! {
         if (*SCB::PTR).icsr.read() & FROM_THREAD == 0 {
             Core.reset(cause);
         }
-        // It returns as if `give_up` had been interrupted at its beginning.
+        // Return from the exception as if `give_up` had been interrupted at its first instruction.
         let way_out = faults::fault(cause);
         let frame = (way_out as *mut [usize; 8]).sub(1);
         frame.write([way_out, 0, 0, 0, 0, 0, give_up as *const () as usize & !1, THUMB]);
@@ -120,9 +121,9 @@ unsafe fn HardFault() -> ! {
     }
 }
 
-/// A region of the MPU: so many bytes, a power of two, at a multiple of that.
+/// Configures an MPU region to deny access. `size` must be a power of two, and `address` a multiple of it.
 fn forbid(region: u32, address: Option<usize>, size: usize) {
-    // SAFETY: nobody has anything there.
+    // SAFETY: no data is stored in the guarded range.
     unsafe {
         let mpu = &*MPU::PTR;
         mpu.rnr.write(region);
@@ -144,7 +145,7 @@ pub(crate) fn reset() -> ! {
     SCB::sys_reset()
 }
 
-/// Does the work and says true; or false by [`give_up`] with what it has written to `way_out`.
+/// Runs `work` and returns `true`. Returns `false` if [`give_up`] is called with the value stored in `way_out`.
 #[unsafe(naked)]
 pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *mut usize) -> bool {
     naked_asm!("push {{r3-r11, lr}}", "str sp, [r1]", "bl {}", "movs r0, #1", "pop {{r3-r11, pc}}", sym faults::call)

@@ -1,4 +1,5 @@
-//! What QEMU's boards lack, behind the traits that real ones have: a flash that can be written, pins, and a bus with a sensor.
+//! Emulations of hardware that QEMU's boards lack: writable flash, pins, and a bus with a sensor. They implement the
+//! same traits as real hardware.
 
 use core::convert::Infallible;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,7 +11,8 @@ use husk_mcu_wire::{Board, SECTOR};
 use semihosting::fs::File;
 use semihosting::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 
-/// As [`husk_mcu::run!`], with these stand-ins: the board, the address of its flash, its console, and what is its clock and its watchdog.
+/// Calls [`husk_mcu::run!`] with the emulated hardware. Takes the board, the flash address, the console, and a timer
+/// that serves as both clock and watchdog.
 #[macro_export]
 macro_rules! run_emulated {
     ($board:expr, $flash:expr, $console:expr, $timer:expr) => {{
@@ -30,33 +32,36 @@ macro_rules! run_emulated {
     }};
 }
 
-/// Bytes that are changed at a time, so that the end of QEMU leaves a write half done, as a brown-out does.
+/// Number of bytes written at a time, so that killing QEMU leaves a partial write, as a brown-out does.
 const PIECE: usize = 64;
 
-/// The file `flash.bin` where QEMU runs. What is read from a file by semihosting is put in place by QEMU, also into a ROM.
+/// Flash backed by the file `flash.bin` in QEMU's working directory. A semihosting read makes QEMU store the data, even
+/// into ROM.
 pub struct FileFlash {
     address: usize,
 }
 
 impl FileFlash {
-    /// With what the file has now: after a reset QEMU has put back what it had at its own start.
+    /// Loads the current contents of the file. This is needed because on a reset QEMU restores the contents from its
+    /// own start.
     ///
     /// # Panics
-    /// If there is no such file.
+    /// Panics if the file does not exist.
     pub fn open(board: &Board, address: usize) -> Self {
         let flash = Self { address };
         flash.change(board.key().end, board.state().end - board.key().end, &|_| Ok(())).expect("flash.bin");
         flash
     }
 
-    /// The file is never left open: QEMU would keep it so over a reset.
+    /// Writes to the file and reloads the range. The file is always closed again, because QEMU would keep it open
+    /// across a reset.
     fn change(&self, at: usize, length: usize, write: &dyn Fn(&File) -> io::Result<()>) -> Result<(), FlashError> {
         let change = || {
             let mut file = File::options().read(true).write(true).open(c"flash.bin")?;
             file.seek(SeekFrom::Start(at as u64))?;
             write(&file)?;
             file.seek(SeekFrom::Start(at as u64))?;
-            // SAFETY: who changes the flash uses nothing of what was there.
+            // SAFETY: a caller that changes the flash holds no reference to the old contents.
             file.read_exact(unsafe { core::slice::from_raw_parts_mut((self.address + at) as *mut u8, length) })
         };
         change().map_err(|_| FlashError)
@@ -74,7 +79,7 @@ impl Flash for FileFlash {
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {
         self.change(at, bytes.len(), &|mut file| {
-            // SAFETY: it is within the flash.
+            // SAFETY: the address is within the flash.
             let mut before = (self.address + at..).map(|at| unsafe { (at as *const u8).read_volatile() });
             bytes.chunks(PIECE).try_for_each(|piece| {
                 let cleared: heapless::Vec<u8, PIECE> =
@@ -87,7 +92,7 @@ impl Flash for FileFlash {
 
 static IS_HIGH: AtomicBool = AtomicBool::new(false);
 
-/// Either end of a wire from an output to an input.
+/// Either end of a wire that connects an output pin to an input pin.
 pub struct Wire;
 
 impl digital::ErrorType for Wire {
@@ -126,10 +131,11 @@ impl InputPin for Wire {
     }
 }
 
-/// A bus with the registers of an LM75 at 0x48. The [`Wire`] heats it: each reading is half a degree more or less than the last.
+/// An I2C bus with an LM75 temperature sensor at 0x48. Each reading is 0.5 °C higher than the last while the [`Wire`]
+/// is high, and 0.5 °C lower otherwise.
 pub struct Lm75 {
     pointer: usize,
-    /// Temperature, configuration, hysteresis, alarm; in 1/256 °C.
+    /// Temperature, configuration, hysteresis and alarm registers. Temperatures are in 1/256 °C.
     registers: [i16; 4],
 }
 

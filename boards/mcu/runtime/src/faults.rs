@@ -1,4 +1,5 @@
-//! What a fault or a panic leads to: the end of what was attempted, or else a reset whose cause is known afterwards.
+//! Fault and panic handling: aborts the current `attempt` if there is one, and otherwise records the cause and resets
+//! the board.
 
 use core::mem::MaybeUninit;
 use core::ops::Range;
@@ -10,36 +11,38 @@ use husk_mcu_wire::message::Cause;
 
 use crate::arch;
 
-/// Bytes at the end of the agent's stack that nobody may touch.
+/// Size in bytes of the inaccessible guard at the end of the agent's stack.
 pub(crate) const STACK_GUARD: usize = 256;
-/// What the stack is filled with, to see how much of it is used.
+/// Fill pattern for measuring stack usage.
 const PAINT: u32 = 0x5a5a_a5a5;
-/// What a note begins with, and memory after a power cut doesn't.
+/// Magic bytes that distinguish a recorded cause from uninitialized memory after a power loss.
 const NOTED: [u8; 4] = *b"husk";
 
-/// The stack pointer with which an attempt is left; 0 outside of one.
+/// Stack pointer to restore when aborting the current attempt, or 0 outside an attempt.
 pub(crate) static WAY_OUT: AtomicUsize = AtomicUsize::new(0);
 
-/// The last cause. A reset leaves it as it is.
+/// The last recorded cause. It survives a reset.
 #[unsafe(link_section = ".uninit.NOTE")]
 static mut NOTE: MaybeUninit<[u8; 12]> = MaybeUninit::uninit();
 
 fn note(cause: Cause) {
     let mut bytes = [0; _];
     let _ = postcard::to_slice(&(NOTED, cause), &mut bytes);
-    // SAFETY: there is one core, and who is interrupted for this doesn't go on.
+    // SAFETY: there is a single CPU core, and code that is interrupted for this write never resumes.
     unsafe { (&raw mut NOTE).write_volatile(MaybeUninit::new(bytes)) }
 }
 
-/// Why the board was reset, if that was noted; once.
+/// Returns and clears the recorded cause of the last reset, if any.
 pub fn cause() -> Option<Cause> {
-    // SAFETY: memory has some bits after a start, of which the compiler is kept from knowing.
+    // SAFETY: the memory holds arbitrary bits after a boot, and `black_box` hides from the compiler that it is
+    // uninitialized.
     let bytes = unsafe { (*core::hint::black_box(&raw mut NOTE)).assume_init_mut() };
     let (mark, cause) = bytes.split_first_chunk_mut()?;
     (core::mem::take(mark) == NOTED).then(|| postcard::from_bytes(cause).ok())?
 }
 
-/// Notes a fault, and says the stack pointer with which the attempt is to be left; without one, resets.
+/// Records a fault and returns the stack pointer for aborting the current attempt. Resets the board if there is no
+/// attempt.
 pub(crate) fn fault(cause: Cause) -> usize {
     note(cause);
     match WAY_OUT.swap(0, Relaxed) {
@@ -48,14 +51,15 @@ pub(crate) fn fault(cause: Cause) -> usize {
     }
 }
 
-/// Firmware is compiled so that a panic is an illegal instruction where it happens, for all their messages would be 40 kB.
+/// Fallback handler. The firmware compiles each panic to an illegal instruction, because the panic messages would take
+/// 40 kB.
 #[panic_handler]
 fn panic(_: &PanicInfo<'_>) -> ! {
-    // SAFETY: it is that of an attempt.
+    // SAFETY: `fault` returns the stack pointer of an attempt.
     unsafe { arch::give_up(fault(Cause::HardFault(0))) }
 }
 
-/// The addresses of the stack, with its guard.
+/// Returns the address range of the stack, including its guard.
 pub(crate) fn stack() -> Range<usize> {
     unsafe extern "C" {
         static _stack_end: u8;
@@ -68,23 +72,23 @@ pub(crate) fn stack() -> Range<usize> {
 pub(crate) fn paint_stack() {
     let here = 0_u8;
     for at in (stack().start + STACK_GUARD..&raw const here as usize - 256).step_by(4) {
-        // SAFETY: it is well below what is in use.
+        // SAFETY: the address is well below the part of the stack that is in use.
         unsafe { (at as *mut u32).write_volatile(PAINT) }
     }
 }
 
-/// What [`arch::attempt`] calls.
+/// Trampoline through which [`arch::attempt`] calls the closure.
 pub(crate) extern "C" fn call(work: &mut &mut dyn FnMut()) {
     work();
 }
 
-/// The processor.
+/// The CPU.
 pub struct Core;
 
 impl Processor for Core {
     unsafe fn attempt(&self, guard: Option<usize>, mut work: &mut dyn FnMut()) -> Result<(), Cause> {
         arch::guard(guard);
-        // SAFETY: the caller's.
+        // SAFETY: guaranteed by the caller.
         let is_done = unsafe { arch::attempt(&mut work, WAY_OUT.as_ptr()) };
         WAY_OUT.store(0, Relaxed);
         arch::guard(None);
@@ -98,7 +102,7 @@ impl Processor for Core {
 
     fn stack_peak(&self) -> usize {
         let mut words = (stack().start + STACK_GUARD..stack().end).step_by(4);
-        // SAFETY: it is the stack.
+        // SAFETY: the address is within the stack.
         words.find(|at| unsafe { (*at as *const u32).read_volatile() } != PAINT).map_or(0, |at| stack().end - at)
     }
 }

@@ -1,4 +1,5 @@
-//! What boards have in common: the [`Core`] of each architecture with its faults, and stand-ins for what QEMU doesn't model.
+//! Code shared by all boards: the [`Core`] and fault handling of each architecture, and emulations of hardware that
+//! QEMU does not model.
 //!
 //! A board's `memory.x` puts the stack at the bottom of its memory, between `_stack_end` and `_stack_start`.
 
@@ -12,28 +13,28 @@ mod faults;
 
 pub use faults::{Core, cause};
 
-/// A register of a device.
+/// A memory-mapped device register.
 #[derive(Clone, Copy)]
 pub struct Register<T>(*mut T);
 
 impl<T> Register<T> {
-    /// The one at an address.
+    /// Returns the register at `address`.
     ///
     /// # Safety
-    /// The board has one there.
+    /// The board must have a register at that address.
     pub const unsafe fn at(address: usize) -> Self {
         Self(address as *mut T)
     }
 
-    /// What it says.
+    /// Reads the register.
     pub fn read(self) -> T {
-        // SAFETY: it is one.
+        // SAFETY: the caller of `at` guaranteed that the address is a register.
         unsafe { self.0.read_volatile() }
     }
 
-    /// Sets it.
+    /// Writes the register.
     pub fn write(self, value: T) {
-        // SAFETY: it is one.
+        // SAFETY: the caller of `at` guaranteed that the address is a register.
         unsafe { self.0.write_volatile(value) }
     }
 }

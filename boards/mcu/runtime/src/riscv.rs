@@ -1,7 +1,7 @@
-//! RV32 in machine mode.
+//! Support for RV32 in machine mode.
 //!
-//! No trap returns: the only interrupt that is taken is the timer's, as a watchdog. In this mode memory can be forbidden only for good,
-//! which the end of the agent's stack is; fibers have their canary.
+//! No trap handler returns: the only interrupt that is taken is the timer's, which acts as a watchdog. In machine mode,
+//! memory protection can only be permanent. It guards the end of the agent's stack, while fibers rely on their canary.
 
 use core::arch::{asm, global_asm, naked_asm};
 
@@ -13,25 +13,25 @@ use crate::Core;
 use crate::faults::{self, STACK_GUARD};
 
 #[repr(align(16))]
-struct Stack(#[expect(dead_code, reason = "the stack pointer leads there")] [u8; 768]);
+struct Stack(#[expect(dead_code, reason = "accessed through the stack pointer")] [u8; 768]);
 static mut HANDLER_STACK: Stack = Stack([0; _]);
 
 unsafe extern "Rust" {
-    /// The board's: the architecture has no way to reset.
+    /// Resets the board. Each board defines it, because the architecture has no reset mechanism.
     safe fn reset_board() -> !;
 }
 
-/// Sets up the guard.
+/// Sets up the stack guard.
 pub fn start() {
-    /// Locked, a power of two of bytes, no rights.
+    /// PMP configuration: locked, naturally aligned power-of-two region, no permissions.
     const FORBIDDEN: usize = 0x98;
     faults::paint_stack();
     let guard = (faults::stack().start | (STACK_GUARD / 2 - 1)) >> 2;
-    // SAFETY: nobody has anything there.
+    // SAFETY: no data is stored in the guarded range.
     unsafe { asm!("csrw pmpaddr0, {}", "csrw pmpcfg0, {}", in(reg) guard, in(reg) FORBIDDEN) }
 }
 
-// In place of that of riscv-rt, which trusts the stack pointer.
+// Replaces the trap entry of riscv-rt, which trusts the stack pointer.
 global_asm!(
     ".section .trap, \"ax\"", ".global _start_trap", ".balign 4", "_start_trap:", "la sp, {} + {}", "tail {}",
     sym HANDLER_STACK, const size_of::<Stack>(), sym trap,
@@ -43,7 +43,7 @@ extern "C" fn trap() -> ! {
     }
     let is_guard = mtval::read().wrapping_sub(faults::stack().start) < STACK_GUARD;
     let cause = if is_guard { Cause::StackOverflow } else { Cause::HardFault(mepc::read() as u32) };
-    // SAFETY: it is that of an attempt.
+    // SAFETY: `fault` returns the stack pointer of an attempt.
     unsafe { give_up(faults::fault(cause)) }
 }
 
@@ -53,14 +53,14 @@ pub(crate) fn reset() -> ! {
     reset_board()
 }
 
-/// An instruction for each register that a function has to keep, and its place on the stack.
+/// Emits `$op` for each callee-saved register and its stack slot.
 macro_rules! kept {
     ($op:literal) => {
         concat!(".irp n, 0,1,2,3,4,5,6,7,8,9,10,11\n", $op, " s\\n, 4*\\n(sp)\n.endr\n", $op, " ra, 48(sp)")
     };
 }
 
-/// Does the work and says true; or false by [`give_up`] with what it has written to `way_out`.
+/// Runs `work` and returns `true`. Returns `false` if [`give_up`] is called with the value stored in `way_out`.
 #[unsafe(naked)]
 pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *mut usize) -> bool {
     naked_asm!(

@@ -1,7 +1,8 @@
-//! A real Netduino Plus 2, over `stm32f4xx-hal`. **It is compiled and linked, and has never run on hardware.**
+//! Firmware for a real Netduino Plus 2, based on `stm32f4xx-hal`. **It compiles and links, but has never run on
+//! hardware.**
 //!
-//! It has the limits of `netduinoplus2` and takes its bundles. The console is USART6 (PC6, PC7) at 115,200 baud, `led` is PA10, `button`
-//! PB11, and `bus0` I2C1 (PB6, PB7).
+//! It has the limits of `netduinoplus2` and accepts that board's bundles. The console is USART6 (PC6, PC7) at 115,200
+//! baud, `led` is PA10, `button` is PB11, and `bus0` is I2C1 (PB6, PB7).
 
 #![no_std]
 #![no_main]
@@ -32,7 +33,7 @@ impl Console for Usart {
 
 #[interrupt]
 fn USART6() {
-    // SAFETY: nobody else receives. Reading both registers ends an overrun too.
+    // SAFETY: no other code uses the receiver. Reading both registers also clears an overrun.
     let usart = unsafe { pac::USART6::steal() };
     usart.sr().read();
     arch::receive(usart.dr().read().bits() as u8);
@@ -41,7 +42,7 @@ fn USART6() {
 struct OwnFlash(pac::FLASH);
 
 impl OwnFlash {
-    /// Its cache has what was there before.
+    /// Invalidates the flash data cache, which still holds the old contents.
     fn changed<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
         self.0.acr().modify(|_, acr| acr.dcen().clear_bit());
         self.0.acr().modify(|_, acr| acr.dcrst().set_bit());
@@ -67,7 +68,7 @@ impl Flash for OwnFlash {
     }
 }
 
-/// Behind that of the ticks, for when those have stopped too.
+/// Hardware watchdog. It backs up the SysTick watchdog in case SysTick stops too.
 struct Iwdg(IndependentWatchdog);
 
 impl Watchdog for Iwdg {
@@ -77,7 +78,7 @@ impl Watchdog for Iwdg {
     }
 }
 
-/// What the chip knows of its reset.
+/// Returns the reset cause from the chip's reset flags, and clears them.
 fn cause(rcc: &pac::RCC) -> Cause {
     let flags = rcc.csr().read();
     rcc.csr().modify(|_, csr| csr.rmvf().set_bit());

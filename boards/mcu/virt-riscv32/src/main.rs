@@ -1,4 +1,4 @@
-//! QEMU's virt machine with an RV32IMAC.
+//! Firmware for QEMU's `virt` machine with an RV32IMAC CPU.
 
 #![no_std]
 #![no_main]
@@ -8,7 +8,7 @@ use husk_mcu::{Clock, Console, Watchdog};
 use husk_mcu_rt::{Register, arch, run_emulated};
 use riscv::register::mie;
 
-// SAFETY: they are those of its 16550, its PLIC, its CLINT, and its switch.
+// SAFETY: these are the register addresses of the machine's 16550, PLIC, CLINT and reset device.
 const DATA: Register<u8> = unsafe { Register::at(0x1000_0000) };
 const INTERRUPTS: Register<u8> = unsafe { Register::at(0x1000_0001) };
 const FIFO: Register<u8> = unsafe { Register::at(0x1000_0002) };
@@ -22,10 +22,10 @@ const SWITCH: Register<u32> = unsafe { Register::at(0x0010_0000) };
 const UART: usize = 10;
 
 const TICKS_PER_MILLI: u64 = 10_000;
-/// Milliseconds after which the watchdog bites.
+/// Watchdog timeout in milliseconds.
 const PATIENCE: u64 = 8000;
 
-/// QEMU keeps what this has no room for.
+/// The 16550 UART. It needs no receive buffer, because QEMU holds the bytes that do not fit in its FIFO.
 struct Uart;
 
 impl Console for Uart {
@@ -39,12 +39,12 @@ impl Console for Uart {
     }
 }
 
-/// Its alarm ends a sleep, and is the watchdog at all other times.
+/// The CLINT timer. Its alarm ends a sleep, and acts as the watchdog at all other times.
 struct Timer;
 
 fn set_alarm(millis: u64) {
     let ticks = millis * TICKS_PER_MILLI;
-    // Never an earlier one in between.
+    // Write in this order so that the intermediate value is never an earlier time.
     ALARM[0].write(u32::MAX);
     ALARM[1].write((ticks >> 32) as u32);
     ALARM[0].write(ticks as u32);
@@ -61,12 +61,12 @@ impl Clock for Timer {
     }
 
     fn sleep_until(&mut self, millis: u64) {
-        // An interrupt that is held back ends the sleep all the same.
+        // A masked interrupt still wakes the CPU.
         riscv::interrupt::free(|| {
             set_alarm(millis);
             CLAIM.write(CLAIM.read());
             if LINE.read() & 1 == 0 {
-                // SAFETY: it is not taken.
+                // SAFETY: interrupts are masked, so the external interrupt is never taken.
                 unsafe {
                     mie::set_mext();
                     riscv::asm::wfi();
@@ -95,13 +95,13 @@ fn reset_board() -> ! {
 #[riscv_rt::entry]
 fn main() -> ! {
     arch::start();
-    // Sixteen bytes at a time, with an interrupt for what is received.
+    // Enable the 16-byte FIFO and the receive interrupt.
     FIFO.write(0xc1);
     INTERRUPTS.write(1);
     PRIORITY.write(1);
     ENABLED.write(1 << UART);
     Timer.feed();
-    // SAFETY: its handler resets the board.
+    // SAFETY: the timer interrupt's handler resets the board.
     unsafe {
         mie::clear_mext();
         mie::set_mtimer();

@@ -1,4 +1,5 @@
-//! A bundle is made: manifests, images by the names that they have there, and code for machines. The same input is the same bytes.
+//! Builds a bundle from pod manifests, the images they reference, and precompiled code for each target. The output is
+//! reproducible.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,35 +23,34 @@ use crate::images::oci::{
 };
 use crate::images::{Digest, ImageStore, ImageTable, Reference, StoreError, files};
 
-/// Compiles a module for a machine.
+/// Callback that compiles a module for a target.
 pub type CompileFor<'a> = dyn Fn(Target, Metering, &[u8]) -> Result<Vec<u8>, String> + 'a;
 
-/// What a bundle is made of.
+/// Inputs for building a bundle.
 pub struct Plan<'a> {
-    /// What it is called.
+    /// Name of the bundle.
     pub name: &'a str,
-    /// Files with pods, each with the folder that images beside it are in.
+    /// Pod manifest files, each with the directory in which images next to it are looked up.
     pub pods: Vec<(PodFile, PathBuf)>,
-    /// What images are.
+    /// Mapping from image names to files.
     pub images: &'a ImageTable,
-    /// Machines that code is compiled for.
+    /// Targets to precompile code for.
     pub targets: &'a [Target],
-    /// How guests are stopped there.
+    /// Metering mode that the targets use to preempt guests.
     pub metering: Metering,
-    /// What compiles it.
+    /// Compiler callback.
     pub compile: &'a CompileFor<'a>,
 }
 
-/// Makes a bundle and puts it there: into a file if the name ends in `.tar`, else into a folder.
+/// Builds a bundle at `to`: a tar file if the name ends in `.tar`, otherwise a directory.
 ///
 /// # Errors
-/// Everything that is wrong with the manifests and with the names of images, or what is wrong with the first image that is none. Then
-/// nothing was written.
+/// Returns all problems with the manifests and image names, or the error of the first invalid image. Nothing is written
+/// in that case.
 pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
     if !is_bundle_name(plan.name) {
         let name = plan.name.escape_debug();
-        let detail =
-            format!("`{name}` can't be the name of a bundle: lower case letters, digits, `-` and `.`; give another");
+        let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");
         return Err(BundleError::refused(to, detail));
     }
     plan.pods.sort_by(|a, b| a.0.name.cmp(&b.0.name));
@@ -68,25 +68,25 @@ pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
     let index = Index { schema_version: 2, media_type: INDEX.into(), manifests, annotations };
     contents.insert("index.json".into(), Content::Bytes(json(&index)?));
     write(&contents, to)?;
-    // What can't be read back is noticed here and not on a device.
+    // Read the bundle back, so that a defect is detected here and not on a node.
     Bundle::open(to)
 }
 
-/// An image that was found.
+/// An image reference that was resolved to a file.
 struct Known {
     reference: Reference,
     path: PathBuf,
-    /// Where it is wanted first.
+    /// First place in the manifests that references the image.
     wanted: Wanted,
 }
 
 impl Plan<'_> {
-    /// The images that are wanted, by their full names.
+    /// Validates the pods and returns the images they reference, keyed by full name.
     fn look_at_pods(&self) -> Result<BTreeMap<String, Known>, BundleError> {
         let files: Vec<PodFile> = self.pods.iter().map(|(file, _)| file.clone()).collect();
         let twice = files.windows(2).find(|pair| pair[0].name == pair[1].name).map(|pair| &pair[0].name);
         if let Some(name) = twice {
-            let message = "two files are called so: rename one of them".to_owned();
+            let message = "two files have this name: rename one of them".to_owned();
             let problem = Problem { file: name.clone(), document: 1, line: None, path: String::new(), message };
             return Err(BundleError::Pods(vec![problem]));
         }
@@ -106,13 +106,13 @@ impl Plan<'_> {
         if problems.is_empty() { Ok(images) } else { Err(BundleError::Pods(problems)) }
     }
 
-    /// One name means one image.
+    /// Adds an image, or reports a problem if its name already refers to a different image.
     fn want(&self, known: Known, images: &mut BTreeMap<String, Known>, problems: &mut Vec<Problem>) {
         let name = known.reference.tagged();
         let first = images.get(&name);
         if first.is_some_and(|first| (&first.path, &first.reference) != (&known.path, &known.reference)) {
             problems.push(
-                known.wanted.problem(format!("another image is called {name} in this bundle: rename one of them")),
+                known.wanted.problem(format!("another image in this bundle is named {name}: rename one of them")),
             );
         } else if first.is_none() {
             images.insert(name, known);
@@ -126,7 +126,7 @@ impl Plan<'_> {
         let path = self.images.file(image, base).map_err(|message| wanted.problem(message))?;
         if reference.digest().is_some() && !self.targets.is_empty() {
             let message =
-                "it is named by its digest, which code for a target changes: leave the digest out, or --target";
+                "the image is pinned by digest, but precompiled code changes the digest: remove the digest or --target";
             return Err(wanted.problem(message));
         }
         Ok((reference, path))
@@ -148,7 +148,7 @@ impl Plan<'_> {
     }
 }
 
-/// Where images are made of what was named: a store of its own, which goes with it.
+/// A temporary image store in which the referenced files are converted to images. It is deleted on drop.
 struct Workshop {
     folder: TempDir,
     store: ImageStore,
@@ -161,14 +161,14 @@ impl Workshop {
         Ok(Self { folder, store })
     }
 
-    /// Adds an image with code for the machines, and everything that it needs.
+    /// Adds an image, its blobs and its precompiled code for each target to `contents`.
     fn image(&self, plan: &Plan<'_>, known: &Known, contents: &mut Contents<'_>) -> Result<Descriptor, BundleError> {
         let Known { reference, path, wanted } = known;
         let path = &self.binary(&crate::images::builtin::importable(path, self.folder.path()).map_err(at(path))?)?;
         let imported = self.store.import(path, Some(&reference.to_string()))?;
         let refused = |detail: String| BundleError::refused(path, detail);
         let [imported] = imported.as_slice() else {
-            return Err(refused(format!("several images in it are called {reference}")));
+            return Err(refused(format!("contains several images named {reference}")));
         };
         if let Some(digest) = reference.digest().filter(|digest| *digest != imported.digest) {
             let message = format!("{} has the digest {}, not {digest}", path.display(), imported.digest);
@@ -188,7 +188,7 @@ impl Workshop {
         Ok(put(contents, MANIFEST, text))
     }
 
-    /// Code of all its modules for all machines.
+    /// Compiles every module of the image for every target, and returns the code layers.
     fn code(
         &self,
         plan: &Plan<'_>,
@@ -201,7 +201,7 @@ impl Workshop {
             return Ok(Vec::new());
         }
         let held = self.store.hold(&reference.of_content(digest))?;
-        let held = held.ok_or_else(|| BundleError::refused(path, "it went while it was looked at"))?;
+        let held = held.ok_or_else(|| BundleError::refused(path, "the image was removed during the build"))?;
         let mut layers = Vec::new();
         for (file, module) in held.image.module_files() {
             let bytes = Image::read_module(file).map_err(StoreError::from)?;
@@ -210,9 +210,9 @@ impl Workshop {
                 let code = code.map_err(|detail| {
                     let inside = held.image.root().and_then(|root| file.strip_prefix(root).ok());
                     let inside = inside.map(|inside| format!("{}: ", inside.display())).unwrap_or_default();
-                    BundleError::refused(path, format!("{inside}can't be compiled for {target}: {detail}"))
+                    BundleError::refused(path, format!("{inside}cannot be compiled for {target}: {detail}"))
                 })?;
-                // Not kept in memory: it may be as much as all modules for all machines.
+                // Write the code to disk, because the code of all modules for all targets may not fit in memory.
                 let (digest, size) = (Digest::of(&code), code.len() as u64);
                 let kept = self.folder.path().join(digest.hex());
                 fs::write(&kept, &code).map_err(at(&kept))?;
@@ -225,7 +225,7 @@ impl Workshop {
         Ok(layers)
     }
 
-    /// A module in its text form is turned into the binary one: a device may have nothing that reads the text.
+    /// Converts a module in text format to binary format, because a node may be built without the text parser.
     fn binary(&self, path: &Path) -> Result<PathBuf, BundleError> {
         if !path.is_file() || is_tar(path).map_err(at(path))? {
             return Ok(path.to_path_buf());
@@ -243,7 +243,7 @@ impl Workshop {
     }
 }
 
-/// A manifest with this code and no other. What else is in it stays as it is.
+/// Returns the manifest with its code layers replaced by `code`. All other content is preserved.
 fn with_code(manifest: &[u8], code: &[Descriptor]) -> Result<Vec<u8>, serde_json::Error> {
     let mut manifest: Value = serde_json::from_slice(manifest)?;
     if let Some(layers) = manifest["layers"].as_array_mut() {

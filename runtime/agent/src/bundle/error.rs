@@ -1,4 +1,4 @@
-//! Why a bundle can't be made, or isn't taken.
+//! Errors from building or importing a bundle.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -9,67 +9,67 @@ use husk_engine::{ENGINE_VERSION, Metering, Target};
 use crate::images::code::metering_name;
 use crate::images::{Digest, StoreError};
 
-/// What is wrong. Each message names the file, and what to do where something can be done.
+/// A bundle error. Each message names the file and, where there is one, the remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BundleError {
-    /// With the layout, a blob or an image in it, or with the node's store.
+    /// An error in the layout, in one of its blobs or images, or in the node's image store.
     #[error(transparent)]
     Layout(#[from] StoreError),
-    /// It is a layout, but not of a bundle.
-    #[error("{path}: an OCI image layout, but no bundle: `husk image import` takes its images")]
+    /// The path is an OCI image layout but not a bundle.
+    #[error("{path}: an OCI image layout, but not a bundle: import its images with `husk image import`")]
     NoBundle {
-        /// The layout.
+        /// Path of the layout.
         path: PathBuf,
     },
-    /// A file is no key.
+    /// A key file is invalid or cannot be read or written.
     #[error("{path}: {detail}")]
     Key {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
-        /// Why not.
+        /// Description of the problem.
         detail: String,
     },
-    /// A signature is not of what is there.
+    /// A signature does not match the bundle.
     #[error(
-        "{path}: the signature of key {key} is wrong: the bundle was changed after it was signed, or damaged; get it again"
+        "{path}: the signature of key {key} is invalid: the bundle is corrupt or changed after signing; get a new copy"
     )]
     WrongSignature {
-        /// The bundle.
+        /// Path of the bundle.
         path: PathBuf,
-        /// The id of the key.
+        /// ID of the key.
         key: Digest,
     },
-    /// No key that signed it is trusted.
+    /// The bundle is signed only by untrusted keys.
     #[error("{path}: signed by {keys}, which is not trusted here: put the public key into trust.d (husk.trustedKeys)")]
     UnknownKey {
-        /// The bundle.
+        /// Path of the bundle.
         path: PathBuf,
-        /// Their ids.
+        /// IDs of the signing keys.
         keys: String,
     },
-    /// Nobody signed it.
-    #[error("{path}: not signed, and only what is signed is wanted: `husk bundle sign` does that")]
+    /// The bundle is unsigned, but a signature is required.
+    #[error("{path}: not signed, but a signature is required: sign it with `husk bundle sign`")]
     NotSigned {
-        /// The bundle.
+        /// Path of the bundle.
         path: PathBuf,
     },
-    /// Its pods could not start.
+    /// The node has no compiler and the bundle has no trusted code for it, so its pods could not start.
     #[error(
-        "{path}: this husk has no compiler, and image {image} has no code for {here} (engine {ENGINE_VERSION}, {metering}) that a trusted key signed: \
-         make the bundle with `husk bundle build --target {here} --metering {metering}` of a husk of this version, and sign it with a key of trust.d",
+        "{path}: this husk has no compiler, and image {image} has no code for {here} (engine {ENGINE_VERSION}, {metering}) signed by a trusted key: \
+         build the bundle with `husk bundle build --target {here} --metering {metering}` using this husk version, and sign it with a key in trust.d",
         here = Target::here(),
         metering = metering_name(*.metering)
     )]
     NoCode {
-        /// The bundle.
+        /// Path of the bundle.
         path: PathBuf,
-        /// The first image that lacks it.
+        /// First image that has no usable code.
         image: String,
-        /// How guests are stopped here.
+        /// Metering mode of this node.
         metering: Metering,
     },
-    /// Its manifests can't be used.
+    /// The bundle's pod manifests are invalid.
     #[error("{}", lines(.0))]
     Pods(Vec<Problem>),
 }
@@ -80,7 +80,7 @@ impl BundleError {
     }
 }
 
-/// A problem for each line.
+/// Formats the problems, one per line.
 fn lines(problems: &[Problem]) -> String {
     let mut text = String::new();
     for (n, problem) in problems.iter().enumerate() {

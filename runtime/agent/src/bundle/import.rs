@@ -1,8 +1,8 @@
-//! A bundle is taken: its images go into the store, its pods into a folder of static pods, all of it or nothing.
+//! Imports a bundle atomically: its images go into the store, and its pods into a static pod directory.
 //!
-//! Everything is checked and brought as far as the door first. What decides is the store's index, which is replaced as a whole and
-//! says which file of pods belongs to it; that file is there already by another name and gets its own then. Where the power went
-//! between the two, [`finish`] does the rest.
+//! Everything is validated and staged first. The commit point is the atomic replacement of the store's index, which
+//! records the digest of the bundle's pods file. That file already exists under a temporary name and is renamed
+//! afterwards. If power is lost between the two steps, [`finish`] completes the import.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,64 +18,64 @@ use crate::images::import::{Imported, Origin, Staged};
 use crate::images::index::{BundleRecord, Index};
 use crate::images::{Digest, ImageStore, StoreError, files};
 
-/// The folder with the pods of bundles, in the data folder.
+/// Directory for the pods of bundles, relative to the data directory.
 const PODS: &str = "bundle-pods";
-/// The end of the name of a file with pods.
+/// File name suffix of a pods file.
 const ENDING: &str = ".yaml";
-/// The end of one that isn't theirs yet.
+/// File name suffix of a staged pods file that is not yet committed.
 const NEW: &str = ".new";
 
-/// Is locked by who takes a bundle.
+/// Lock file that is held while a bundle is imported or removed.
 const TURN: &str = ".turn";
 
-/// What was taken.
+/// Result of importing a bundle.
 #[derive(Clone, Debug)]
 pub struct TakenBundle {
-    /// What it is called.
+    /// Name of the bundle.
     pub name: String,
-    /// Of its index.
+    /// Digest of the bundle's index.
     pub digest: Digest,
-    /// Who signed it.
+    /// Signature status of the bundle.
     pub signed: Signed,
-    /// Its images, with what there is to say about them.
+    /// The imported images, with their warnings.
     pub images: Vec<Imported>,
-    /// Its pods: `namespace/name`.
+    /// The bundle's pods, as `namespace/name`.
     pub pods: Vec<String>,
-    /// The one that it takes the place of, if that is another one.
+    /// Digest of the bundle that this one replaced, if it differs.
     pub replaces: Option<Digest>,
 }
 
-/// A bundle that a node has.
+/// A bundle that is installed on a node.
 #[derive(Clone, Debug)]
 pub struct InstalledBundle {
-    /// What it is called.
+    /// Name of the bundle.
     pub name: String,
-    /// Of its index.
+    /// Digest of the bundle's index.
     pub digest: Digest,
-    /// When it was taken.
+    /// Time of the import.
     pub imported: SystemTime,
-    /// How many images it has.
+    /// Number of images in the bundle.
     pub images: usize,
-    /// The key that it was trusted for.
+    /// ID of the trusted key that signed the bundle.
     pub signed_by: Option<Digest>,
 }
 
-/// Where the pods of bundles are.
+/// Returns the directory that holds the pods of bundles.
 pub(crate) fn pods_folder(data_dir: &Path) -> PathBuf {
     data_dir.join(PODS)
 }
 
-/// Takes a bundle into a data folder, whether an agent runs there or not. One of the same name is replaced: pods that are not in it any
-/// more end.
+/// Imports a bundle into a data directory, whether or not an agent is running there. A bundle with the same name is
+/// replaced, and pods that the new version lacks are terminated.
 ///
 /// # Errors
-/// It is not whole, not signed as it has to be, or has something in it that this node can't take. Then nothing was changed, but that
-/// images that nobody uses are gone if the disk had no room for it.
+/// Fails if the bundle is incomplete, lacks a required signature, or has content that this node does not support.
+/// Nothing is changed in that case, except that unused images may have been deleted if the disk was full.
 pub fn take(path: &Path, data_dir: &Path, trust: &Trust, node: &ForNode) -> Result<TakenBundle, BundleError> {
     take_noting(path, data_dir, trust, node, &|_, _| {})
 }
 
-/// The same, with something that is noted in the index together with it.
+/// Like `take`, and applies `note` to the index in the same commit.
 pub(super) fn take_noting(
     path: &Path,
     data_dir: &Path,
@@ -90,7 +90,7 @@ pub(super) fn take_noting(
     }
 }
 
-/// Notes something of the bundle with that digest.
+/// Callback that updates the index, given the digest of the imported bundle.
 type Note<'a> = dyn Fn(&mut Index, Digest) + 'a;
 
 fn take_once(
@@ -114,7 +114,7 @@ fn take_once(
     let images = bundle.images.iter().map(|image| {
         let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
         let staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
-        // It would take the place of one that runs.
+        // Reject an image that cannot run here, because it would replace one that does.
         match node.has_compiler || staged.has_code(node.metering) {
             true => Ok(staged),
             false => {
@@ -149,7 +149,7 @@ fn take_once(
     Ok(TakenBundle { name, digest, signed, images: imported, pods: pods.names, replaces })
 }
 
-/// Bundles that a node has, by name.
+/// Returns the bundles installed on a node, sorted by name.
 pub fn installed(data_dir: &Path) -> Result<Vec<InstalledBundle>, BundleError> {
     let known = ImageStore::of(data_dir).bundles()?;
     let of = |(name, record): (String, BundleRecord)| InstalledBundle {
@@ -162,7 +162,8 @@ pub fn installed(data_dir: &Path) -> Result<Vec<InstalledBundle>, BundleError> {
     Ok(known.into_iter().map(of).collect())
 }
 
-/// Ends the pods of a bundle and forgets it. Its images stay until room is needed. False if there is no such bundle.
+/// Removes a bundle, which terminates its pods. Its images stay until disk space is needed. Returns `false` if there is
+/// no such bundle.
 pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
     let store = ImageStore::of(data_dir);
     if !store.bundles()?.contains_key(name) {
@@ -176,9 +177,9 @@ pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
     Ok(removed?)
 }
 
-/// Does what a power cut kept from being done: files of pods follow what the index says of them.
+/// Completes an import that a power loss interrupted, by making the pods files match the index.
 pub(crate) fn finish(data_dir: &Path) -> Result<(), StoreError> {
-    // They may be somebody's who is about to give them their names.
+    // Staged files may belong to a running import that is about to rename them, so take the lock before touching them.
     if left_behind(&pods_folder(data_dir)).is_empty() {
         return Ok(());
     }
@@ -186,8 +187,8 @@ pub(crate) fn finish(data_dir: &Path) -> Result<(), StoreError> {
     follow_all(data_dir)
 }
 
-/// Who takes or removes a bundle does so alone, in whatever process.
-struct Turn(#[expect(dead_code, reason = "it is locked as long as it is open")] File);
+/// Exclusive lock, across processes, for importing or removing a bundle.
+struct Turn(#[expect(dead_code, reason = "the lock is held while the file is open")] File);
 
 impl Turn {
     fn take(data_dir: &Path) -> Result<Self, StoreError> {
@@ -207,7 +208,7 @@ fn left_behind(folder: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.to_str().is_some_and(|name| name.ends_with(NEW))).collect()
 }
 
-/// It is our turn.
+/// Commits or deletes every staged pods file. The caller must hold the lock.
 fn follow_all(data_dir: &Path) -> Result<(), StoreError> {
     let folder = pods_folder(data_dir);
     let left_behind = left_behind(&folder);
@@ -222,7 +223,7 @@ fn follow_all(data_dir: &Path) -> Result<(), StoreError> {
     })
 }
 
-/// A file that didn't get its name: it gets it if the index wants it so.
+/// Renames a staged pods file if the index records its digest, and deletes it otherwise.
 fn follow(new: &Path, folder: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
     let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(NEW)?.strip_suffix(ENDING));
@@ -234,7 +235,7 @@ fn follow(new: &Path, folder: &Path, bundles: &BTreeMap<String, BundleRecord>) -
     }
 }
 
-/// The file with the pods of a bundle.
+/// The file that holds the pods of a bundle.
 struct PodsFile {
     folder: PathBuf,
     path: PathBuf,
@@ -249,20 +250,20 @@ impl PodsFile {
         Self { folder, path, new }
     }
 
-    /// Writes it under a name by which nobody takes it.
+    /// Writes the file under a hidden name that the static pod source ignores.
     fn prepare(&self, text: Option<&str>) -> Result<(), StoreError> {
         let prepare = || {
             files::make_folder(&self.folder)?;
             files::remove(&self.new)?;
             let Some(text) = text else { return Ok(()) };
             files::write(&self.new, text.as_bytes())?;
-            // Nobody has to wait whether it is still being written.
+            // Backdate the file, so that the static pod source does not wait for it to stop changing.
             File::options().write(true).open(&self.new)?.set_modified(UNIX_EPOCH)
         };
         prepare().map_err(at(&self.new))
     }
 
-    /// Gives it its name, or takes the one away that has it.
+    /// Renames the staged file to its final name, or deletes the final file if the bundle has no pods.
     fn put(&self, is_there: bool) -> Result<(), StoreError> {
         let put = || {
             match is_there {
@@ -295,8 +296,8 @@ mod tests {
     use crate::images::{ImageTable, Reference};
 
     #[test]
-    fn code_that_comes_later_is_seen_by_who_had_opened_the_image_without() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn code_imported_later_replaces_cached_image() {
+        let place = tempfile::tempdir().expect("temp dir");
         let path = |name: &str| place.path().join(name);
         let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
         fs::write(path("app.wasm"), module).expect("written");
@@ -313,7 +314,7 @@ mod tests {
         build(plan, &path("edge.tar")).expect("a bundle");
         let (key, mut trust) = (PrivateKey::generate().expect("random numbers"), Trust::default());
         trust.add(key.public());
-        // Of the agent; who takes the bundle has one of his own.
+        // The agent's store handle. The import opens its own.
         let store = ImageStore::of(&path("data"));
         let name: Reference = "app:1".parse().expect("a name");
         let with_code = || {

@@ -1,7 +1,8 @@
-//! The folder that bundles are dropped into, on the data partition or a stick: what comes there is taken.
+//! The bundle inbox: a directory, on the data partition or a USB drive, from which bundles are imported automatically.
 //!
-//! What was taken of it is noted together with the bundle, so that it is taken once, however often the agent starts, and a later one
-//! that came by another way is not replaced by it. What is wrong is told once for each version of a file.
+//! The index records each imported inbox file together with its bundle. A file is therefore imported only once, however
+//! often the agent restarts, and never replaces a later bundle that arrived by another route. An error is reported once
+//! per version of a file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -24,86 +25,86 @@ use crate::images::index::Index;
 use crate::images::layout::is_layout;
 use crate::images::{Digest, ImageStore};
 
-/// More files of a folder are not looked at.
+/// Maximum number of inbox entries that are scanned.
 const MOST_FILES: usize = 1000;
-/// Files in a folder that is a bundle, and folders below it, as far as it is seen whether it changes.
+/// Maximum number of files and maximum depth that are checked for changes in a bundle directory.
 const MOST_INSIDE: usize = 10_000;
 const MAX_DEPTH: usize = 4;
 
-/// Where bundles come from.
+/// Configuration of the bundle inbox.
 #[derive(Clone, Debug)]
 pub struct BundlesConfig {
-    /// `husk.bundlesPath`.
+    /// The inbox directory (`husk.bundlesPath`).
     pub folder: PathBuf,
-    /// Files with keys that are trusted, and folders of them: they are read each time.
+    /// Trusted key files and directories of them. They are read again for each import.
     pub keys: Vec<PathBuf>,
-    /// `husk.requireSignedBundles`.
+    /// Whether to reject bundles without a trusted signature (`husk.requireSignedBundles`).
     pub signed_only: bool,
-    /// It is looked at so often without a hint, as where there are no hints.
+    /// Interval between scans when no file system notification arrives or notifications are unavailable.
     pub check: Duration,
-    /// Something is taken when it has not changed for so long.
+    /// Time for which a file must stay unchanged before it is imported.
     pub settle: Duration,
 }
 
 impl BundlesConfig {
-    /// A folder, and the keys of what comes there.
+    /// Creates a configuration for a directory and its trusted keys, with the default intervals.
     pub fn new(folder: PathBuf, keys: Vec<PathBuf>, signed_only: bool) -> Self {
         let (check, settle) = (Duration::from_secs(20), Duration::from_secs(1));
         Self { folder, keys, signed_only, check, settle }
     }
 }
 
-/// What became of something in the folder.
+/// Outcome of processing an inbox entry.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// It was taken.
+    /// The bundle was imported.
     Taken(PathBuf, Box<TakenBundle>),
-    /// It was not, and everything is as it was.
+    /// The bundle was rejected and nothing was changed.
     Refused(BundleError),
-    /// A file that should be a key is none.
+    /// A trusted key file is invalid.
     NoKey(BundleError),
 }
 
-/// Has an inbox look again.
+/// Handle that triggers a rescan of the inbox.
 pub(crate) struct Reminder {
     look: Arc<Notify>,
     again: Arc<AtomicBool>,
 }
 
 impl Reminder {
-    /// Now, and also at what was refused before: keys may be others.
+    /// Triggers a scan now. Rejected bundles are retried, because the trusted keys may have changed.
     pub(crate) fn look(&self) {
         self.again.store(true, Ordering::Relaxed);
         self.look.notify_one();
     }
 }
 
-/// Looks after the folder.
+/// Watches the inbox directory and imports the bundles in it.
 pub(crate) struct Inbox {
     config: BundlesConfig,
     data_dir: PathBuf,
     node: ForNode,
     look: Arc<Notify>,
     hints: Hints,
-    /// What was looked into is to be looked into again.
+    /// Set when entries that were already processed must be processed again.
     again: Arc<AtomicBool>,
     has_looked: bool,
-    /// What was seen of it, by name.
+    /// State of each entry, by path.
     seen: BTreeMap<PathBuf, Seen>,
-    /// What was said of keys.
+    /// Key errors that have already been reported.
     keys_told: Vec<String>,
 }
 
 struct Seen {
     stamp: Stamp,
     since: Instant,
-    /// It was looked into as it is.
+    /// Whether this version of the entry has been processed.
     is_done: bool,
-    /// Name and digest of the bundle in it, if that was refused then.
+    /// Name and digest of the bundle, if it was rejected.
     refused: Option<(String, Digest)>,
 }
 
-/// Tells versions of a file or a folder apart without reading it.
+/// Fingerprint that distinguishes versions of a file or directory without reading its contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stamp {
     files: usize,
@@ -120,12 +121,13 @@ impl Inbox {
         Self { config, data_dir, node, look, hints, again, has_looked: false, seen, keys_told }
     }
 
-    /// To have it look again.
+    /// Returns a handle that triggers a rescan.
     pub(crate) fn reminder(&self) -> Reminder {
         Reminder { look: self.look.clone(), again: self.again.clone() }
     }
 
-    /// Looks into the folder for as long as the agent runs. Waits for nobody but `tell`.
+    /// Scans the directory for as long as the agent runs, and passes the outcomes to the callback, which is all that
+    /// can hold it up.
     pub(crate) async fn keep<T: Future<Output = ()>>(mut self, mut tell: impl FnMut(Vec<News>) -> T) {
         loop {
             self.hints.renew();
@@ -143,17 +145,17 @@ impl Inbox {
             }
             let (wait, look) = match has_settled {
                 true => (self.config.check, self.look.clone()),
-                // Hints come all the time while something is written.
+                // Ignore notifications, which arrive continuously while a file is being written.
                 false => (self.config.settle, Arc::new(Notify::new())),
             };
             let _ = tokio::time::timeout(wait, look.notified()).await;
         }
     }
 
-    /// Takes what is new and has come to rest. False if something hasn't.
+    /// Imports the new entries that have stopped changing. The flag is `false` if an entry is still changing.
     fn look_into(&mut self, now: Instant, clock: SystemTime) -> (Vec<News>, bool) {
         let Ok(mut found) = list(&self.config.folder) else {
-            // A stick that isn't there. It may be in the same state when it comes back.
+            // The USB drive may be unplugged. Keep the state, because it may come back unchanged.
             return (Vec::new(), true);
         };
         if self.again.swap(false, Ordering::Relaxed) {
@@ -165,7 +167,7 @@ impl Inbox {
             self.forget_all_but(&found);
         }
         self.has_looked = true;
-        // The newest last: of several versions of a bundle it counts.
+        // Import the newest last, so that it wins among several versions of a bundle.
         found.sort_by(|(a, first), (b, second)| (first.newest, a).cmp(&(second.newest, b)));
         let (mut ready, mut has_settled) = (Vec::new(), true);
         for (path, stamp) in found {
@@ -200,15 +202,16 @@ impl Inbox {
             match self.take(&path, &trust) {
                 Ok(Some(taken)) => news.push(News::Taken(path, Box::new(taken))),
                 Ok(None) => {}
-                // A folder of images may be the same one.
-                Err(BundleError::NoBundle { .. }) => tracing::debug!("{}: no bundle", path.display()),
+                // The same directory may also be used for plain images.
+                Err(BundleError::NoBundle { .. }) => tracing::debug!("{}: not a bundle", path.display()),
                 Err(error) => news.push(News::Refused(error)),
             }
         }
         news
     }
 
-    /// Takes a bundle, unless it was taken from there before or is what is there already, and as trusted as it was then.
+    /// Imports a bundle, unless it was already imported from this file or is already installed. A bundle that has
+    /// become trusted since is imported again.
     fn take(&mut self, path: &Path, trust: &Trust) -> Result<Option<TakenBundle>, BundleError> {
         let outline = Outline::open(path)?;
         let taken = self.take_opened(path, &outline, trust);
@@ -227,7 +230,8 @@ impl Inbox {
             return Ok(None);
         }
         let note = |index: &mut Index, digest| {
-            // Versions that were refused before this one are done with: they would take its place once they can be taken.
+            // Mark earlier rejected versions as processed. Otherwise they would replace this one once they become
+            // acceptable.
             for (other, seen) in &self.seen {
                 if let Some((_, digest)) = seen.refused.as_ref().filter(|(name, _)| *name == outline.name) {
                     index.inbox.insert(name_of(other), *digest);
@@ -245,7 +249,7 @@ impl Inbox {
         take_noting(path, &self.data_dir, trust, &self.node, &note).map(Some)
     }
 
-    /// What is put there once more is taken once more.
+    /// Forgets the entries that have left the inbox, so that a file that is added again is imported again.
     fn forget_all_but(&self, found: &[(PathBuf, Stamp)]) {
         let store = ImageStore::of(&self.data_dir);
         let there: Vec<String> = found.iter().map(|(path, _)| name_of(path)).collect();
@@ -257,7 +261,7 @@ impl Inbox {
             }),
         };
         if let Err(error) = store.inbox().and_then(forget) {
-            tracing::warn!("what was taken from {} can't be noted: {error}", self.config.folder.display());
+            tracing::warn!("failed to update the import records of {}: {error}", self.config.folder.display());
         }
     }
 }
@@ -266,7 +270,7 @@ fn name_of(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// What could be bundles: tars, folders that are layouts, or the folder itself if it is one.
+/// Lists the bundle candidates: tar files and layout directories, or the directory itself if it is a layout.
 fn list(folder: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
     if is_layout(folder) {
         return Ok(stamp(folder).map(|stamp| (folder.to_path_buf(), stamp)).into_iter().collect());
@@ -314,7 +318,7 @@ impl std::fmt::Display for TakenBundle {
         write!(f, "bundle {} ({}): {images}, {pods}", self.name, self.digest)?;
         match &self.signed {
             Signed::By(key) => write!(f, "; signed by key {key}"),
-            Signed::Unknown(_) => write!(f, "; signed, but by no key that is trusted here"),
+            Signed::Unknown(_) => write!(f, "; signed, but not by a trusted key"),
             Signed::Not => write!(f, "; not signed"),
         }
     }

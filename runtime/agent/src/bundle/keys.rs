@@ -1,4 +1,4 @@
-//! Keys that bundles are signed with: Ed25519, as `openssl genpkey -algorithm ed25519` writes them.
+//! Bundle signing keys: Ed25519, in the format that `openssl genpkey -algorithm ed25519` writes.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -14,20 +14,20 @@ use ed25519_dalek::{SECRET_KEY_LENGTH, Signature, Signer as _, SigningKey, Verif
 use super::error::BundleError;
 use crate::images::{Digest, files};
 
-/// Bytes of a file with a key.
+/// Maximum size of a key file in bytes.
 const MAX_KEY_FILE: u64 = 16 << 10;
 
 const PUBLIC: &str = "-----BEGIN PUBLIC KEY-----";
 const PRIVATE: &str = "-----BEGIN PRIVATE KEY-----";
 
-/// A key that signatures are checked with.
+/// A public key for verifying signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     key: VerifyingKey,
     id: Digest,
 }
 
-/// A key that signatures are made with.
+/// A private key for signing.
 #[derive(Debug)]
 pub struct PrivateKey(SigningKey);
 
@@ -40,12 +40,10 @@ impl PublicKey {
 
     fn of_pem(text: &str) -> Result<Self, String> {
         if text.contains(PRIVATE) {
-            return Err(
-                "a private key, which should not be on a device: the public one that belongs to it is meant".into()
-            );
+            return Err("this is a private key, which must not be stored on a node: use the matching public key".into());
         }
         if !text.contains(PUBLIC) {
-            return Err(format!("no public key: a PEM file begins with {PUBLIC}"));
+            return Err(format!("not a public key: expected a PEM file that begins with {PUBLIC}"));
         }
         let key = VerifyingKey::from_public_key_pem(text.trim_start());
         Self::new(key.map_err(|error| not_ed25519("public", &error))?)
@@ -56,28 +54,28 @@ impl PublicKey {
         Ok(Self { key, id: Digest::of(der.as_bytes()) })
     }
 
-    /// SHA-256 of the key in DER, as of `openssl pkey -pubin -outform DER | sha256sum`.
+    /// Returns the SHA-256 of the DER-encoded key, as printed by `openssl pkey -pubin -outform DER | sha256sum`.
     pub fn id(&self) -> Digest {
         self.id
     }
 
-    /// As Ed25519 has it.
+    /// Returns the raw Ed25519 key.
     pub fn as_bytes(&self) -> &[u8; 32] {
         self.key.as_bytes()
     }
 
-    /// Whether a signature is this key's, of these bytes.
+    /// Returns whether `signature` is a valid signature of `message` by this key.
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8; 64]) -> bool {
-        // Strictly: no key and no signature is taken that would fit several messages.
+        // Strict verification rejects weak keys and signatures that would be valid for several messages.
         self.key.verify_strict(message, &Signature::from_bytes(signature)).is_ok()
     }
 }
 
 impl PrivateKey {
-    /// A new one, of the system's random numbers.
+    /// Generates a key from the system's random number generator.
     pub fn generate() -> io::Result<Self> {
         let mut secret = [0; SECRET_KEY_LENGTH];
-        // Waits after a boot until there is enough of it, which `/dev/urandom` doesn't.
+        // Unlike `/dev/urandom`, this blocks after boot until there is enough entropy.
         File::open("/dev/random")?.read_exact(&mut secret)?;
         Ok(Self(SigningKey::from_bytes(&secret)))
     }
@@ -87,37 +85,39 @@ impl PrivateKey {
         let refused = |detail: String| BundleError::Key { path: path.to_path_buf(), detail };
         let text = read(path)?;
         if text.contains("ENCRYPTED") {
-            return Err(refused("an encrypted key: decrypt it first, with `openssl pkey -in KEY -out PLAIN`".into()));
+            return Err(refused(
+                "the key is encrypted: decrypt it first with `openssl pkey -in KEY -out PLAIN`".into(),
+            ));
         }
         if !text.contains(PRIVATE) {
-            return Err(refused(format!("no private key: a PEM file begins with {PRIVATE}")));
+            return Err(refused(format!("not a private key: expected a PEM file that begins with {PRIVATE}")));
         }
         let key = SigningKey::from_pkcs8_pem(text.trim_start());
         key.map(Self).map_err(|error| refused(not_ed25519("private", &error)))
     }
 
-    /// The key that its signatures are checked with.
+    /// Returns the matching public key.
     pub fn public(&self) -> PublicKey {
         let key = self.0.verifying_key();
         PublicKey::new(key).unwrap_or_else(|_| PublicKey { key, id: Digest::of(key.as_bytes()) })
     }
 
-    /// The signature of a message.
+    /// Signs a message.
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.0.sign(message).to_bytes()
     }
 
-    /// Writes both keys as PEM files, the private one for this user alone. Nothing is ever written over.
+    /// Writes both keys as PEM files, the private key readable only by its owner. Never overwrites an existing file.
     pub fn write(&self, private: &Path, public: &Path) -> Result<(), BundleError> {
         let failed = |path: &Path, error: String| {
             let detail = match path.exists() {
-                true => "is there already, and a key is never written over: name another file, or move it away".into(),
+                true => "already exists, and a key is never overwritten: choose another file or move it away".into(),
                 false => error,
             };
             BundleError::Key { path: path.to_path_buf(), detail }
         };
         let encoding = |error: ed25519_dalek::pkcs8::Error| failed(private, error.to_string());
-        // Without the public one in it, which `openssl` does not expect there.
+        // Omit the public key, which `openssl` does not expect in the private key file.
         let pair = KeypairBytes { secret_key: self.0.to_bytes(), public_key: None };
         let secret = pair.to_pkcs8_pem(LineEnding::LF).map_err(encoding)?;
         let open = self.0.verifying_key().to_public_key_pem(LineEnding::LF);
@@ -130,7 +130,7 @@ impl PrivateKey {
     }
 }
 
-/// Writes a file that isn't there yet, whole or not at all.
+/// Writes a new file, and removes it again if the write fails.
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
@@ -143,13 +143,11 @@ fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 fn read(path: &Path) -> Result<String, BundleError> {
     let failed = |detail: String| BundleError::Key { path: path.to_path_buf(), detail };
     let bytes = files::read(path, MAX_KEY_FILE).map_err(|error| failed(error.to_string()))?;
-    String::from_utf8(bytes).map_err(|_| failed("no key: a PEM file is text".into()))
+    String::from_utf8(bytes).map_err(|_| failed("not a PEM key: the file is not text".into()))
 }
 
 fn not_ed25519(kind: &str, error: &impl std::fmt::Display) -> String {
-    format!(
-        "no {kind} key of Ed25519 ({error}): `husk bundle keygen` makes one, or `openssl genpkey -algorithm ed25519`"
-    )
+    format!("not an Ed25519 {kind} key ({error}): use `husk bundle keygen` or `openssl genpkey -algorithm ed25519`")
 }
 
 #[cfg(test)]
@@ -158,7 +156,7 @@ mod tests {
 
     use super::*;
 
-    /// Made by OpenSSL 3.0.
+    /// Private key, public key and key ID generated by OpenSSL 3.0.
     const OF_OPENSSL: (&str, &str, &str) = (
         "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEICVHhGsYIVVP9R68YfAdYku/UYLt4b57iNFiGLjKdtnq\n-----END PRIVATE KEY-----\n",
         "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEA4r2Mna9B7Kg/KqTTWRJu4dDk5sVSfOi5gj98EiK9YSs=\n-----END PUBLIC KEY-----\n",
@@ -166,9 +164,9 @@ mod tests {
     );
 
     #[test]
-    fn keys_of_openssl_are_taken_and_ours_have_its_form() {
+    fn openssl_keys_round_trip() {
         let (private, public, id) = OF_OPENSSL;
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temp dir");
         let path = |name: &str| folder.path().join(name);
         fs::write(path("a"), private).expect("written");
         fs::write(path("b"), public).expect("written");
@@ -181,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn a_new_key_signs_and_is_nobody_elses_to_read_nor_written_over() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn generated_key_signs_is_private_and_not_overwritten() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let path = |name: &str| folder.path().join(name);
         let key = PrivateKey::generate().expect("random numbers");
         assert_ne!(key.public(), PrivateKey::generate().expect("random numbers").public());
@@ -193,25 +191,25 @@ mod tests {
         assert!(public.verifies(b"words", &signature));
         assert!(!public.verifies(b"swords", &signature));
         for (private, public) in [("a", "new"), ("new", "b")] {
-            let error = key.write(&path(private), &path(public)).expect_err("there already").to_string();
-            assert!(error.contains("never written over"), "{error}");
+            let error = key.write(&path(private), &path(public)).expect_err("file exists").to_string();
+            assert!(error.contains("never overwritten"), "{error}");
             assert!(!path("new").exists());
         }
     }
 
     #[test]
-    fn what_is_no_key_is_called_by_what_it_is() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn invalid_key_errors_name_the_cause() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let path = folder.path().join("key.pem");
         let (private, public, _) = OF_OPENSSL;
         let rsa = "-----BEGIN PUBLIC KEY-----\nMFwwDQYJKoZIhvcNAQEBBQADSwAwSAJBAKj34GkxFhD90vcNLYLInFEX6Ppy1tPf\n9Cnzj4p4WGeKLs1Pt8QuKUpRKfFLfRYC9AIKjbJTWit+CqvjWYzvQwECAwEAAQ==\n-----END PUBLIC KEY-----\n";
         for (text, as_public, as_private) in [
-            (private, "a private key, which should not be on a device", ""),
-            (public, "", "no private key: a PEM file begins with"),
-            (rsa, "no public key of Ed25519", "no private key"),
-            ("ssh-ed25519 AAAA me", "no public key: a PEM file begins with", "no private key"),
-            ("-----BEGIN ENCRYPTED PRIVATE KEY-----", "no public key", "an encrypted key"),
-            ("-----BEGIN PUBLIC KEY-----\nMCow", "no public key of Ed25519", "no private key"),
+            (private, "a private key, which must not be stored on a node", ""),
+            (public, "", "not a private key: expected a PEM file that begins with"),
+            (rsa, "not an Ed25519 public key", "not a private key"),
+            ("ssh-ed25519 AAAA me", "not a public key: expected a PEM file that begins with", "not a private key"),
+            ("-----BEGIN ENCRYPTED PRIVATE KEY-----", "not a public key", "the key is encrypted"),
+            ("-----BEGIN PUBLIC KEY-----\nMCow", "not an Ed25519 public key", "not a private key"),
         ] {
             fs::write(&path, text).expect("written");
             for (wanted, found) in [

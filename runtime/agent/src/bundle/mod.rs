@@ -1,18 +1,19 @@
-//! Bundles: pods and their images in one file, for devices without a network.
+//! Bundles: pods and their images in one file, for nodes without a network.
 //!
 //! ```text
-//! oci-layout           it is an OCI image layout, a directory or a tar of one
-//! index.json           the bundle's name (an annotation), its images by their full names, and its pods
-//! blobs/sha256/        manifests, modules, layers, manifests of pods, by their digests
-//! signatures/KEY.sig   of the exact bytes of index.json, by the key with that id: Ed25519, 64 bytes
+//! oci-layout           marks an OCI image layout, as a directory or a tar file
+//! index.json           the bundle's name (an annotation), its images by full name, and its pods
+//! blobs/sha256/        image manifests, modules, layers and pod manifests, by digest
+//! signatures/KEY.sig   Ed25519 signature (64 bytes) of the exact bytes of index.json; KEY is the key ID
 //! ```
 //!
-//! The index names everything by digest, so a signature of it covers everything. Pods are an artifact of their own
-//! (`application/vnd.husk.pods.v1`, a layer for each YAML file). Code that was compiled for a machine is a layer of its image
-//! (`application/vnd.husk.code.v1`), taken only if a key that the node trusts has signed the bundle.
+//! The index references everything by digest, so its signature covers the whole bundle. The pods are a separate
+//! artifact (`application/vnd.husk.pods.v1`, one layer per YAML file). Precompiled code for a target is a layer of its
+//! image (`application/vnd.husk.code.v1`), and is accepted only if a key that the node trusts has signed the bundle.
 //!
-//! A bundle that is taken is in two places: its images are in the store, its pods in one file of a folder of static pods. Both change
-//! together. What is noted in the store's index decides, and the file follows it, after a power cut with the next start.
+//! An imported bundle is stored in two places: its images in the store, and its pods in one file in a static pod
+//! directory. Both change together. The store's index is authoritative and the file is updated to match it, at the next
+//! start if power was lost.
 
 mod build;
 mod error;
@@ -39,16 +40,16 @@ pub use sign::sign;
 pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
 pub use trust::{Signed, Trust, trusted_keys};
 
-/// Annotation of the index with the bundle's name.
+/// Index annotation that holds the bundle's name.
 const NAME: &str = "dev.husk.bundle.name";
-/// Characters of a name: it names files.
+/// Maximum length of a bundle name, which is used in file names.
 const MAX_NAME: usize = 100;
-/// The folder with signatures.
+/// Directory that holds the signatures.
 const SIGNATURES: &str = "signatures";
-/// The end of their names.
+/// File name suffix of a signature.
 const SIGNATURE_ENDING: &str = ".sig";
 
-/// Whether a bundle can be called so.
+/// Returns whether `name` is a valid bundle name.
 pub fn is_bundle_name(name: &str) -> bool {
     name.len() <= MAX_NAME && husk_core::names::is_dns_subdomain(name)
 }

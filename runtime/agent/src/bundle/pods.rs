@@ -1,4 +1,4 @@
-//! The pods of a bundle: files as people write them in, one file of static pods out.
+//! Validates the pod manifests of a bundle and joins them into one static pod file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,28 +11,28 @@ use super::read::Image;
 use crate::images::{Digest, ImageTable, Reference};
 use crate::static_pods;
 
-/// So many problems are told: a file may be nothing else.
+/// Maximum number of problems reported, since a file may consist entirely of errors.
 const MOST_PROBLEMS: usize = 50;
 
-/// A file with pods.
+/// A pod manifest file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodFile {
-    /// What it is called, without a folder.
+    /// File name, without a directory.
     pub name: String,
-    /// Its text: YAML or JSON.
+    /// File contents: YAML or JSON.
     pub text: String,
 }
 
-/// The node that pods are for, as far as it matters to them.
+/// Properties of the node that affect pod validation and import.
 #[derive(Clone, Debug)]
 pub struct ForNode {
-    /// Its name, which is a part of the pods' names.
+    /// Node name, which becomes part of the static pods' names.
     pub name: String,
-    /// Features that are on.
+    /// Enabled feature gates.
     pub gates: Gates,
-    /// How its guests are stopped.
+    /// Metering mode that the node uses to preempt guests.
     pub metering: Metering,
-    /// Whether it can run modules that come without code.
+    /// Whether the node can run modules that have no precompiled code.
     pub has_compiler: bool,
 }
 
@@ -42,32 +42,32 @@ impl Default for ForNode {
     }
 }
 
-/// Pods that can be taken.
+/// The validated pods of a bundle.
 #[derive(Debug)]
 pub(crate) struct Pods {
-    /// `namespace/name`, as they are written.
+    /// Pod names as written in the manifests, as `namespace/name`.
     pub(crate) names: Vec<String>,
-    /// Images that they are made of.
+    /// Images that the pods reference.
     pub(crate) images: Vec<Wanted>,
 }
 
-/// An image that a pod is made of.
+/// A reference from a pod to an image.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
     pub(crate) image: String,
-    /// Whose it is: `namespace/name`.
+    /// The referencing pod, as `namespace/name`.
     pod: String,
     place: Problem,
 }
 
 impl Wanted {
-    /// A problem with it, where it is written.
+    /// Creates a problem located at this reference in its manifest.
     pub(crate) fn problem(&self, message: impl Into<String>) -> Problem {
         Problem { message: message.into(), ..self.place.clone() }
     }
 }
 
-/// Checks files as for a folder of static pods. What is wrong is said of all of them.
+/// Validates files by the rules of a static pod directory, and returns the problems of all files.
 pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Problem>> {
     let mut problems = Vec::new();
     let mut pods = Pods { names: Vec::new(), images: Vec::new() };
@@ -79,7 +79,7 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
         }
         let decoded = husk_api::check_for_agent(&file.text, &file.name, &node.gates);
         if decoded.documents.is_empty() {
-            problems.push(at(&file.name, "there is no pod in it: leave it out, or write one"));
+            problems.push(at(&file.name, "the file contains no pod: omit it or add one"));
         }
         for document in &decoded.documents {
             let Object::Pod(pod) = &document.object else { continue };
@@ -88,7 +88,7 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
             let name = meta.name.as_deref().unwrap_or_default();
             let name = format!("{}/{name}", namespace.unwrap_or(husk_api::DEFAULT_NAMESPACE));
             if let Some(first) = first_of.insert(name.clone(), &file.name).filter(|first| *first != file.name) {
-                let message = format!("pod {name} is in {first} already: rename one of them");
+                let message = format!("pod {name} is already defined in {first}: rename one of them");
                 problems.push(field(file, document, "metadata.name", message));
             }
             for (path, image) in images(pod.spec.as_ref()) {
@@ -99,8 +99,7 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
         }
     }
     problems.extend(pods.images.iter().filter(|wanted| ImageTable::is_path(&wanted.image)).map(|wanted| {
-        let message =
-            "a path means nothing on the device: give the image a name, and say what it is with --image NAME=PATH";
+        let message = "a path cannot be resolved on the node: give the image a name and map it with --image NAME=PATH";
         wanted.problem(message)
     }));
     if problems.is_empty() {
@@ -111,7 +110,8 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
 }
 
 impl Pods {
-    /// A line for each, which is another one when something else is in its images. Code for machines makes no difference.
+    /// Returns one comment line per pod that changes when the content of its images changes. Precompiled code is
+    /// ignored.
     pub(super) fn images_lines(&self, images: &[Image]) -> String {
         let mut lines = String::new();
         for pod in &self.names {
@@ -130,7 +130,7 @@ impl Pods {
     }
 }
 
-/// One file of all of them, behind the comments of `head`. It means the same pods, or it isn't made.
+/// Joins the files into one, preceded by the comments in `head`. Fails unless the result defines the same pods.
 pub(crate) fn join(
     bundle: &str,
     digest: Digest,
@@ -139,7 +139,7 @@ pub(crate) fn join(
     node: &ForNode,
 ) -> Result<String, Vec<Problem>> {
     let mut joined = format!(
-        "# Pods of the bundle {bundle} ({digest}), written by `husk bundle import`: what is changed here goes with its next version.\n{head}"
+        "# Pods of the bundle {bundle} ({digest}), written by `husk bundle import`: the next import overwrites any edits.\n{head}"
     );
     let mut apart = Vec::new();
     for file in files {
@@ -150,18 +150,18 @@ pub(crate) fn join(
     let name = format!("{bundle}.yaml");
     let together = static_pods::identities(&joined, Path::new(&name), &node.name, &node.gates).map_err(|problems| {
         let said = problems.first().map(|problem| problem.message.clone()).unwrap_or_default();
-        vec![at(&name, format!("the manifests can't be put into one file: {said}"))]
+        vec![at(&name, format!("the manifests cannot be joined into one file: {said}"))]
     })?;
     match together == apart {
         true => Ok(joined),
         false => Err(vec![at(
             &name,
-            "the manifests mean something else in one file: leave out lines that begin with % or ..., and end each document",
+            "joining the manifests changes their meaning: remove lines that begin with % or ..., and end each document",
         )]),
     }
 }
 
-/// Images of a pod, each with the path of its field.
+/// Returns the images of a pod, each with its field path.
 fn images(spec: Option<&PodSpec>) -> Vec<(String, &str)> {
     let Some(spec) = spec else { return Vec::new() };
     let lists =
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_joined_however_they_begin_and_end() {
+    fn files_are_joined_regardless_of_document_markers() {
         let marked = format!("---\n{}", pod("b", "x:1"));
         let several = format!("{}---\n{}...\n", pod("c", "x:1"), pod("d", "y:1"));
         let json = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "e"},
@@ -224,16 +224,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_file_and_field() {
+    fn problems_name_file_and_field() {
         let deployment = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d}\nspec:\n  selector: {matchLabels: {a: b}}\n  template:\n    metadata: {labels: {a: b}}\n    spec: {containers: [{name: app, image: x}]}\n";
         for (texts, wanted) in [
             (
                 vec![pod("a", "./app.wasm")],
-                "1.yaml, document 1, line 7: spec.containers[0].image: a path means nothing on the device",
+                "1.yaml, document 1, line 7: spec.containers[0].image: a path cannot be resolved on the node",
             ),
             (
                 vec![pod("a", "x"), pod("a", "z")],
-                "2.yaml, document 1, line 3: metadata.name: pod default/a is in 1.yaml already",
+                "2.yaml, document 1, line 3: metadata.name: pod default/a is already defined in 1.yaml",
             ),
             (vec![deployment.to_owned()], "a Deployment needs a controller"),
             (vec!["# nothing\n".to_owned()], "1.yaml, document 1: the file has no object in it"),

@@ -1,4 +1,4 @@
-//! A bundle is opened, and all of it is looked at before anything of it is used.
+//! Opens a bundle and verifies all of it before any part is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -20,25 +20,25 @@ use crate::images::oci::{
 use crate::images::store::layer_limit;
 use crate::images::{Digest, Reference, StoreError};
 
-/// More images or files of one bundle are nobody's.
+/// Maximum numbers of images, pod files and signatures in a bundle.
 const MOST_IMAGES: usize = 500;
 const MOST_FILES: usize = 500;
 const MOST_SIGNATURES: usize = 50;
 
-/// What a layout says of itself, and its file.
+/// Marker file of an OCI image layout, and the supported layout version.
 const LAYOUT_FILE: &str = "oci-layout";
 const LAYOUT_VERSION: &str = "1.0.0";
 
-/// A bundle that is whole: everything that its index names is there and has its digest.
+/// A verified bundle: every blob that its index references exists and matches its digest.
 pub struct Bundle {
     pub(super) outline: Outline,
     pub(super) images: Vec<Image>,
     pub(super) pods: Vec<PodFile>,
-    /// All blobs that it is made of.
+    /// Digests of all blobs in the bundle.
     pub(super) blobs: BTreeSet<Digest>,
 }
 
-/// An image of a bundle.
+/// An image in a bundle.
 pub(super) struct Image {
     pub(super) name: Reference,
     pub(super) descriptor: Descriptor,
@@ -46,18 +46,18 @@ pub(super) struct Image {
     pub(super) code: Vec<CodeLayer>,
 }
 
-/// A signature that is there, whatever it is worth.
+/// A signature found in a bundle, not yet verified.
 pub(super) struct Signature {
-    /// The id of the key that it says to be of.
+    /// ID of the key that the signature claims to be from.
     pub(super) key: Digest,
     pub(super) bytes: [u8; 64],
 }
 
-/// A bundle as far as it says which it is, and who signed that: little is read for it.
+/// The identity and signatures of a bundle, which can be read without reading its blobs.
 pub(super) struct Outline {
     pub(super) layout: Layout,
     pub(super) name: String,
-    /// Of its index.
+    /// Digest of the bundle's index.
     pub(super) digest: Digest,
     pub(super) signatures: Vec<Signature>,
 }
@@ -70,7 +70,8 @@ impl Outline {
             return Err(BundleError::NoBundle { path: path.to_path_buf() });
         };
         if !is_bundle_name(&name) {
-            let detail = format!("its name `{}` must be lower case letters, digits, `-` and `.`", name.escape_debug());
+            let detail =
+                format!("invalid bundle name `{}`: use lower case letters, digits, `-` and `.`", name.escape_debug());
             return Err(BundleError::refused(path, detail));
         }
         let digest = Digest::of(layout.index_text());
@@ -80,18 +81,19 @@ impl Outline {
 }
 
 impl Bundle {
-    /// Opens a bundle, a directory or a tar of one, and reads all of it.
+    /// Opens a bundle, which is a directory or a tar file, and verifies all its contents.
     ///
     /// # Errors
-    /// Something that its index names is missing, is not what its digest says, or is nothing that a bundle has.
+    /// Fails if a blob that the index references is missing, does not match its digest, or has a type that bundles do
+    /// not allow.
     pub fn open(path: &Path) -> Result<Self, BundleError> {
         Self::of(Outline::open(path)?)
     }
 
-    /// The same, of which nothing is read if its signatures are not as they have to be.
+    /// Like [`open`](Self::open), but checks the signatures first and reads no blob if that check fails.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open) and of [`Trust::check`].
+    /// Returns the errors of [`open`](Self::open) and [`Trust::check`].
     pub fn open_trusted(path: &Path, trust: &Trust) -> Result<(Self, Signed), BundleError> {
         let outline = Outline::open(path)?;
         let signed = trust.check_outline(&outline)?;
@@ -103,15 +105,15 @@ impl Bundle {
         let entries = bundle.layout().index().manifests.clone();
         let has_pods = |entry: &&Descriptor| entry.artifact_type.as_deref() == Some(PODS);
         if entries.len() > MOST_IMAGES {
-            return Err(bundle.refused(format!("more than {MOST_IMAGES} images are in it")));
+            return Err(bundle.refused(format!("contains more than {MOST_IMAGES} images")));
         }
         if entries.iter().filter(has_pods).count() > 1 {
-            return Err(bundle.refused("its pods are there twice"));
+            return Err(bundle.refused("contains more than one pods artifact"));
         }
         for entry in &entries {
             if !matches!(&*entry.media_type, MANIFEST) {
                 let kind = entry.media_type.escape_debug();
-                let detail = format!("its index has an entry of the media type `{kind}`; a bundle has {MANIFEST} only");
+                let detail = format!("index entry has media type `{kind}`; a bundle allows only {MANIFEST}");
                 return Err(bundle.refused(detail));
             }
             match entry.artifact_type.as_deref() {
@@ -120,7 +122,7 @@ impl Bundle {
                 Some(other) => {
                     let other = other.escape_debug();
                     return Err(bundle.refused(format!(
-                        "its index has an entry of the type `{other}`, which this husk doesn't know"
+                        "index entry has artifact type `{other}`, which this husk version does not support"
                     )));
                 }
             }
@@ -129,17 +131,17 @@ impl Bundle {
         Ok(bundle)
     }
 
-    /// What it is called.
+    /// Returns the name of the bundle.
     pub fn name(&self) -> &str {
         &self.outline.name
     }
 
-    /// Of its index, which covers all of it.
+    /// Returns the digest of the index, which covers the whole bundle.
     pub fn digest(&self) -> Digest {
         self.outline.digest
     }
 
-    /// Where it is.
+    /// Returns the path of the bundle.
     pub fn path(&self) -> &Path {
         self.layout().path()
     }
@@ -166,7 +168,7 @@ impl Bundle {
         let kind = &*manifest.config.media_type;
         if !matches!(kind, WASM_CONFIG | CONFIG | DOCKER_CONFIG) {
             return Err(refused(format!(
-                "its configuration has the media type `{}`; this node takes {WASM_CONFIG} and {CONFIG}",
+                "unsupported config media type `{}`; this node supports {WASM_CONFIG} and {CONFIG}",
                 kind.escape_debug()
             )));
         }
@@ -175,7 +177,7 @@ impl Bundle {
             let limit = layer_limit(layer).map_err(refused)?;
             if layer.size > limit {
                 return Err(refused(format!(
-                    "layer {} is bigger than the {limit} bytes that this node takes",
+                    "layer {} is bigger than this node's limit of {limit} bytes",
                     layer.digest
                 )));
             }
@@ -189,22 +191,21 @@ impl Bundle {
 
     fn add_pods(&mut self, entry: &Descriptor) -> Result<(), BundleError> {
         let text = self.document(entry)?;
-        let wrong =
-            |detail: String| BundleError::refused(self.layout().path(), format!("the manifest of its pods: {detail}"));
+        let wrong = |detail: String| BundleError::refused(self.layout().path(), format!("pods artifact: {detail}"));
         let manifest: Manifest = serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
         if manifest.artifact_type.as_deref() != Some(PODS) {
-            return Err(wrong(format!("it is not of the type {PODS}")));
+            return Err(wrong(format!("artifact type is not {PODS}")));
         }
         if manifest.config.media_type != EMPTY_CONFIG {
-            return Err(wrong(format!("its configuration is not of the media type {EMPTY_CONFIG}")));
+            return Err(wrong(format!("config media type is not {EMPTY_CONFIG}")));
         }
         if manifest.layers.len() > MOST_FILES {
-            return Err(wrong(format!("more than {MOST_FILES} files are in it")));
+            return Err(wrong(format!("contains more than {MOST_FILES} files")));
         }
         self.document(&manifest.config)?;
         for layer in &manifest.layers {
             let wrong =
-                |detail: String| BundleError::refused(self.layout().path(), format!("a file with pods: {detail}"));
+                |detail: String| BundleError::refused(self.layout().path(), format!("pod manifest file: {detail}"));
             if layer.media_type != YAML_LAYER {
                 return Err(wrong(format!("the media type `{}` is not {YAML_LAYER}", layer.media_type.escape_debug())));
             }
@@ -222,7 +223,7 @@ impl Bundle {
         Ok(())
     }
 
-    /// Reads a document that a descriptor names.
+    /// Reads and verifies the document that a descriptor references.
     fn document(&mut self, descriptor: &Descriptor) -> Result<Vec<u8>, BundleError> {
         let bytes = self.layout().checked(descriptor.digest)?;
         if bytes.len() as u64 != descriptor.size {
@@ -232,10 +233,10 @@ impl Bundle {
         Ok(bytes)
     }
 
-    /// Reads a blob to its end, to see that it is what a descriptor says.
+    /// Reads a whole blob to verify its size and digest against the descriptor.
     fn blob(&mut self, descriptor: &Descriptor) -> Result<(), BundleError> {
         let path = self.layout().path();
-        // One byte more shows that it is longer than it says.
+        // Read one extra byte to detect a blob that is longer than declared.
         let limited = self.layout().blob(descriptor.digest)?.take(descriptor.size.saturating_add(1));
         let mut reader = Hashing::new(limited);
         io::copy(&mut reader, &mut io::sink()).map_err(|source| StoreError::Io { path: path.to_path_buf(), source })?;
@@ -253,24 +254,24 @@ impl Bundle {
     fn wrong_size(&self, descriptor: &Descriptor, bytes: u64) -> BundleError {
         let (digest, size) = (descriptor.digest, descriptor.size);
         match bytes < size {
-            true => self.refused(format!("blob {digest} is cut off: {bytes} bytes of {size}; copy the bundle again")),
-            false => self.refused(format!("blob {digest} is longer than the {size} bytes that it should have")),
+            true => self.refused(format!("blob {digest} is truncated: {bytes} bytes of {size}; copy the bundle again")),
+            false => self.refused(format!("blob {digest} is longer than its declared size of {size} bytes")),
         }
     }
 
-    /// Each name means one image.
+    /// Checks that no two images have the same name.
     fn look_at_names(&self) -> Result<(), BundleError> {
         let mut known = BTreeMap::new();
         for image in &self.images {
             if known.insert(image.name.tagged(), image.descriptor.digest).is_some() {
-                return Err(self.refused(format!("two images are called {}", image.name.tagged())));
+                return Err(self.refused(format!("two images are named {}", image.name.tagged())));
             }
         }
         Ok(())
     }
 }
 
-/// Ordinary images have that if they were converted.
+/// Config media type of ordinary images that were converted from Docker's format.
 const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 
 fn check_version(layout: &Layout) -> Result<(), BundleError> {
@@ -292,20 +293,20 @@ fn signatures(layout: &Layout) -> Result<Vec<Signature>, BundleError> {
     let names = layout.names_in(SIGNATURES)?;
     let refused = |detail: String| BundleError::refused(layout.path(), detail);
     if names.len() > MOST_SIGNATURES {
-        return Err(refused(format!("more than {MOST_SIGNATURES} signatures are in it")));
+        return Err(refused(format!("contains more than {MOST_SIGNATURES} signatures")));
     }
     let read = |name: &String| {
         let id = name.strip_suffix(SIGNATURE_ENDING).and_then(|hex| format!("sha256:{hex}").parse().ok());
         let path = format!("{SIGNATURES}/{name}");
         let key: Digest = id.ok_or_else(|| {
             refused(format!(
-                "{}: no signature is called so: KEY{SIGNATURE_ENDING}, with the id of a key",
+                "{}: invalid signature file name: expected KEY{SIGNATURE_ENDING}, where KEY is a key ID",
                 path.escape_debug()
             ))
         })?;
         let bytes = <[u8; 64]>::try_from(layout.document(&path)?);
         let bytes =
-            bytes.map_err(|bytes| refused(format!("{path}: {} bytes are no signature: it has 64", bytes.len())))?;
+            bytes.map_err(|bytes| refused(format!("{path}: signature has {} bytes, expected 64", bytes.len())))?;
         Ok(Signature { key, bytes })
     };
     names.iter().map(read).collect()

@@ -1,4 +1,4 @@
-//! A signature is put into a bundle.
+//! Adds a signature to a bundle.
 
 use std::path::Path;
 
@@ -9,11 +9,11 @@ use super::write::{Content, Contents, write_tar};
 use super::{SIGNATURE_ENDING, SIGNATURES};
 use crate::images::{Digest, StoreError, files};
 
-/// Files of a layout beside its blobs.
+/// Files of a layout other than its blobs.
 const OWN: [&str; 2] = ["index.json", "oci-layout"];
 
-/// Signs a bundle, which is read to its end first: nobody signs what is damaged. Signatures of other keys stay. The answer is the
-/// key's id.
+/// Signs a bundle and returns the key ID. The bundle is verified first, so that a corrupt one is never signed.
+/// Signatures by other keys are kept.
 pub fn sign(path: &Path, key: &PrivateKey) -> Result<Digest, BundleError> {
     let bundle = Bundle::open(path)?;
     let id = key.public().id();
@@ -35,7 +35,7 @@ fn signature_name(key: Digest) -> String {
     format!("{SIGNATURES}/{}{SIGNATURE_ENDING}", key.hex())
 }
 
-/// Puts a file into a folder, whole or not at all.
+/// Writes a file atomically, creating its directory if needed.
 fn beside(path: &Path, bytes: &[u8]) -> Result<(), BundleError> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let write = || {

@@ -1,4 +1,4 @@
-//! What is in a bundle, for people and for programs.
+//! Summary of a bundle's contents, for human-readable and machine-readable output.
 
 use super::error::BundleError;
 use super::pods::{ForNode, check};
@@ -6,74 +6,74 @@ use super::read::Bundle;
 use super::trust::Trust;
 use crate::images::Digest;
 
-/// A bundle that was read to its end: all of it is there and has its digest.
+/// Summary of a bundle that has been read and verified completely.
 #[derive(Clone, Debug)]
 pub struct Summary {
-    /// What it is called.
+    /// Name of the bundle.
     pub name: String,
-    /// Of its index.
+    /// Digest of the bundle's index.
     pub digest: Digest,
-    /// Who signed it.
+    /// Signatures in the bundle.
     pub signatures: Vec<SignatureSummary>,
-    /// Files with pods.
+    /// Pod manifest files in the bundle.
     pub pods: Vec<PodsSummary>,
-    /// Images.
+    /// Images in the bundle.
     pub images: Vec<ImageSummary>,
 }
 
-/// A signature.
+/// A signature in a bundle.
 #[derive(Clone, Debug)]
 pub struct SignatureSummary {
-    /// The id of its key.
+    /// ID of the signing key.
     pub key: Digest,
-    /// It is right, and of a key that is known here. One of another key can't be checked.
+    /// Whether the signature is valid and from a trusted key. A signature from an unknown key cannot be verified.
     pub is_trusted: bool,
 }
 
-/// A file with pods.
+/// A pod manifest file in a bundle.
 #[derive(Clone, Debug)]
 pub struct PodsSummary {
-    /// What it is called.
+    /// File name.
     pub file: String,
-    /// `namespace/name`.
+    /// Pods in the file, as `namespace/name`.
     pub pods: Vec<String>,
 }
 
-/// An image.
+/// An image in a bundle.
 #[derive(Clone, Debug)]
 pub struct ImageSummary {
-    /// Its full name.
+    /// Full name of the image.
     pub name: String,
-    /// Of its manifest.
+    /// Digest of the image manifest.
     pub digest: Digest,
-    /// Bytes of its layers without code.
+    /// Total size of the layers in bytes, excluding precompiled code.
     pub bytes: u64,
-    /// Code that comes with it.
+    /// Precompiled code in the image.
     pub code: Vec<CodeSummary>,
 }
 
-/// Code of one module of an image.
+/// Precompiled code for one module of an image.
 #[derive(Clone, Debug)]
 pub struct CodeSummary {
-    /// Of the module.
+    /// Digest of the module.
     pub module: Digest,
-    /// The machine that it is for.
+    /// Target that the code was compiled for.
     pub target: String,
-    /// How guests are stopped there.
+    /// Metering mode that the code was compiled for.
     pub metering: String,
-    /// The version of the engine that it is for.
+    /// Engine version that the code was compiled for.
     pub engine: String,
-    /// How much it is.
+    /// Size of the code in bytes.
     pub bytes: u64,
 }
 
 impl Bundle {
-    /// What is in it, and which of its signatures are of these keys.
+    /// Summarizes the bundle's contents, and marks the signatures that are from keys in `trust`.
     ///
     /// # Errors
-    /// A signature of a known key is wrong, or its pods can't be read.
+    /// Fails if a signature from a trusted key is invalid, or if the pod manifests are invalid.
     pub fn summary(&self, trust: &Trust) -> Result<Summary, BundleError> {
-        // Says whether one of them is wrong.
+        // Fails only if a signature from a trusted key is invalid.
         trust.clone().signed_only(false).check(self)?;
         let pods = self.pods.iter().map(|file| {
             let found = check(std::slice::from_ref(file), &ForNode::default()).map_err(BundleError::Pods)?;

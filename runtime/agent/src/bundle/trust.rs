@@ -1,4 +1,4 @@
-//! Which keys a node trusts, and what that says of a bundle.
+//! Trusted keys of a node, and verification of bundle signatures against them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,38 +10,39 @@ use super::keys::PublicKey;
 use super::read::{Bundle, Outline};
 use crate::images::Digest;
 
-/// Where a node's keys are unless it is told otherwise, in its data folder.
+/// Default directory of trusted keys, relative to the data directory.
 const FOLDER: &str = "trust.d";
-/// The end of names of keys in a folder.
+/// File extension of the keys in a directory.
 const ENDING: &str = "pem";
-/// More are not read.
+/// Maximum number of entries read from a key directory.
 const MOST_KEYS: usize = 1000;
 
-/// Keys that are trusted, and whether something without them is taken.
+/// A set of trusted keys, and whether a signature from one of them is required.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
     keys: BTreeMap<Digest, PublicKey>,
     signed_only: bool,
 }
 
-/// What is known of who made a bundle.
+/// Signature status of a bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Signed {
-    /// Nobody says anything.
+    /// The bundle is unsigned.
     Not,
-    /// Keys that nobody here knows.
+    /// The bundle is signed only by these unknown keys.
     Unknown(Vec<Digest>),
-    /// A key that is trusted.
+    /// The bundle is signed by this trusted key.
     By(Digest),
 }
 
-/// Where the keys are that a node trusts: as configured (`husk.trustedKeys`), or in its data folder.
+/// Returns the paths of a node's trusted keys: `husk.trustedKeys` if set, otherwise `trust.d` in the data directory.
 pub fn trusted_keys(configured: Option<&[PathBuf]>, data_dir: &Path) -> Vec<PathBuf> {
     configured.map_or_else(|| vec![data_dir.join(FOLDER)], <[PathBuf]>::to_vec)
 }
 
 impl Trust {
-    /// These keys: files, and folders with files that end in `.pem`. A file that is no key is a problem of its own; the others count.
+    /// Reads keys from files, and from the `.pem` files in directories. An invalid file is returned as an error and
+    /// does not affect the other keys.
     pub fn read(places: &[PathBuf]) -> (Self, Vec<BundleError>) {
         let (mut trust, mut problems) = (Self::default(), Vec::new());
         for place in places {
@@ -50,7 +51,7 @@ impl Trust {
                     Ok(key) => trust.add(key),
                     Err(problem) => problems.push(problem),
                 }),
-                // The folder of a node that has no keys.
+                // The default directory does not exist on a node without keys.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && place.ends_with(FOLDER) => {}
                 Err(error) => problems.push(BundleError::Key { path: place.clone(), detail: error.to_string() }),
             }
@@ -58,17 +59,17 @@ impl Trust {
         (trust, problems)
     }
 
-    /// Trusts another key.
+    /// Adds a trusted key.
     pub fn add(&mut self, key: PublicKey) {
         self.keys.insert(key.id(), key);
     }
 
-    /// The same, and nothing is taken that none of them signed.
+    /// Sets whether bundles without a signature from a trusted key are rejected.
     pub fn signed_only(self, signed_only: bool) -> Self {
         Self { signed_only, ..self }
     }
 
-    /// The keys.
+    /// Returns the trusted keys.
     pub fn keys(&self) -> impl Iterator<Item = &PublicKey> {
         self.keys.values()
     }
@@ -81,15 +82,15 @@ impl Trust {
         self.signed_only
     }
 
-    /// Are there none?
+    /// Returns whether there are no trusted keys.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Looks at the signatures of a bundle.
+    /// Verifies the signatures of a bundle.
     ///
     /// # Errors
-    /// One of a known key is wrong; or none is of a known key, and nothing else is taken.
+    /// Fails if a signature from a trusted key is invalid, or if a trusted signature is required and there is none.
     pub fn check(&self, bundle: &Bundle) -> Result<Signed, BundleError> {
         self.check_outline(&bundle.outline)
     }
@@ -120,7 +121,7 @@ impl Trust {
 }
 
 impl Signed {
-    /// The key, if it is trusted.
+    /// Returns the ID of the signing key, if it is trusted.
     pub fn key(&self) -> Option<Digest> {
         match self {
             Self::By(key) => Some(*key),
@@ -146,8 +147,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_files_and_folders_of_them_and_a_bad_one_keeps_no_other_out() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn invalid_key_file_does_not_block_other_keys() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let path = |name: &str| folder.path().join(name);
         fs::create_dir(path("trust.d")).expect("made");
         let key = |private: &str, public: &str| {
@@ -161,7 +162,7 @@ mod tests {
         let (trust, problems) = Trust::read(&[path("trust.d"), path("b.pem"), path("gone.pem")]);
         assert_eq!(trust.keys.keys().copied().collect::<std::collections::BTreeSet<_>>(), ids.into());
         let said = problems.iter().map(BundleError::to_string).collect::<Vec<_>>().join("\n");
-        assert!(said.contains("bad.pem: no public key") && said.contains("gone.pem: "), "{said}");
+        assert!(said.contains("bad.pem: not a public key") && said.contains("gone.pem: "), "{said}");
         assert_eq!(problems.len(), 2);
         let (none, problems) = Trust::read(&trusted_keys(None, &path("data")));
         assert!(none.is_empty() && problems.is_empty());

@@ -1,4 +1,4 @@
-//! Layouts are written: the same content is the same bytes, whenever and by whom.
+//! Writes OCI image layouts reproducibly: the same content always yields the same bytes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -10,18 +10,19 @@ use super::error::BundleError;
 use crate::images::layout::{Layout, is_layout};
 use crate::images::{StoreError, files};
 
-/// Files of a layout, by their paths in it.
+/// The files of a layout, keyed by their path within it.
 pub(super) type Contents<'a> = BTreeMap<String, Content<'a>>;
 
-/// Where the bytes of a file come from.
+/// Source of a file's bytes.
 pub(super) enum Content<'a> {
     Bytes(Vec<u8>),
     File(PathBuf),
-    /// From the same file of another layout.
+    /// The file with the same path in another layout.
     Of(&'a Layout),
 }
 
-/// Writes a tar if that is what the name says, else a folder. It is there whole or not at all; a layout that was there is replaced.
+/// Writes a tar file if the name ends in `.tar`, otherwise a directory. The write is atomic and replaces an existing
+/// layout.
 pub(super) fn write(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
     match is_tar_name(to) {
         true => write_tar(contents, to),
@@ -35,13 +36,13 @@ fn is_tar_name(path: &Path) -> bool {
 
 pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
     if to.is_dir() {
-        return Err(BundleError::refused(to, "a folder; a name that ends in .tar means a file"));
+        return Err(BundleError::refused(to, "is a directory, but a name that ends in .tar must be a file"));
     }
     let write = || {
         let new = tempfile::Builder::new().prefix(".").suffix(".new").tempfile_in(folder_of(to))?;
         let mut tar = tar::Builder::new(io::BufWriter::new(new.as_file()));
         for (name, content) in contents {
-            // Members are whole before they get a header.
+            // The size of a member must be known before its header is written.
             let (size, mut bytes) = open(name, content)?;
             let mut header = tar::Header::new_ustar();
             header.set_size(size);
@@ -65,7 +66,7 @@ fn write_folder(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
         Err(error) => return Err(at(to)(error)),
         Ok(about) if about.is_dir() && (is_layout(to) || is_empty(to)) => true,
         Ok(_) => {
-            let detail = "is there already and is no layout: name another folder, or a file that ends in .tar";
+            let detail = "already exists and is not an OCI layout: choose another directory or a .tar file";
             return Err(BundleError::refused(to, detail));
         }
     };
@@ -92,7 +93,7 @@ fn write_folder(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
     write().map_err(at(to))
 }
 
-/// Its size and its bytes.
+/// Returns the size of a file and a reader for its bytes.
 fn open<'a>(name: &str, content: &'a Content<'_>) -> io::Result<(u64, Box<dyn Read + 'a>)> {
     match content {
         Content::Bytes(bytes) => Ok((bytes.len() as u64, Box::new(&**bytes))),
