@@ -1,4 +1,4 @@
-//! `husk agent`: runs pods from files and from the API, for years.
+//! `husk agent`: the long-running node agent, which runs static pods and pods created through the API.
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -24,62 +24,64 @@ use crate::{INTERNAL, compile, pull};
 
 /// Default of `shutdownGracePeriodCriticalPods` when `shutdownGracePeriod` is set.
 const SHUTDOWN_GRACE_CRITICAL: Duration = Duration::from_secs(10);
-/// Time that the service manager is asked to wait for the agent after the pods have had theirs.
+/// Extra time requested from the service manager for the agent's own shutdown, on top of the pods' grace period.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
-/// `maxPods` where nothing is said.
+/// Default of `maxPods`.
 const MAX_PODS: u32 = 1_000;
-/// What is logged where `HUSK_LOG` doesn't say. wasmtime-wasi warns at each call that it doesn't have, which a guest can make without end.
+/// Log filter used if `HUSK_LOG` is not set. wasmtime-wasi is silenced because it warns on every unsupported call, and
+/// a guest can repeat such a call indefinitely.
 const DEFAULT_LOG: &str = "info,wasmtime_wasi=off";
 
-/// What `husk agent` is asked.
+/// Arguments of `husk agent`.
 #[derive(Args)]
 pub(crate) struct Agent {
-    /// A KubeletConfiguration with what is Husk's under `husk`; flags win over it
+    /// A KubeletConfiguration file, with Husk's own settings under `husk`; flags take precedence
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
     config: Option<PathBuf>,
-    /// What outlives the agent: its state, volumes, compiled modules
-    #[arg(long, value_name = "FOLDER", env = "HUSK_DATA_DIR")]
+    /// Directory for persistent data: state, volumes and compiled modules
+    #[arg(long, value_name = "DIR", env = "HUSK_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// The Unix socket of the API
+    /// Unix socket to serve the API on
     #[arg(long, value_name = "PATH", env = "HUSK_SOCKET")]
     socket: Option<PathBuf>,
-    /// A loopback address where the API listens as well, as in 127.0.0.1:8001
+    /// Loopback address to also serve the API on, such as 127.0.0.1:8001
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
-    /// A folder with manifests of pods that run as long as they are there
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory of static pod manifests; a pod runs as long as its manifest is there
+    #[arg(long, value_name = "DIR")]
     static_pods: Option<PathBuf>,
-    /// Name of the node; without it the machine's
+    /// Name of the node (default: the hostname)
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
-    /// What an image is: a .wasm file or a folder with one
+    /// Map an image name to a .wasm file or to a directory that contains one
     #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
-    /// How its own log is written
+    /// Format of the agent's log
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
 }
 
-/// How the agent's own log is written.
+/// Format of the agent's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum LogFormat {
-    /// Lines for people
+    /// Human-readable lines
     Text,
-    /// A JSON object for each line
+    /// One JSON object per line
     Json,
 }
 
 impl Agent {
-    /// Runs until it is told to end.
+    /// Runs the agent until it receives SIGTERM or SIGINT.
     pub(crate) fn run(self) -> Result<ExitCode> {
         self.log();
-        // What it makes has the modes that it says, and what guests make those that they have everywhere, whoever started it.
+        // Use a fixed umask, so that the modes of files created by the agent and by guests do not depend on the parent
+        // process.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         let file = self.file()?;
         file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
         let config = self.device(&file)?;
         check_open_files(config.max_pods);
-        let runtime = tokio::runtime::Runtime::new().context("can't start")?;
+        let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(self.serve(file, config))
     }
 
@@ -94,9 +96,9 @@ impl Agent {
         let asked = std::env::var("HUSK_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
         let filtered = tracing_subscriber::registry().with(asked.or_else(|| DEFAULT_LOG.parse().ok()));
         let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
-        // It may be a file on the disk that is full, where a line about that would be one too many: that panics.
+        // Stderr may be a file on a full disk. Reporting the failed write would fail too, and that panics.
         let log = log.log_internal_errors(false);
-        // It is set once, here.
+        // Cannot fail: this is the only place that sets the global subscriber.
         let _ = match self.log_format {
             LogFormat::Text => filtered.with(log.with_ansi(std::io::stderr().is_terminal())).try_init(),
             LogFormat::Json => filtered.with(log.json()).try_init(),
@@ -106,7 +108,8 @@ impl Agent {
     fn device(&self, file: &AgentConfiguration) -> Result<DeviceConfig> {
         let own = &file.husk;
         let data_dir = self.data_dir.clone().or_else(|| own.data_dir.clone()).unwrap_or_else(default_data_dir);
-        let data_dir = std::path::absolute(&data_dir).with_context(|| format!("{}: no place", data_dir.display()))?;
+        let data_dir =
+            std::path::absolute(&data_dir).with_context(|| format!("{}: invalid path", data_dir.display()))?;
         let node_name = self.node_name.clone().or_else(|| own.node_name.clone());
         let images = own.images.clone().into_iter().chain(self.images.clone());
         let static_pods = self.static_pods.as_ref().or(file.static_pod_path.as_ref()).map(|folder| {
@@ -145,9 +148,9 @@ impl Agent {
     }
 
     async fn serve(&self, mut file: AgentConfiguration, config: DeviceConfig) -> Result<ExitCode> {
-        let mut end = signal(SignalKind::terminate()).context("can't wait for signals")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("can't wait for signals")?;
-        let mut hang_up = signal(SignalKind::hangup()).context("can't wait for signals")?;
+        let mut end = signal(SignalKind::terminate()).context("cannot install signal handler")?;
+        let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
+        let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
         let mut device = Device::start(config).await?;
         tracing::info!(socket = %socket.display(), "ready");
@@ -161,7 +164,7 @@ impl Agent {
                 what = device.broken() => break Some(what),
             }
         };
-        tracing::info!("ending the pods");
+        tracing::info!("shutting down: stopping pods");
         tell_systemd(NotifyState::Stopping);
         let needs = device.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
         tell_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", needs.as_micros())));
@@ -169,44 +172,41 @@ impl Agent {
         match broken {
             None => Ok(ExitCode::SUCCESS),
             Some(what) => {
-                err(format_args!("husk agent broke off: {what}"));
+                err(format_args!("husk agent failed: {what}"));
                 Ok(ExitCode::from(INTERNAL))
             }
         }
     }
 
-    /// Reads the configuration again, and looks at the folder of static pods.
+    /// Reloads the configuration and rescans the static pod directory.
     fn reload(&self, file: &mut AgentConfiguration, device: &mut Device) {
         device.look();
         let (new, config) = match self.file().and_then(|new| Ok((self.device(&new)?, new))) {
             Ok((config, new)) => (new, config),
-            Err(error) => return tracing::error!("the configuration stays as it was: {error:#}"),
+            Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
         };
         let differences = file.differences(&new);
         for (field, takes_effect) in &differences {
             match takes_effect {
-                true => tracing::info!(field, "the configuration has another value: it takes effect now"),
-                false => tracing::warn!(
-                    field,
-                    "the configuration has another value: it takes effect when the agent starts again"
-                ),
+                true => tracing::info!(field, "configuration field changed and applied"),
+                false => tracing::warn!(field, "configuration field changed; restart the agent to apply it"),
             }
         }
         if differences.is_empty() {
-            tracing::info!("the configuration is as it was");
+            tracing::info!("configuration unchanged");
         }
         device.reconfigure(config.reconfiguration());
         check_open_files(config.max_pods);
-        // What waits for a start stays different from what runs: the next reload says so again.
+        // Fields that need a restart keep their running value, so that the next reload reports them again.
         file.take_what_takes_effect(&new);
     }
 }
 
-/// Where images come from, and what compiles and pulls them.
+/// Returns the image sources, together with the compile and pull worker commands.
 fn images_config(file: &AgentConfiguration) -> ImagesConfig {
     let mut config = ImagesConfig { compiler: compile::compiler(file), ..file.images() };
     if !CAN_PULL && !file.husk.registries.is_empty() {
-        tracing::warn!("husk.registries: this husk is built without pulling from registries");
+        tracing::warn!("husk.registries is ignored: this build of husk has no registry support");
     }
     if let Some(registries) = &mut config.registries {
         registries.puller = pull::puller();
@@ -215,14 +215,16 @@ fn images_config(file: &AgentConfiguration) -> ImagesConfig {
 }
 
 fn tell_systemd(state: NotifyState<'_>) {
-    // Nobody has to have started it.
+    // The agent does not have to run under a service manager.
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::debug!(%error, "systemd");
     }
 }
 
-/// Says that the agent is well as long as its node answers: one that hangs is started anew by whoever watches.
-/// It doesn't keep the node, which has the state open: that is closed in good order only by who has it alone.
+/// Feeds the systemd watchdog as long as the node responds, so that a hung agent is restarted.
+///
+/// Holds only a weak reference: the node keeps the state store open, and only its sole owner can close the store
+/// cleanly.
 async fn feed_watchdog(node: Weak<LocalNode>) {
     let Some(patience) = sd_notify::watchdog_enabled() else { return };
     let mut turns = tokio::time::interval(patience / 3);
@@ -235,7 +237,7 @@ async fn feed_watchdog(node: Weak<LocalNode>) {
     }
 }
 
-/// The machine's name, as a node may be called.
+/// Returns the hostname, converted to a valid node name.
 fn machine_name() -> String {
     let name = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).unwrap_or_default();
     let name: String = name.trim().to_ascii_lowercase().chars().map(|c| if c == '_' { '-' } else { c }).collect();

@@ -1,11 +1,11 @@
-//! `--image`: what the name of an image means.
+//! The `--image` flag, which maps an image name to a path.
 
 use std::path::PathBuf;
 
-/// `NAME=PATH` of an image.
+/// Parses a `NAME=PATH` image alias.
 pub(crate) fn parse(text: &str) -> Result<(String, PathBuf), String> {
     match text.split_once('=') {
         Some((name, path)) if !name.is_empty() && !path.is_empty() => Ok((name.into(), path.into())),
-        _ => Err("write NAME=PATH, as in redis=./redis.wasm".into()),
+        _ => Err("expected NAME=PATH, such as redis=./redis.wasm".into()),
     }
 }

@@ -1,4 +1,5 @@
-//! `husk board`: what only a microcontroller is asked. All else is as for a gateway, with `--device`.
+//! `husk board`: subcommands specific to microcontrollers. The other subcommands work as for a gateway, with
+//! `--device`.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -21,10 +22,10 @@ Examples:
   husk bundle build --target mcu:netduinoplus2 pods/*.yaml -o pods.husk
   husk bundle sign --key release.pem pods.husk
   husk board image --firmware firmware.bin --key release.pub.pem pods.husk -o flash.bin    for a new board
-  husk --device serial:/dev/ttyUSB0 board apply pods.husk                                  for one that runs
+  husk --device serial:/dev/ttyUSB0 board apply pods.husk                                  for a running board
   husk --device serial:/dev/ttyUSB0 get pods";
 
-/// What `husk board` is asked.
+/// Arguments of `husk board`.
 #[derive(Args)]
 pub(crate) struct Board {
     #[command(subcommand)]
@@ -33,53 +34,53 @@ pub(crate) struct Board {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Write all of a new board's flash to a file
+    /// Write a complete flash image for a new board
     Image {
-        /// Its first bundle, signed
+        /// The initial bundle, which must be signed
         bundle: PathBuf,
-        /// As `cargo xtask boards build` makes it
+        /// Firmware binary, as built by `cargo xtask boards build`
         #[arg(long, value_name = "FILE")]
         firmware: PathBuf,
-        /// The public key whose bundles it runs
+        /// Public key that the board will verify bundles with
         #[arg(short, long, value_name = "FILE")]
         key: PathBuf,
-        /// The file
+        /// Output file
         #[arg(short, long, value_name = "FILE")]
         output: PathBuf,
     },
-    /// Give a board another bundle; exit code 1 if it goes back to the one before
+    /// Deploy a bundle to a board; exits with 1 if the board rolls back
     Apply {
-        /// Signed with the key that the board trusts
+        /// The bundle, signed with the key that the board trusts
         bundle: PathBuf,
-        /// The bundle before comes back unless all pods are Ready or have Succeeded by then; 0 for never
+        /// Roll back unless all pods are Ready or have Succeeded within this time; 0 disables rollback
         #[arg(long, value_name = "TIME", default_value = "1m")]
         ready_within: Span,
     },
-    /// Show a board's bundle, and what it uses
+    /// Show a board's bundle and resource usage
     Status,
-    /// Start a board anew at once, as after a power cut
+    /// Reset a board immediately, as after a power cut
     Reset,
 }
 
 impl Board {
-    /// Does it.
+    /// Runs the subcommand.
     pub(crate) fn run(self, device: Option<&Address>) -> Result<ExitCode> {
         let link =
-            || Link::open(device.context("say where the board is: --device serial:/dev/ttyUSB0, or tcp:HOST:PORT")?);
+            || Link::open(device.context("no board specified: use --device serial:/dev/ttyUSB0 or tcp:HOST:PORT")?);
         match self.verb {
             Verb::Image { bundle, firmware, key, output } => {
                 let flash =
                     husk_mcu_host::flash_image(&read(&firmware)?, PublicKey::read(&key)?.as_bytes(), &read(&bundle)?);
                 write(&output, &flash.with_context(|| bundle.display().to_string())?)?;
-                out(format_args!("{}: write it to the beginning of the board's flash", output.display()));
+                out(format_args!("{}: write it to the start of the board's flash", output.display()));
             }
             Verb::Apply { bundle, ready_within } => {
                 let seconds =
-                    ready_within.seconds().try_into().ok().context("--ready-within: no time that can be waited for")?;
+                    ready_within.seconds().try_into().ok().context("--ready-within: duration out of range")?;
                 return apply(&read(&bundle)?, link()?, seconds).with_context(|| bundle.display().to_string());
             }
             Verb::Status => status(link()?)?,
-            Verb::Reset => link()?.reset().map(|()| out("the board starts anew"))?,
+            Verb::Reset => link()?.reset().map(|()| out("the board is restarting"))?,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -92,13 +93,13 @@ fn apply(bundle: &[u8], mut link: Link, ready_within: u32) -> Result<ExitCode> {
             eprint!("{written} of {} bytes\r", bundle.len());
         }
     })?;
-    err(format_args!("{} bytes are on the board, which verifies them, ends its pods and starts anew", bundle.len()));
+    err(format_args!("uploaded {} bytes; the board will verify them, stop its pods and restart", bundle.len()));
     if link.apply(ready_within)? {
-        out(format_args!("bundle {name} runs"));
+        out(format_args!("bundle {name} is running"));
         return Ok(ExitCode::SUCCESS);
     }
     err(format_args!(
-        "the pods of {name} did not become Ready, and the bundle before is back; --ready-within 0 keeps them to look at"
+        "the pods of {name} did not become Ready, so the board rolled back; use --ready-within 0 to inspect them"
     ));
     Ok(ExitCode::FAILURE)
 }
@@ -108,16 +109,16 @@ fn status(mut link: Link) -> Result<()> {
     let line = |name: &str, text: String| out(format_args!("{name:<11} {}", printable(&text)));
     let up = now.now.saturating_sub(now.booted).max(1);
     line("Board:", format!("{}, firmware {}", now.board, now.version));
-    line("Up:", format!("{} s, asleep for {} % of that", up / 1000, now.slept.saturating_mul(100) / up));
-    line("Agent:", format!("{} bytes of heap and {} of stack at most", now.heap_peak, now.stack_peak));
-    line("Records:", format!("{} bytes written since the start", now.written));
+    line("Up:", format!("{} s, asleep for {} % of the time", up / 1000, now.slept.saturating_mul(100) / up));
+    line("Agent:", format!("{} bytes of heap and {} of stack at peak", now.heap_peak, now.stack_peak));
+    line("Records:", format!("{} bytes written since boot", now.written));
     match now.bundle {
-        None => line("Bundle:", "none; `husk board apply` gives it one".into()),
+        None => line("Bundle:", "none; deploy one with `husk board apply`".into()),
         Some(bundle) => {
-            let state = if bundle.is_settled { "" } else { ", which is being tried or left" };
+            let state = if bundle.is_settled { "" } else { ", update in progress" };
             line("Bundle:", format!("{} in slot {:?}{state}", bundle.name, bundle.slot));
             line("Memory:", format!("{} bytes for its pods", bundle.memory));
-            line("Processor:", format!("1000m are {} fuel per second", bundle.fuel_per_second));
+            line("CPU:", format!("1000m is {} fuel per second", bundle.fuel_per_second));
         }
     }
     Ok(())

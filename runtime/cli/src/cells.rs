@@ -1,9 +1,9 @@
-//! Tables of images and bundles, for people.
+//! Table formatting for the image and bundle listings.
 
-/// An image whose name was given to a newer one.
+/// Placeholder for an image whose name has moved to a newer image.
 pub(crate) const NO_NAME: &str = "<none>";
 
-/// Cells in columns, as wide as they have to be.
+/// Aligns cells in columns, each as wide as its widest cell.
 pub(crate) fn columns(rows: &[[String; 5]]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
     let widths: [usize; 5] = std::array::from_fn(width);
@@ -14,7 +14,7 @@ pub(crate) fn columns(rows: &[[String; 5]]) -> String {
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// `1.5 MiB`.
+/// Formats a size in binary units, such as `1.5 MiB`.
 pub(crate) fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let mut unit = None;
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_for_people() {
+    fn sizes_use_binary_units() {
         for (count, wanted) in
             [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (1_572_864, "1.5 MiB"), (u64::MAX, "16777215.9 TiB")]
         {

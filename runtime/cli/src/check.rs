@@ -1,4 +1,4 @@
-//! `husk check`: everything that is wrong with manifests, without running anything.
+//! `husk check`: reports all problems in manifests without running anything.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,25 +10,25 @@ use crate::manifest::{self, Manifests};
 use crate::out::{err, out};
 use crate::{BAD_INPUT, style};
 
-/// What `husk check` is asked.
+/// Arguments of `husk check`.
 #[derive(Args)]
 pub(crate) struct Check {
-    /// Manifests: YAML or JSON, any number of objects each; `-` reads standard input
+    /// Manifests in YAML or JSON; a file may contain several objects; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Say nothing about what is right
+    /// Print only warnings and errors
     #[arg(short, long)]
     quiet: bool,
 }
 
 impl Check {
-    /// Prints all problems; the exit code says whether there are errors.
+    /// Prints all problems. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
         let manifests = manifest::read(&self.files);
         report(&manifests);
         if !manifests.errors.is_empty() {
             let count = manifests.errors.len();
-            err(format_args!("{count} {} to put right", if count == 1 { "error" } else { "errors" }));
+            err(format_args!("{count} {} found", if count == 1 { "error" } else { "errors" }));
             return ExitCode::from(BAD_INPUT);
         }
         if !self.quiet {
@@ -40,12 +40,12 @@ impl Check {
     }
 }
 
-/// Prints warnings and errors, each on a line that says where.
+/// Prints the warnings and errors of `manifests`, one per line with its location.
 pub(crate) fn report(manifests: &Manifests) {
     problems(&manifests.warnings, &manifests.errors);
 }
 
-/// The same for what isn't run from here.
+/// Prints warnings and errors like `report`, for manifests that are not run by this process.
 pub(crate) fn problems(warnings: &[Problem], errors: &[Problem]) {
     for warning in warnings {
         err(line(&style::yellow("warning"), warning));
@@ -55,7 +55,7 @@ pub(crate) fn problems(warnings: &[Problem], errors: &[Problem]) {
     }
 }
 
-/// `file:line: error: path: message`, as compilers do, so that editors can jump there.
+/// Formats a problem as `file:line: error: path: message`, like a compiler, so that editors can jump to it.
 fn line(kind: &str, problem: &Problem) -> String {
     let place = match problem.line {
         Some(line) => format!("{}:{line}", problem.file),

@@ -1,34 +1,37 @@
-//! This program as a compiler. An agent starts it for each module, so that one which is made to keep it busy has bounds. A person
-//! compiles for other machines with it.
+//! Runs this binary as a compiler.
+//!
+//! The agent starts one compiler process per module, so that a module crafted to be expensive to compile can be
+//! limited. Users run `husk compile` to cross-compile.
 
 use clap::ValueEnum;
 use husk_agent::AgentConfiguration;
 use husk_engine::{Compiler, Metering};
 
-/// What it is told first when an agent starts it for that.
+/// First argument with which the agent starts the compiler process.
 #[cfg(feature = "compile")]
 pub(crate) const VERB: &str = "compile-as-told";
 
-/// How modules are compiled, as a configuration has it. Where this program can't be started again, it compiles itself.
+/// Returns the compiler process for a configuration. Returns `None` if this binary cannot re-execute itself, in which
+/// case modules are compiled in process.
 #[cfg(feature = "compile")]
 pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
-    /// The program that runs, even if another one was put in its place meanwhile.
+    /// Path of the running binary. It stays valid even if the file has been replaced.
     const THIS: &str = "/proc/self/exe";
     std::path::Path::new(THIS).exists().then(|| configuration.compiler(THIS.into(), vec![VERB.into()]))
 }
 
-/// There is no compiler here.
+/// Returns `None`: this build has no compiler.
 #[cfg(not(feature = "compile"))]
 pub(crate) fn compiler(_configuration: &AgentConfiguration) -> Option<Compiler> {
     None
 }
 
-/// How guests are stopped.
+/// How guests are preempted.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Meter {
-    /// They count what they do
+    /// Count executed instructions
     Fuel,
-    /// They look at a clock
+    /// Check a timer periodically
     Epochs,
 }
 
@@ -57,25 +60,25 @@ mod cross {
     use super::Meter;
     use crate::out::out;
 
-    /// What `husk compile` is asked.
+    /// Arguments of `husk compile`.
     #[derive(Args)]
     pub(crate) struct Compile {
         /// The module or component, a .wasm file
         #[arg(value_name = "MODULE")]
         module: PathBuf,
-        /// The machine that it is for: x86_64, aarch64, riscv64, pulley32 (armv7 and other 32-bit machines) or pulley64
+        /// Target: x86_64, aarch64, riscv64, pulley32 (armv7 and other 32-bit machines) or pulley64
         #[arg(short, long, value_name = "TARGET")]
         target: Target,
-        /// Where the code goes, unless to MODULE with .TARGET.cwasm in place of .wasm
+        /// Output file (default: MODULE with .wasm replaced by .TARGET.cwasm)
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
-        /// How the guest is stopped on that machine (husk.metering of its configuration)
+        /// How the guest is preempted on the target (must match husk.metering in its configuration)
         #[arg(long, value_enum, value_name = "METERING", default_value = "fuel")]
         metering: Meter,
     }
 
     impl Compile {
-        /// Does it.
+        /// Compiles the module and writes the output file.
         pub(crate) fn run(self) -> Result<ExitCode> {
             let Self { module, target, .. } = &self;
             let bytes = husk_engine::Image::read_module(module)?;
@@ -83,9 +86,9 @@ mod cross {
                 .map_err(|detail| anyhow!("{}: {detail}", module.display()))?;
             let output = self.output.clone().unwrap_or_else(|| module.with_extension(format!("{target}.cwasm")));
             if output == *module {
-                bail!("{}: the code would replace the module; name another file with --output", output.display());
+                bail!("{}: the output would overwrite the module; choose another --output", output.display());
             }
-            // Whole or not at all.
+            // Write the file atomically.
             let folder = output.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(".".as_ref());
             let mut new = tempfile::NamedTempFile::new_in(folder).with_context(|| format!("{}", folder.display()))?;
             std::io::Write::write_all(&mut new, &code).with_context(|| format!("{}", output.display()))?;

@@ -16,35 +16,36 @@ use crate::compile::Meter;
 use crate::out::{err, out};
 use crate::{BAD_INPUT, check, manifest};
 
-/// What `husk bundle build` is asked.
+/// Arguments of `husk bundle build`.
 #[derive(Args)]
 pub(crate) struct Build {
-    /// Manifests of pods: YAML or JSON, any number of pods each
+    /// Pod manifests in YAML or JSON; a file may contain several pods
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Where the bundle goes: a tar if the name ends in .tar, else a folder
+    /// Output path: a tar archive if the name ends in .tar, otherwise a directory
     #[arg(short, long, value_name = "PATH")]
     output: PathBuf,
-    /// What an image is: a .wasm file, a folder with modules and files, or an OCI image layout
+    /// Map an image name to a .wasm file, a directory of modules and files, or an OCI image layout
     #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
-    /// What the bundle is called, and what it replaces on a device; without it as its file
+    /// Name of the bundle; it replaces an installed bundle of the same name (default: derived from --output)
     #[arg(short, long, value_name = "NAME")]
     name: Option<String>,
-    /// Machines to compile for, so that they need not: x86_64, aarch64, riscv64, pulley32 (armv7 and other 32-bit machines), pulley64;
-    /// or one microcontroller: mcu:netduinoplus2, mcu:mps2-an500, mcu:virt-riscv32
+    /// Targets to precompile for, so that nodes do not have to compile: x86_64, aarch64, riscv64, pulley32 (armv7 and
+    /// other 32-bit machines), pulley64; or a single microcontroller: mcu:netduinoplus2, mcu:mps2-an500,
+    /// mcu:virt-riscv32
     #[arg(short, long, value_name = "TARGET", value_delimiter = ',')]
     target: Vec<String>,
-    /// For a microcontroller: also with pods that it has no room for, and will reject
+    /// For a microcontroller: build even if some pods do not fit and the board will reject them
     #[arg(long)]
     force: bool,
-    /// How guests are stopped on these machines (husk.metering of their configuration)
+    /// How guests are preempted on the targets (must match husk.metering in their configuration)
     #[arg(long, value_enum, value_name = "METERING", default_value = "fuel")]
     metering: Meter,
 }
 
 impl Build {
-    /// Makes it.
+    /// Builds the bundle.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let name = match &self.name {
             Some(name) => name.clone(),
@@ -94,11 +95,11 @@ impl Build {
         let known: Vec<_> = husk_mcu_wire::BOARDS.iter().map(|board| format!("mcu:{}", board.name)).collect();
         let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
         let board =
-            board.with_context(|| format!("--target: such a bundle is for exactly one of {}", known.join(", ")))?;
+            board.with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known.join(", ")))?;
         anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");
         anyhow::ensure!(
             Metering::from(self.metering) == Metering::Fuel,
-            "--metering: a microcontroller has nothing but fuel"
+            "--metering: microcontrollers support only fuel"
         );
         let mut built = husk_mcu_host::build(board, name, files, &ImageTable::new(self.images.clone()))?;
         if self.force { &mut built.warnings } else { &mut built.errors }.append(&mut built.rejected);
@@ -116,13 +117,13 @@ impl Build {
         ExitCode::SUCCESS
     }
 
-    /// The files, each with its folder, and what can't be read.
+    /// Reads the manifests. Returns each file with its directory, and a problem for each file that cannot be read.
     fn pods(&self) -> (Vec<(PodFile, PathBuf)>, Vec<Problem>) {
         let (mut pods, mut problems) = (Vec::new(), Vec::new());
         for path in &self.files {
             let read = match path.file_name().map(|name| name.to_string_lossy().into_owned()) {
                 Some(name) if name != "-" => manifest::text_of(path).map(|text| PodFile { name, text }),
-                _ => Err("has no name, which it needs in a bundle: name a file".to_owned()),
+                _ => Err("a manifest in a bundle needs a file name; pass a file".to_owned()),
             };
             match read {
                 Ok(file) => pods.push((file, folder_of(path))),
@@ -138,7 +139,7 @@ impl Build {
 
 fn refuse(problems: &[Problem]) -> ExitCode {
     check::problems(&[], problems);
-    err("no bundle was made");
+    err("no bundle was built");
     ExitCode::from(BAD_INPUT)
 }
 
@@ -146,13 +147,12 @@ pub(super) fn folder_of(path: &Path) -> PathBuf {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_path_buf()
 }
 
-/// `edge` for `out/edge.tar`.
+/// Derives a bundle name from the output path: `edge` for `out/edge.tar`.
 fn named_after(output: &Path) -> Result<String> {
-    let name =
-        output.file_name().and_then(|name| name.to_str()).context("--output: no name that a bundle could have")?;
+    let name = output.file_name().and_then(|name| name.to_str()).context("--output: cannot derive a bundle name")?;
     let name = name.strip_suffix(".tar").or(name.strip_suffix(".husk")).unwrap_or(name).to_lowercase();
     if !bundle::is_bundle_name(&name) {
-        bail!("`{}` can't be the name of a bundle: give it another with --name", name.escape_debug());
+        bail!("`{}` is not a valid bundle name: choose another with --name", name.escape_debug());
     }
     Ok(name)
 }
@@ -164,5 +164,5 @@ fn compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>,
 
 #[cfg(not(feature = "cross"))]
 fn compile(_: Target, _: Metering, _: &[u8]) -> Result<Vec<u8>, String> {
-    Err("this husk can't compile for other machines: leave --target out, or use one that is built with the feature `cross`".into())
+    Err("this build of husk cannot cross-compile: omit --target, or use a build with the `cross` feature".into())
 }

@@ -1,4 +1,4 @@
-//! The device that a bundle is for: its data folder, and whom it trusts.
+//! The node that a bundle is for: its data directory and its trusted keys.
 
 use std::path::{Path, PathBuf};
 
@@ -10,18 +10,19 @@ use husk_agent::bundle::{BundleError, ForNode, Trust, trusted_keys};
 use crate::out::err;
 use crate::style;
 
-/// Where it is.
+/// Flags that locate the agent's data directory and configuration.
 #[derive(Args)]
 pub(crate) struct Device {
-    /// The agent's data folder
-    #[arg(long, value_name = "FOLDER", env = "HUSK_DATA_DIR")]
+    /// The agent's data directory
+    #[arg(long, value_name = "DIR", env = "HUSK_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// The agent's configuration, for husk.dataDir, husk.trustedKeys, husk.requireSignedBundles and husk.metering
+    /// The agent's configuration file, read for husk.dataDir, husk.trustedKeys, husk.requireSignedBundles and
+    /// husk.metering
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
     config: Option<PathBuf>,
 }
 
-/// What is known of it.
+/// The agent's resolved data directory and configuration.
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
     configuration: AgentConfiguration,
@@ -40,7 +41,7 @@ impl Device {
 }
 
 impl Settings {
-    /// Whom it trusts. Files that are no keys are told.
+    /// Returns the node's trusted keys. Prints a warning for each file that is not a valid key.
     pub(crate) fn trust(&self) -> Trust {
         let own = &self.configuration.husk;
         let (trust, problems) = Trust::read(&trusted_keys(own.trusted_keys.as_deref(), &self.data_dir));
@@ -48,14 +49,14 @@ impl Settings {
         trust.signed_only(own.require_signed_bundles.unwrap_or(false))
     }
 
-    /// The node that pods are for.
+    /// Returns the properties of the node that will run the pods.
     pub(crate) fn node(&self) -> ForNode {
         let own = ForNode::default();
         let name = self.configuration.husk.node_name.clone().unwrap_or(own.name);
         ForNode { name, gates: self.configuration.gates().0, metering: self.configuration.limits().metering, ..own }
     }
 
-    /// These keys, or those of the device if there are none.
+    /// Returns `keys` as the trusted keys, or the node's trusted keys if `keys` is empty.
     pub(crate) fn trust_or(&self, keys: &[PathBuf]) -> Result<Trust> {
         if keys.is_empty() {
             return Ok(self.trust());
@@ -76,7 +77,7 @@ fn warn(problem: &BundleError) {
     err(format_args!("{}: {problem}", style::yellow("warning")));
 }
 
-/// `folder/name` without its ending.
+/// Appends `ending` to a path that has no extension yet.
 pub(crate) fn with_ending(name: &Path, ending: &str) -> PathBuf {
     let mut path = name.as_os_str().to_owned();
     path.push(ending);

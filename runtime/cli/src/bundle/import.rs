@@ -1,4 +1,4 @@
-//! `husk bundle import`, and what a device has of it.
+//! `husk bundle import`, `ls` and `rm`: manage the bundles installed on a node.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,30 +13,30 @@ use super::device::Device;
 use crate::out::{err, out};
 use crate::style;
 
-/// What `husk bundle import` is asked.
+/// Arguments of `husk bundle import`.
 #[derive(Args)]
 pub(crate) struct Import {
-    /// Bundles: tars or folders
+    /// Bundles: tar archives or directories
     #[arg(required = true, value_name = "BUNDLE")]
     bundles: Vec<PathBuf>,
-    /// Take nothing but what a trusted key has signed, whatever the configuration says
+    /// Accept only bundles signed by a trusted key, regardless of the configuration
     #[arg(long)]
     signed_only: bool,
     #[command(flatten)]
     device: Device,
 }
 
-/// What `husk bundle ls` is asked.
+/// Arguments of `husk bundle ls`.
 #[derive(Args)]
 pub(crate) struct Ls {
     #[command(flatten)]
     device: Device,
 }
 
-/// What `husk bundle rm` is asked.
+/// Arguments of `husk bundle rm`.
 #[derive(Args)]
 pub(crate) struct Rm {
-    /// Names of bundles
+    /// Names of the bundles to remove
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub(crate) struct Rm {
 }
 
 impl Import {
-    /// Takes them, one after the other.
+    /// Imports the bundles in order.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let settings = self.device.settings()?;
         let (trust, node) = (settings.trust(), settings.node());
@@ -65,15 +65,15 @@ fn told(taken: &TakenBundle) {
         }
     }
     taken.pods.iter().for_each(|pod| out(format_args!("pod {pod}")));
-    let replaces = taken.replaces.map(|before| format!("; in place of {before}")).unwrap_or_default();
-    out(format_args!("took {taken}{replaces}"));
+    let replaces = taken.replaces.map(|before| format!("; replaces {before}")).unwrap_or_default();
+    out(format_args!("imported {taken}{replaces}"));
 }
 
 impl Ls {
-    /// A line for each.
+    /// Prints one line per installed bundle.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let bundles = installed(&self.device.settings()?.data_dir)?;
-        let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "TAKEN"].map(String::from)];
+        let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED"].map(String::from)];
         rows.extend(bundles.into_iter().map(|bundle| {
             let key = bundle.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned());
             let taken = Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
@@ -85,12 +85,12 @@ impl Ls {
 }
 
 impl Rm {
-    /// Forgets them.
+    /// Removes the bundles.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let data_dir = self.device.settings()?.data_dir;
         for name in &self.names {
             if !remove(name, &data_dir)? {
-                bail!("no bundle `{}`; `husk bundle ls` shows what there is", name.escape_debug());
+                bail!("no bundle `{}`; list installed bundles with `husk bundle ls`", name.escape_debug());
             }
             out(format_args!("removed {name}"));
         }

@@ -11,33 +11,33 @@ use super::device::Device;
 use super::text;
 use crate::out::out;
 
-/// What `husk bundle inspect` is asked.
+/// Arguments of `husk bundle inspect`.
 #[derive(Args)]
 pub(crate) struct Inspect {
-    /// Bundles: tars or folders
+    /// Bundles: tar archives or directories
     #[arg(required = true, value_name = "BUNDLE")]
     bundles: Vec<PathBuf>,
-    /// How they are shown
+    /// Output format
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value = "text")]
     output: Output,
-    /// Public keys that signatures are checked with, instead of those that the device trusts
+    /// Public keys to check signatures with, instead of the node's trusted keys
     #[arg(short, long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
     #[command(flatten)]
     device: Device,
 }
 
-/// How bundles are shown.
+/// Output format of `husk bundle inspect`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people
+    /// Human-readable text
     Text,
     /// A JSON array
     Json,
 }
 
 impl Inspect {
-    /// Shows them.
+    /// Prints the contents of the bundles.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let trust = self.device.settings()?.trust_or(&self.keys)?;
         let shown = self.bundles.iter().map(|path| {

@@ -10,18 +10,18 @@ use husk_agent::bundle::{PrivateKey, sign};
 use super::device::with_ending;
 use crate::out::out;
 
-/// What `husk bundle keygen` is asked.
+/// Arguments of `husk bundle keygen`.
 #[derive(Args)]
 pub(crate) struct Keygen {
-    /// What the files are called, without .pem
+    /// Base name of the key files, without .pem
     #[arg(value_name = "NAME")]
     name: PathBuf,
 }
 
-/// What `husk bundle sign` is asked.
+/// Arguments of `husk bundle sign`.
 #[derive(Args)]
 pub(crate) struct Sign {
-    /// Bundles: tars or folders
+    /// Bundles: tar archives or directories
     #[arg(required = true, value_name = "BUNDLE")]
     bundles: Vec<PathBuf>,
     /// The private key, a PEM file
@@ -30,20 +30,20 @@ pub(crate) struct Sign {
 }
 
 impl Keygen {
-    /// Makes the keys.
+    /// Generates the key pair and writes both files.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let key = PrivateKey::generate().context("no random numbers")?;
+        let key = PrivateKey::generate().context("cannot get random bytes from the operating system")?;
         let [private, public] = [".pem", ".pub.pem"].map(|ending| with_ending(&self.name, ending));
         key.write(&private, &public)?;
         out(format_args!("{}: the private key; keep it secret", private.display()));
-        out(format_args!("{}: the public key, for trust.d of devices", public.display()));
+        out(format_args!("{}: the public key; copy it to trust.d on each node", public.display()));
         out(format_args!("key {}", key.public().id()));
         Ok(ExitCode::SUCCESS)
     }
 }
 
 impl Sign {
-    /// Signs them.
+    /// Signs the bundles.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let key = PrivateKey::read(&self.key)?;
         for path in &self.bundles {

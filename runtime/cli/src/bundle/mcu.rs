@@ -1,4 +1,4 @@
-//! `husk bundle`, where the bundle is one for a microcontroller.
+//! `husk bundle` support for microcontroller bundles.
 
 use std::fs::{self, File, Permissions};
 use std::io::{Read as _, Write as _};
@@ -10,10 +10,10 @@ use husk_agent::Digest;
 use husk_agent::bundle::{PrivateKey, Trust};
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
 
-/// More than any board's flash.
+/// Maximum number of bytes read from a file. Larger than any board's flash.
 const MOST: u64 = 64 << 20;
 
-/// The bytes of a file, if it begins as such a bundle does.
+/// Returns the contents of a file if it starts with the magic number of a microcontroller bundle.
 pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
     let mut magic = [0; MAGIC.len()];
     path.is_file().then(|| File::open(path)?.read_exact(&mut magic))?.ok()?;
@@ -28,7 +28,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// All of it or nothing.
+/// Writes a file atomically.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     let write = || -> Result<File> {
         let permissions = fs::metadata(path).map_or(Permissions::from_mode(0o666), |before| before.permissions());
@@ -39,7 +39,7 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     write().map(drop).with_context(|| path.display().to_string())
 }
 
-/// It has one signature, which this replaces.
+/// Signs a bundle. The format holds a single signature, so any previous one is replaced.
 pub(super) fn sign(path: &Path, mut bytes: Vec<u8>, key: &PrivateKey) -> Result<Digest> {
     Bundle::read(&bytes).with_context(|| path.display().to_string())?;
     let signature = key.sign(&bytes[..SIGNATURE.start]);
@@ -47,7 +47,7 @@ pub(super) fn sign(path: &Path, mut bytes: Vec<u8>, key: &PrivateKey) -> Result<
     write(path, &bytes).map(|()| key.public().id())
 }
 
-/// Its name, and the key that has signed it.
+/// Verifies a bundle. Returns its name and the ID of the key that signed it.
 pub(super) fn verify(bytes: &[u8], trust: &Trust) -> Result<(String, Digest), BundleError> {
     let name = Bundle::read(bytes)?.manifest.name.escape_debug().to_string();
     let verdicts = trust.keys().map(|key| Bundle::verify(bytes, key.as_bytes()).map(|_| key.id()));

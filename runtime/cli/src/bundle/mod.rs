@@ -1,4 +1,4 @@
-//! `husk bundle`: pods and their images in one file, signed, for devices without a network.
+//! `husk bundle`: packs pods and their images into one signed file, for offline nodes.
 
 mod build;
 mod device;
@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 
 use crate::cells::NO_NAME;
 
-/// What `husk bundle` is asked.
+/// Arguments of `husk bundle`.
 #[derive(Args)]
 pub(crate) struct Bundle {
     #[command(subcommand)]
@@ -26,49 +26,49 @@ pub(crate) struct Bundle {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Make a bundle of manifests and the images that they name
+    /// Build a bundle from manifests and the images they reference
     #[command(after_help = BUILD_HELP)]
     #[cfg(feature = "tools")]
     Build(build::Build),
-    /// Show what is in bundles, all of which is read and compared with its digests
+    /// Show the contents of bundles, checking all of it against its digests
     #[cfg(feature = "tools")]
     Inspect(inspect::Inspect),
-    /// Say whether bundles are whole and signed by a key that is trusted
+    /// Verify that bundles are intact and signed by a trusted key
     #[command(after_help = VERIFY_HELP)]
     #[cfg(feature = "tools")]
     Verify(verify::Verify),
-    /// Sign bundles with a private key; signatures of other keys stay
+    /// Sign bundles with a private key; signatures by other keys are kept
     #[command(after_help = SIGN_HELP)]
     #[cfg(feature = "tools")]
     Sign(keys::Sign),
-    /// Make a pair of keys to sign with: NAME.pem, which is secret, and NAME.pub.pem, which devices get
+    /// Generate a signing key pair: NAME.pem (private) and NAME.pub.pem (public, for nodes)
     #[command(after_help = KEYGEN_HELP)]
     #[cfg(feature = "tools")]
     Keygen(keys::Keygen),
-    /// Take bundles into an agent's data folder, whether it runs or not
+    /// Import bundles into an agent's data directory, whether or not the agent is running
     #[command(after_help = IMPORT_HELP)]
     Import(import::Import),
-    /// List the bundles that a device has
+    /// List the bundles installed on a node
     #[command(visible_alias = "list")]
     Ls(import::Ls),
-    /// End the pods of bundles and forget these; images stay until there is need for room
+    /// Remove bundles and stop their pods; their images stay until the space is needed
     #[command(visible_alias = "remove")]
     Rm(import::Rm),
 }
 
 const BUILD_HELP: &str = "\
-Images mean what they mean for `husk run`: what --image says, well-known names (busybox, nginx), a file or folder of that name beside
-the manifest. Paths don't: a device has no such file. Pods have to be such as static pods are: no controllers, no ConfigMaps.
+Image names resolve as for `husk run`: --image aliases, well-known names (busybox, nginx), or a file or directory of that name next to
+the manifest. Paths are not allowed, since they do not exist on the node. Static pod rules apply: no controllers, no ConfigMaps.
 
-The same input gives the same bytes.
+Builds are reproducible: the same input gives the same bytes.
 
 Examples:
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm -o edge.tar
-  husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target aarch64,riscv64 -o edge.tar   (and code for these machines)
+  husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target aarch64,riscv64 -o edge.tar   (with precompiled code)
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target mcu:netduinoplus2 -o edge.husk   (see `husk board --help`)";
 
 const VERIFY_HELP: &str = "\
-The keys are those of --key, or those that the device trusts. Exit code: 0 whole and signed, 2 not.
+Uses the keys given with --key, or else the node's trusted keys. Exit code: 0 if intact and signed, otherwise 2.
 
 Examples:
   husk bundle verify edge.tar --key release.pub.pem";
@@ -78,24 +78,24 @@ Examples:
   husk bundle sign --key release.pem edge.tar";
 
 const KEYGEN_HELP: &str = "\
-Nothing is ever written over. The files are those of `openssl genpkey -algorithm ed25519`, whose keys are taken as well.
+Existing files are never overwritten. The format is that of `openssl genpkey -algorithm ed25519`, whose keys also work.
 
 Examples:
   husk bundle keygen release                        writes release.pem and release.pub.pem
-  cp release.pub.pem /var/lib/husk/trust.d/         on the device: bundles signed with it are trusted";
+  cp release.pub.pem /var/lib/husk/trust.d/         on the node: trust bundles signed with this key";
 
 const IMPORT_HELP: &str = "\
-All of a bundle is taken or nothing: everything is checked first. One of the same name takes the place of the one before, and pods that
-are not in it any more end. Code that was compiled elsewhere is taken only if a key that the device trusts has signed the bundle.
+An import is atomic: the whole bundle is checked first. It replaces an installed bundle of the same name, and pods that
+it no longer contains are stopped. Precompiled code is accepted only if the bundle is signed by a trusted key.
 
-An agent takes by itself what is put into husk.bundlesPath, which is `bundles` in its data folder unless it says otherwise.
+A running agent automatically imports bundles placed in husk.bundlesPath (default: `bundles` in its data directory).
 
 Examples:
   husk bundle import edge.tar
   husk bundle import edge.tar --data-dir /var/lib/husk --config /etc/husk/config.yaml";
 
 impl Bundle {
-    /// Does it.
+    /// Runs the subcommand.
     pub(crate) fn run(self) -> Result<ExitCode> {
         match self.verb {
             #[cfg(feature = "tools")]

@@ -1,4 +1,4 @@
-//! Bundles for people and for programs.
+//! Formats bundle summaries as text and as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cells::bytes;
 use crate::out::printable;
 
-/// A bundle in one line.
+/// Returns a one-line summary of a bundle.
 pub(crate) fn line(bundle: &Summary) -> String {
     let pods: usize = bundle.pods.iter().map(|file| file.pods.len()).sum();
     let mut line = format!(
@@ -27,22 +27,18 @@ pub(crate) fn line(bundle: &Summary) -> String {
     line
 }
 
-/// `1 pod`, `2 pods`.
+/// Formats a count with its noun: `1 pod`, `2 pods`.
 pub(crate) fn count(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
-/// All that is in it.
+/// Returns the full description of a bundle.
 pub(crate) fn whole(bundle: &Summary) -> String {
     let mut lines = vec![format!("Name:    {}", bundle.name), format!("Digest:  {}", bundle.digest)];
     match bundle.signatures.as_slice() {
         [] => lines.push("Signed:  no".into()),
         signatures => lines.extend(signatures.iter().map(|signature| {
-            let word = if signature.is_trusted {
-                "a key that is trusted here"
-            } else {
-                "not checked: this key is not known here"
-            };
+            let word = if signature.is_trusted { "trusted" } else { "not verified: unknown key" };
             format!("Signed:  by key {} ({word})", signature.key)
         })),
     }
@@ -58,7 +54,7 @@ pub(crate) fn whole(bundle: &Summary) -> String {
     lines.join("\n")
 }
 
-/// A line for each machine.
+/// Returns one line per target for which the image has precompiled code.
 fn code(image: &ImageSummary) -> impl Iterator<Item = String> {
     let mut kinds: BTreeMap<(&str, &str, &str), Vec<&CodeSummary>> = BTreeMap::new();
     for code in &image.code {
@@ -71,7 +67,7 @@ fn code(image: &ImageSummary) -> impl Iterator<Item = String> {
     })
 }
 
-/// The same for programs.
+/// Returns the full description of a bundle as JSON.
 pub(crate) fn json(bundle: &Summary) -> Value {
     let signatures = bundle.signatures.iter();
     let signatures = signatures.map(|known| json!({"key": known.key.to_string(), "trusted": known.is_trusted}));

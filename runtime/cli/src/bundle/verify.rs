@@ -10,13 +10,13 @@ use husk_agent::bundle::{Bundle, Signed};
 use super::device::Device;
 use crate::out::out;
 
-/// What `husk bundle verify` is asked.
+/// Arguments of `husk bundle verify`.
 #[derive(Args)]
 pub(crate) struct Verify {
-    /// Bundles: tars or folders
+    /// Bundles: tar archives or directories
     #[arg(required = true, value_name = "BUNDLE")]
     bundles: Vec<PathBuf>,
-    /// Public keys that are trusted, instead of those that the device trusts
+    /// Public keys to trust, instead of the node's trusted keys
     #[arg(short, long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
     #[command(flatten)]
@@ -24,11 +24,11 @@ pub(crate) struct Verify {
 }
 
 impl Verify {
-    /// Says so, or why not.
+    /// Verifies the bundles and prints the result for each. Stops at the first failure.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let trust = self.device.settings()?.trust_or(&self.keys)?;
         if trust.is_empty() {
-            bail!("no key to verify with: name one with --key, or put it into trust.d of the data folder");
+            bail!("no key to verify with: pass one with --key, or add it to trust.d in the data directory");
         }
         let trust = trust.signed_only(true);
         for path in &self.bundles {
@@ -36,13 +36,13 @@ impl Verify {
             if let Some(bytes) = super::mcu::bundle_at(path) {
                 let (name, key) =
                     super::mcu::verify(&bytes, &trust).or_else(|error| bail!("{}: {error}", path.display()))?;
-                out(format_args!("{}: bundle {name} is whole and signed by key {key}", path.display()));
+                out(format_args!("{}: bundle {name} is intact and signed by key {key}", path.display()));
                 continue;
             }
             let (bundle, signed) = Bundle::open_trusted(path, &trust)?;
             let (name, digest) = (bundle.name(), bundle.digest());
-            let Signed::By(key) = signed else { bail!("{}: not signed by a key that is trusted", path.display()) };
-            out(format_args!("{}: bundle {name} ({digest}) is whole and signed by key {key}", path.display()));
+            let Signed::By(key) = signed else { bail!("{}: not signed by a trusted key", path.display()) };
+            out(format_args!("{}: bundle {name} ({digest}) is intact and signed by key {key}", path.display()));
         }
         Ok(ExitCode::SUCCESS)
     }

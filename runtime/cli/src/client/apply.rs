@@ -1,4 +1,4 @@
-//! `husk apply`: objects become as a manifest says. The server merges: what others manage stays theirs.
+//! `husk apply`: server-side apply of manifests. Fields owned by other field managers are preserved.
 
 use clap::Args;
 use serde_json::Value;
@@ -14,43 +14,43 @@ use super::target::Namespace;
 const MANAGER: &str = "husk";
 const PATCH: &str = "application/apply-patch+yaml";
 
-/// What `husk apply` is asked.
+/// Arguments of `husk apply`.
 #[derive(Args, Debug)]
 pub(crate) struct Apply {
     #[command(flatten)]
     files: Files,
     #[command(flatten)]
     namespace: Namespace,
-    /// Take fields from others who manage them
+    /// Take ownership of fields that other managers own
     #[arg(long, visible_alias = "force")]
     force_conflicts: bool,
-    /// Who manages the fields
+    /// Name of the field manager
     #[arg(long, value_name = "NAME", default_value = MANAGER)]
     field_manager: String,
-    /// `server`: let the server check everything and change nothing
-    #[arg(long, value_name = "WHERE", value_parser = ["none", "server"], default_value = "none")]
+    /// `server`: validate on the server without changing anything
+    #[arg(long, value_name = "MODE", value_parser = ["none", "server"], default_value = "none")]
     dry_run: String,
-    /// Show the objects: json, yaml, name
-    #[arg(short, long, value_name = "FORM", value_parser = Form::parse)]
+    /// Output format: json, yaml, name
+    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse)]
     output: Option<Form>,
-    /// As the server does it anyway
+    /// Accepted for compatibility with kubectl; apply is always server-side
     #[arg(long, hide = true)]
     server_side: bool,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// What becomes of an object.
+/// Result of applying one object.
 struct Outcome {
     object: Value,
     word: &'static str,
 }
 
 impl Apply {
-    /// Applies it, object after object. What fails doesn't hold up the others.
+    /// Applies the objects in order. A failure does not stop the remaining ones.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         if self.files.is_empty() {
-            return Err(Failure::other("must specify -f: a file, a folder, or - for standard input"));
+            return Err(Failure::other("must specify -f: a file, a directory, or - for standard input"));
         }
         let (objects, told) = self.files.checked()?;
         let agent = self.connection.agent().knowing(told);
@@ -76,7 +76,7 @@ impl Apply {
             return Err(Failure::other(if metadata["generateName"].is_string() {
                 "cannot use generate name with apply: use `husk create`"
             } else {
-                "resource name may not be empty: give it one in metadata.name"
+                "resource name may not be empty: set metadata.name"
             }));
         }
         let path = placed.target.path(placed.namespace.as_deref());
@@ -100,14 +100,14 @@ impl Apply {
     }
 }
 
-/// Says what can be done about fields that others manage.
+/// Adds advice on resolving field manager conflicts to an error.
 fn conflicts(error: Failure) -> Failure {
     match error {
         Failure::Server(status) if status.causes.iter().any(|cause| cause.reason == "FieldManagerConflict") => {
             Failure::Other(format!(
                 "{}\nPlease review the fields above--they currently have other managers.\n\
-                 * To take them, apply again with --force-conflicts.\n\
-                 * To leave them to the others, remove them from the manifest.",
+                 * To take ownership of them, apply again with --force-conflicts.\n\
+                 * To leave them to their current managers, remove them from the manifest.",
                 status.message
             ))
         }

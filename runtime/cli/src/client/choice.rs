@@ -1,4 +1,4 @@
-//! Which objects a verb is about: by name, by selection, or from files.
+//! Selects the objects that a subcommand acts on: by name, by selector or from files.
 
 use clap::Args;
 use serde_json::Value;
@@ -9,28 +9,28 @@ use super::files::Files;
 use super::resources::Resources;
 use super::target::{Namespace, Selectors, Target, found, targets};
 
-/// What verbs that are about objects are asked.
+/// Arguments shared by the subcommands that act on objects.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Choice {
-    /// What: `pods`, `pod web`, `po web db`, `pod/web cm/settings`, `pods,cm`, `all`
+    /// Resources, such as `pods`, `pod web`, `po web db`, `pod/web cm/settings`, `pods,cm`, `all`
     #[arg(value_name = "TYPE[/NAME] [NAME]", required_unless_present = "filename")]
     what: Vec<String>,
     #[command(flatten)]
     files: Files,
     #[command(flatten)]
     pub(crate) namespace: Namespace,
-    /// In all namespaces
+    /// Select objects in all namespaces
     #[arg(short = 'A', long)]
     pub(crate) all_namespaces: bool,
     #[command(flatten)]
     pub(crate) selectors: Selectors,
 }
 
-/// A target, and the namespace that it is in; none for all.
+/// A target and its namespace. `None` means all namespaces.
 pub(crate) type Placed = (Target, Option<String>);
 
 impl Choice {
-    /// What is meant, as it is written: objects by name, and whole resources.
+    /// Returns the targets as written on the command line: named objects and whole resource types.
     pub(crate) fn targets(&self, resources: &Resources) -> Result<Vec<Placed>, Failure> {
         if self.is_from_files() {
             return self.files.targets(resources, &self.namespace);
@@ -42,7 +42,7 @@ impl Choice {
         Ok(targets.into_iter().map(|target| (target, self.namespace().map(str::to_owned))).collect())
     }
 
-    /// The same, each by its name. Without names there must be a selection, or `all` of them must be meant.
+    /// Resolves the targets to named objects. A target without a name requires a selector or `all`.
     pub(crate) async fn objects(&self, agent: &Agent, all: bool) -> Result<Vec<Placed>, Failure> {
         let is_of_many = all || !self.selectors.is_empty();
         let mut objects = Vec::new();
@@ -64,23 +64,23 @@ impl Choice {
         Ok(objects)
     }
 
-    /// Is it what manifests name?
+    /// Returns whether the objects are specified by manifests.
     pub(crate) fn is_from_files(&self) -> bool {
         !self.files.is_empty()
     }
 
-    /// Where objects are looked for; none for everywhere.
+    /// Returns the namespace to search, or `None` for all namespaces.
     pub(crate) fn namespace(&self) -> Option<&str> {
         (!self.all_namespaces).then(|| self.namespace.name())
     }
 
-    /// That there is nothing.
+    /// Returns the message for an empty result.
     pub(crate) fn nothing(&self, is_namespaced: bool) -> String {
         nothing_in(self.namespace().filter(|_| is_namespaced))
     }
 }
 
-/// That there is nothing in a namespace, or anywhere.
+/// Returns the message for an empty result in `namespace`, or in any namespace if it is `None`.
 pub(crate) fn nothing_in(namespace: Option<&str>) -> String {
     match namespace {
         Some(namespace) => format!("No resources found in {namespace} namespace."),

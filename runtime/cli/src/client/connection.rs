@@ -1,4 +1,4 @@
-//! The way to the agent: HTTP over its Unix socket, a connection for each request.
+//! HTTP client for the agent's Unix socket. Each request uses its own connection.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::out::{err, printable};
 
 const JSON: &str = "application/json";
 
-/// Who answers in place of any agent, with `--device`.
+/// Proxy that serves all requests in place of an agent when `--device` is given.
 #[cfg(feature = "mcu")]
 pub(super) static BOARD: std::sync::OnceLock<husk_mcu_host::Proxy> = std::sync::OnceLock::new();
 
@@ -29,47 +29,47 @@ pub(super) fn of_board(error: anyhow::Error) -> Failure {
     Failure::Other(format!("{error:#}"))
 }
 
-/// Where the agent is.
+/// Flags that locate the agent.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Connection {
-    /// The agent's Unix socket, if it isn't where `husk agent` has it by default
+    /// The agent's Unix socket (default: the same as for `husk agent`)
     #[arg(long, env = "HUSK_SOCKET", value_name = "PATH", help_heading = "Connection")]
     socket: Option<PathBuf>,
 }
 
 impl Connection {
-    /// The agent that was named, or the one at the usual place.
+    /// Returns a client for the given socket, or for the default socket.
     pub(crate) fn agent(&self) -> Agent {
         Agent { socket: self.socket.clone().unwrap_or_else(husk_agent::default_socket), known_warnings: Arc::default() }
     }
 }
 
-/// The agent's API.
+/// Client for the agent's API.
 #[derive(Clone, Debug)]
 pub(crate) struct Agent {
     socket: PathBuf,
-    /// What needs not be told again.
+    /// Warnings that were already printed and are not repeated.
     known_warnings: Arc<[String]>,
 }
 
-/// A request.
+/// An API request.
 #[derive(Debug)]
 pub(crate) struct Ask<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: String,
     pub(crate) query: Query,
     pub(crate) accept: &'a str,
-    /// What is sent, and its type.
+    /// Content type and body.
     pub(crate) body: Option<(&'a str, Bytes)>,
 }
 
 impl<'a> Ask<'a> {
-    /// For a JSON answer.
+    /// Creates a GET request that accepts JSON.
     pub(crate) fn get(path: impl Into<String>) -> Self {
         Self { method: "GET", path: path.into(), query: Query::default(), accept: JSON, body: None }
     }
 
-    /// With an object.
+    /// Creates a request with a JSON body.
     pub(crate) fn with(method: &'a str, path: impl Into<String>, body: &Value) -> Self {
         Self { method, body: Some((JSON, body.to_string().into())), ..Self::get(path) }
     }
@@ -86,12 +86,12 @@ impl<'a> Ask<'a> {
 }
 
 impl Agent {
-    /// Some of its warnings were told before anything was sent.
+    /// Suppresses the server warnings that were already printed by client-side validation.
     pub(crate) fn knowing(self, known_warnings: Vec<String>) -> Self {
         Self { known_warnings: known_warnings.into(), ..self }
     }
 
-    /// Sends a request and gives the answer as it begins, if it isn't an error.
+    /// Sends a request and returns the response with a streaming body. An error status becomes a `Failure`.
     pub(crate) async fn open(&self, ask: Ask<'_>) -> Result<Response<Incoming>, Failure> {
         let mut request = Request::builder().method(ask.method).uri(format!("{}{}", ask.path, ask.query));
         request = request.header(ACCEPT, ask.accept);
@@ -107,7 +107,7 @@ impl Agent {
         if response.status().is_success() { Ok(response) } else { Err(refusal(response).await) }
     }
 
-    /// Sends a request and gives what comes back, whatever it is.
+    /// Sends a request and returns the response, regardless of its status.
     pub(crate) async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failure> {
         #[cfg(feature = "mcu")]
         if let Some(board) = BOARD.get() {
@@ -127,7 +127,7 @@ impl Agent {
         stream: UnixStream,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Failure> {
-        let lost = |error| Failure::Other(format!("the agent ended the connection: {error}"));
+        let lost = |error| Failure::Other(format!("the agent closed the connection: {error}"));
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(lost)?;
         tokio::spawn(connection.with_upgrades());
         let response = sender.send_request(request).await.map_err(lost)?;
@@ -143,7 +143,7 @@ impl Agent {
         Ok(response)
     }
 
-    /// An answer as JSON, with its HTTP status.
+    /// Sends a request and returns the HTTP status code and the JSON body.
     pub(crate) async fn answer(&self, ask: Ask<'_>) -> Result<(u16, Value), Failure> {
         let response = self.open(ask).await?;
         let code = response.status().as_u16();
@@ -151,12 +151,12 @@ impl Agent {
         Ok((code, serde_json::from_slice(&bytes).map_err(Failure::other)?))
     }
 
-    /// An answer as JSON.
+    /// Sends a request and returns the JSON body.
     pub(crate) async fn json(&self, ask: Ask<'_>) -> Result<Value, Failure> {
         self.answer(ask).await.map(|(_, value)| value)
     }
 
-    /// An answer as JSON; none if there is no such thing.
+    /// Sends a request and returns the JSON body, or `None` on 404.
     pub(crate) async fn find(&self, ask: Ask<'_>) -> Result<Option<Value>, Failure> {
         match self.json(ask).await {
             Ok(value) => Ok(Some(value)),
@@ -166,7 +166,7 @@ impl Agent {
     }
 }
 
-/// What the server says about why it doesn't do it.
+/// Converts an error response to a `Failure`.
 pub(crate) async fn refusal(response: Response<Incoming>) -> Failure {
     let code = response.status();
     let bytes = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The containers of a pod: which one is meant, and which there are.
+//! Lists the containers of a pod and picks the default one.
 
 use serde_json::Value;
 
@@ -7,17 +7,17 @@ use super::output::{name_of, text};
 use super::resources::items;
 use crate::out::err;
 
-/// Says which container is meant if none is named.
+/// Annotation that names the default container.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// Lists of containers with the lists of their statuses, in the order that they start in.
+/// The container lists of a pod spec, each with its status list, in start order.
 pub(crate) const LISTS: [(&str, &str); 3] = [
     ("initContainers", "initContainerStatuses"),
     ("containers", "containerStatuses"),
     ("ephemeralContainers", "ephemeralContainerStatuses"),
 ];
 
-/// Names of all containers in the order that they start in.
+/// Returns the names of all containers in start order.
 pub(crate) fn names(pod: &Value) -> Vec<&str> {
     LISTS.iter().flat_map(|(list, _)| of_list(pod, list)).collect()
 }
@@ -26,7 +26,7 @@ fn of_list<'a>(pod: &'a Value, list: &str) -> impl Iterator<Item = &'a str> {
     items(&pod["spec"][list]).iter().map(|container| text(&container["name"]))
 }
 
-/// The container that is meant if none is named. That one was chosen is told, unless `is_quiet`.
+/// Returns the container to use if none is named. Reports the choice on stderr unless `is_quiet`.
 pub(crate) fn default(pod: &Value, is_quiet: bool) -> Result<&str, Failure> {
     let annotated = pod["metadata"]["annotations"][DEFAULT_CONTAINER].as_str();
     if let Some(annotated) = annotated.filter(|annotated| names(pod).contains(annotated)) {
@@ -46,7 +46,7 @@ pub(crate) fn default(pod: &Value, is_quiet: bool) -> Result<&str, Failure> {
     Ok(first)
 }
 
-/// The status of a container; null if it has none.
+/// Returns the status of a container, or JSON null if it has none.
 pub(crate) fn status<'a>(pod: &'a Value, name: &str) -> &'a Value {
     let all = LISTS.iter().flat_map(|(_, list)| items(&pod["status"][list]));
     all.into_iter().find(|status| status["name"] == name).unwrap_or(&Value::Null)

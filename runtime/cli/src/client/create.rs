@@ -1,4 +1,4 @@
-//! `husk create`: new objects from manifests.
+//! `husk create`: creates objects from manifests.
 
 use clap::Args;
 
@@ -10,28 +10,28 @@ use super::query::Query;
 use super::resources::Resources;
 use super::target::Namespace;
 
-/// What `husk create` is asked.
+/// Arguments of `husk create`.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
     #[command(flatten)]
     files: Files,
     #[command(flatten)]
     namespace: Namespace,
-    /// `server`: let the server check everything and create nothing
-    #[arg(long, value_name = "WHERE", value_parser = ["none", "server"], default_value = "none")]
+    /// `server`: validate on the server without creating anything
+    #[arg(long, value_name = "MODE", value_parser = ["none", "server"], default_value = "none")]
     dry_run: String,
-    /// Show the objects: json, yaml, name
-    #[arg(short, long, value_name = "FORM", value_parser = Form::parse)]
+    /// Output format: json, yaml, name
+    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse)]
     output: Option<Form>,
     #[command(flatten)]
     connection: Connection,
 }
 
 impl Create {
-    /// Creates them, one after the other. What fails doesn't hold up the others.
+    /// Creates the objects in order. A failure does not stop the remaining ones.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         if self.files.is_empty() {
-            return Err(Failure::other("must specify -f: a file, a folder, or - for standard input"));
+            return Err(Failure::other("must specify -f: a file, a directory, or - for standard input"));
         }
         let (objects, told) = self.files.checked()?;
         let agent = self.connection.agent().knowing(told);

@@ -1,4 +1,4 @@
-//! `husk debug`: another container in a pod that runs.
+//! `husk debug`: adds an ephemeral container to a running pod.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -15,10 +15,10 @@ use super::websocket::random;
 use super::{containers, query::Query};
 
 const PATCH: &str = "application/strategic-merge-patch+json";
-/// As Kubernetes makes names: without vowels and what looks alike.
+/// Alphabet of Kubernetes' generated names: no vowels and no easily confused characters.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// What `husk debug` is asked.
+/// Arguments of `husk debug`.
 #[derive(Args, Debug)]
 pub(crate) struct Debug {
     /// The pod: `web` or `pod/web`
@@ -27,34 +27,34 @@ pub(crate) struct Debug {
     /// The program and its arguments
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
-    /// What is run
+    /// Image of the debug container
     #[arg(long, value_name = "IMAGE")]
     image: String,
     /// Name of the new container
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
-    /// The container to look at
+    /// The container to debug
     #[arg(long, value_name = "CONTAINER")]
     target: Option<String>,
     /// Environment variables
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Always, IfNotPresent or Never
+    /// Image pull policy: Always, IfNotPresent or Never
     #[arg(long, value_name = "POLICY")]
     image_pull_policy: Option<String>,
-    /// The words after -- are arguments of the image's program
+    /// Pass everything after -- as arguments to the image's entrypoint
     #[arg(long)]
     arguments_only: bool,
-    /// Pass on standard input
+    /// Pass standard input to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Give it a terminal
+    /// Allocate a TTY
     #[arg(short, long)]
     tty: bool,
-    /// Connect to it (default: with -i)
+    /// Attach to the container (default: true with -i)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     attach: Option<bool>,
-    /// Say nothing but what the process says
+    /// Print only the container's output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(crate) struct Debug {
 }
 
 impl Debug {
-    /// Starts it, and connects to it.
+    /// Starts the debug container and attaches to it.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let namespace = self.namespace.name();
@@ -95,7 +95,7 @@ impl Debug {
             return Ok(());
         }
         let pods = Resources::of(&agent).await?.of_kind("v1", "Pod");
-        let pods = pods.ok_or_else(|| Failure::other("the server doesn't have pods"))?;
+        let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;
         let target = Target { resource: pods, name: Some(name.clone()) };
         let begun = until(&agent, &target, Some(namespace), |pod| {
             let Some(pod) = pod else {
@@ -118,7 +118,7 @@ impl Debug {
         attach(&agent, namespace, &name, &container, manner).await
     }
 
-    /// The container.
+    /// Returns the spec of the ephemeral container.
     fn added(&self, name: &str) -> Result<Value, Failure> {
         let mut container = json!({
             "name": name,
@@ -139,7 +139,7 @@ impl Debug {
         }
         let pair = |pair: &String| match pair.split_once('=') {
             Some((name, value)) => Ok(json!({"name": name, "value": value})),
-            None => Err(Failure::Other(format!("invalid env {pair:?}: write NAME=VALUE"))),
+            None => Err(Failure::Other(format!("invalid env {pair:?}: expected NAME=VALUE"))),
         };
         let env: Vec<Value> = self.env.iter().map(pair).collect::<Result<_, _>>()?;
         if !env.is_empty() {
@@ -148,7 +148,7 @@ impl Debug {
         Ok(container)
     }
 
-    /// It has ended before anybody could connect: what it said, and its code.
+    /// Handles a container that exited before it could be attached to: prints its log and returns its exit code.
     async fn over(
         &self,
         agent: &super::connection::Agent,

@@ -1,4 +1,4 @@
-//! `husk delete`: objects go; pods end within their grace.
+//! `husk delete`: deletes objects. Pods terminate within their grace period.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -13,47 +13,47 @@ use super::output::{Form, line, text};
 use super::target::Target;
 use crate::out::err;
 
-/// What `husk delete` is asked.
+/// Arguments of `husk delete`.
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(flatten)]
     choice: Choice,
-    /// All of them
+    /// Delete all objects of the given types
     #[arg(long)]
     all: bool,
-    /// So many seconds to end; by default what the pod says
+    /// Seconds allowed for graceful termination (default: the pod's own grace period)
     #[arg(long, value_name = "SECONDS", default_value_t = -1, hide_default_value = true, allow_negative_numbers = true)]
     grace_period: i64,
-    /// One second to end
+    /// Same as --grace-period=1
     #[arg(long, conflicts_with = "grace_period")]
     now: bool,
-    /// No time to end, and don't wait for it
+    /// Delete immediately, with no grace period and without waiting
     #[arg(long)]
     force: bool,
-    /// Wait until they are gone (default: true, without --force)
+    /// Wait until the objects are gone (default: true, unless --force is given)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     wait: Option<bool>,
-    /// Wait no longer; 0 for as long as it takes
+    /// Maximum time to wait; 0 waits indefinitely
     #[arg(long, value_name = "TIME", default_value = "0s", hide_default_value = true, allow_hyphen_values = true)]
     timeout: Span,
-    /// What isn't there is no error
+    /// Treat "not found" as success
     #[arg(long)]
     ignore_not_found: bool,
-    /// background, foreground or orphan
-    #[arg(long, value_name = "HOW", value_parser = ["background", "foreground", "orphan"], default_value = "background", hide = true)]
+    /// Cascading strategy: background, foreground or orphan
+    #[arg(long, value_name = "MODE", value_parser = ["background", "foreground", "orphan"], default_value = "background", hide = true)]
     cascade: String,
-    /// `server`: let the server check it and delete nothing
-    #[arg(long, value_name = "WHERE", value_parser = ["none", "server"], default_value = "none")]
+    /// `server`: validate on the server without deleting anything
+    #[arg(long, value_name = "MODE", value_parser = ["none", "server"], default_value = "none")]
     dry_run: String,
-    /// name: only the names of what was deleted
-    #[arg(short, long, value_name = "FORM", value_parser = Form::parse)]
+    /// Output format: `name` prints only the names of the deleted objects
+    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse)]
     output: Option<Form>,
     #[command(flatten)]
     connection: Connection,
 }
 
 impl Delete {
-    /// Deletes and waits.
+    /// Deletes the objects and waits until they are gone.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         if self.output.as_ref().is_some_and(|form| *form != Form::Name) {
             return Err(Failure::other("unexpected -o output mode. We only support '-o name'"));
@@ -99,19 +99,19 @@ impl Delete {
         self.all || !self.choice.selectors.is_empty()
     }
 
-    /// The grace that is asked for; none for that of the object.
+    /// Returns the requested grace period, or `None` to use the object's own.
     fn grace(&self) -> Option<i64> {
         match self.grace_period {
             _ if self.now => Some(1),
             ..0 if self.force => Some(0),
             ..0 => None,
-            // Without force nobody is sure what still runs.
+            // Immediate deletion does not confirm that the containers have stopped, so it requires `--force`.
             0 if !self.force => Some(1),
             seconds => Some(seconds),
         }
     }
 
-    /// Its uid, so that another one of the same name isn't taken for it.
+    /// Deletes an object and returns its UID, which distinguishes it from a later object of the same name.
     async fn delete(&self, agent: &Agent, target: &Target, namespace: Option<&str>) -> Result<Value, Failure> {
         let policy = match self.cascade.as_str() {
             "foreground" => "Foreground",
@@ -126,7 +126,7 @@ impl Delete {
             options["dryRun"] = json!(["All"]);
         }
         let answer = agent.json(Ask::with("DELETE", target.path(namespace), &options)).await?;
-        // The object, or a status about it.
+        // The response is either the object or a `Status`.
         let uid = if answer["kind"] == "Status" { &answer["details"]["uid"] } else { &answer["metadata"]["uid"] };
         Ok(text(uid).into())
     }

@@ -1,4 +1,4 @@
-//! Times on command lines, as `30s`, `5m`, `1h30m`, `-1s`.
+//! Durations on the command line, such as `30s`, `5m`, `1h30m` or `-1s`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use jiff::SignedDuration;
 
 use super::failure::Failure;
 
-/// A time that somebody typed.
+/// A duration given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span(pub(crate) SignedDuration);
 
 impl Span {
-    /// Seconds, rounded up: what begins counts.
+    /// Returns the duration in seconds, rounded up.
     pub(crate) fn seconds(self) -> i64 {
         let whole = self.0.as_secs();
         if self.0.subsec_nanos() > 0 { whole + 1 } else { whole }
     }
 
-    /// How long it is; none for zero and less, where that means no end.
+    /// Returns the duration, or `None` if it is zero or negative, which means no timeout.
     pub(crate) fn or_forever(self) -> Option<Duration> {
         self.0.is_positive().then(|| self.0.unsigned_abs())
     }
@@ -32,11 +32,11 @@ impl FromStr for Span {
             return Ok(Self(SignedDuration::ZERO));
         }
         let parsed = text.parse::<SignedDuration>();
-        parsed.map(Self).map_err(|_| format!("invalid time {text:?}: write it as in 30s, 5m or 1h30m"))
+        parsed.map(Self).map_err(|_| format!("invalid duration {text:?}: use a format such as 30s, 5m or 1h30m"))
     }
 }
 
-/// Does it, unless the time is over before.
+/// Runs `work` with an optional timeout.
 pub(crate) async fn within<T>(
     time: Option<Duration>,
     work: impl Future<Output = Result<T, Failure>>,
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_in_go() {
+    fn parses_go_durations() {
         for (text, seconds) in
             [("30s", 30), ("5m", 300), ("1h30m", 5400), ("-1s", -1), ("0", 0), ("500ms", 1), ("0s", 0)]
         {

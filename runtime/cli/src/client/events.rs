@@ -1,4 +1,4 @@
-//! `husk events`: what happened to objects.
+//! `husk events`: lists and watches events.
 
 use clap::Args;
 use jiff::Timestamp;
@@ -15,27 +15,27 @@ use super::table::{Columns, cell};
 use super::target::{Namespace, targets};
 use crate::out::err;
 
-/// What `husk events` is asked.
+/// Arguments of `husk events`.
 #[derive(Args, Debug)]
 pub(crate) struct Events {
-    /// Only those about one object, as in pod/web
+    /// Show only the events of one object, such as pod/web
     #[arg(long = "for", value_name = "TYPE/NAME")]
     about: Option<String>,
-    /// Go on as more happens
+    /// Keep watching for new events
     #[arg(short, long)]
     watch: bool,
-    /// Only these types: Normal, Warning
+    /// Show only events of these types: Normal, Warning
     #[arg(long, value_name = "TYPES", value_delimiter = ',')]
     types: Vec<String>,
-    /// The form: json, yaml, name
-    #[arg(short, long, value_name = "FORM", value_parser = Form::parse, default_value = "", hide_default_value = true)]
+    /// Output format: json, yaml, name
+    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse, default_value = "", hide_default_value = true)]
     output: Form,
-    /// Without the line above the table
+    /// Omit the table header
     #[arg(long)]
     no_headers: bool,
     #[command(flatten)]
     namespace: Namespace,
-    /// In all namespaces
+    /// Show events in all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// Shows them.
+    /// Prints the events.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         if let Some(wrong) = self.types.iter().find(|kind| !["normal", "warning"].contains(&&*kind.to_lowercase())) {
             return Err(Failure::Other(format!("valid --types are Normal or Warning, not {wrong:?}")));
@@ -106,7 +106,7 @@ impl Events {
         ask: Ask<'_>,
     ) -> Result<(), Failure> {
         let Some(resource) = resources.of_kind("v1", "Event") else {
-            return Err(Failure::other("the server doesn't have events"));
+            return Err(Failure::other("the server doesn't have a resource type \"events\""));
         };
         let mut printer = Printer::new(self.output.clone());
         if !self.watch {

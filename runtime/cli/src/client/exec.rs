@@ -1,4 +1,4 @@
-//! `husk exec` and `husk attach`: into containers.
+//! `husk exec` and `husk attach`.
 
 use clap::Args;
 use serde_json::Value;
@@ -13,7 +13,7 @@ use super::query::{Query, encoded};
 use super::resources::Resources;
 use super::target::{Namespace, Target, pod_named};
 
-/// What `husk exec` is asked.
+/// Arguments of `husk exec`.
 #[derive(Args, Debug)]
 pub(crate) struct Exec {
     /// The pod: `web` or `pod/web`
@@ -26,7 +26,7 @@ pub(crate) struct Exec {
     into: Entrance,
 }
 
-/// What `husk attach` is asked.
+/// Arguments of `husk attach`.
 #[derive(Args, Debug)]
 pub(crate) struct Attach {
     /// The pod: `web` or `pod/web`
@@ -36,19 +36,19 @@ pub(crate) struct Attach {
     into: Entrance,
 }
 
-/// Into which container, and how.
+/// Flags shared by `exec` and `attach`: the container and the streams to connect.
 #[derive(Args, Debug)]
 struct Entrance {
-    /// The container; by default the first of the pod, or the one that it names in an annotation
+    /// Container name (default: the one in the default-container annotation, or else the first)
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
-    /// Pass on standard input
+    /// Pass standard input to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Give it a terminal
+    /// Allocate a TTY
     #[arg(short, long)]
     tty: bool,
-    /// Say nothing but what the process says
+    /// Print only the process's output
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
@@ -58,7 +58,7 @@ struct Entrance {
 }
 
 impl Exec {
-    /// Runs it; its exit code is ours.
+    /// Runs the command and exits with its exit code.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.into.connection.agent();
         let name = pod_named(&agent, &self.pod).await?;
@@ -71,7 +71,7 @@ impl Exec {
 }
 
 impl Attach {
-    /// Connects; what the process exits with is our exit code.
+    /// Attaches to the container and exits with its exit code.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.into.connection.agent();
         let name = pod_named(&agent, &self.pod).await?;
@@ -94,14 +94,14 @@ impl Entrance {
             )));
         }
         match &self.container {
-            // The server knows whether there is one of that name.
+            // The server checks that the container exists.
             Some(container) => Ok(container.clone()),
             None => Ok(containers::default(&pod, self.quiet)?.to_owned()),
         }
     }
 }
 
-/// Connects to a container's own process; what that exits with is our exit code.
+/// Attaches to a container's main process and propagates its exit code.
 pub(crate) async fn attach(
     agent: &Agent,
     namespace: &str,
@@ -112,44 +112,44 @@ pub(crate) async fn attach(
     let query = Query::default().with("container", container);
     let process =
         converse(agent, &path(namespace, pod, "attach"), query, manner).await?.map_or(Value::Null, Value::from);
-    // The server says only that it is over, as upstream's does: how is in the status.
+    // Like upstream, the server reports only that the stream ended. The exit code is in the pod status.
     let pods = Resources::of(agent).await?.of_kind("v1", "Pod");
-    let pods = pods.ok_or_else(|| Failure::other("the server doesn't have pods"))?;
+    let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;
     let target = Target { resource: pods, name: Some(pod.to_owned()) };
     let end = until(agent, &target, Some(namespace), |pod| {
         let Some(pod) = pod.filter(|_| !process.is_null()) else { return Ok(Some(Value::Null)) };
         let status = containers::status(pod, container);
         let mut ends = [&status["state"]["terminated"], &status["lastState"]["terminated"]].into_iter();
         let end = ends.find(|end| end["containerID"] == process).cloned();
-        // It may be too long ago to be known.
+        // The status may no longer record that run of the container.
         Ok(end.or_else(|| (status["containerID"] != process).then_some(Value::Null)))
     });
     let end = end.await?;
     if end.is_null() {
-        crate::out::err(format_args!("container {container} has ended; its exit code isn't known"));
+        crate::out::err(format_args!("container {container} terminated; its exit code is unknown"));
     }
     over(container, &end)
 }
 
-/// A container's process has ended like this, if that is known.
+/// Converts a container's `terminated` state to a result. An unknown exit code counts as success.
 pub(crate) fn over(container: &str, end: &Value) -> Result<(), Failure> {
     match end["exitCode"].as_u64() {
         Some(0) | None => Ok(()),
         Some(code) => {
-            crate::out::err(format_args!("container {container} has ended: {}", text(&end["reason"])));
+            crate::out::err(format_args!("container {container} terminated: {}", text(&end["reason"])));
             Err(Failure::Exit(u8::try_from(code).unwrap_or(1)))
         }
     }
 }
 
-/// A shell that waits looks like one that hangs.
+/// Prints kubectl's hint about the prompt, because an idle shell is easily mistaken for a hung one.
 pub(crate) fn prompt_hint(manner: Manner) {
     if manner.stdin && manner.tty {
         crate::out::err("If you don't see a command prompt, try pressing enter.");
     }
 }
 
-/// The path of a pod or of something below it.
+/// Returns the API path of a pod or of one of its subresources.
 pub(crate) fn path(namespace: &str, pod: &str, below: &str) -> String {
     let path = format!("/api/v1/namespaces/{}/pods/{}", encoded(namespace), encoded(pod));
     if below.is_empty() { path } else { format!("{path}/{below}") }

@@ -1,4 +1,4 @@
-//! What can go wrong, in the words of `kubectl`.
+//! Client errors, formatted like those of `kubectl`.
 
 use std::fmt::Display;
 use std::io;
@@ -8,47 +8,47 @@ use serde_json::Value;
 
 use crate::out::{err, printable};
 
-/// Why a command doesn't do what it was asked.
+/// Reason why a command failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The server says no.
+    /// The server rejected the request.
     Server(Box<Status>),
-    /// Nobody listens there.
+    /// No agent is listening on the socket.
     NoAgent {
-        /// Where.
+        /// Path of the socket.
         socket: PathBuf,
-        /// How that was noticed.
+        /// The connection error.
         error: io::Error,
     },
-    /// Anything else, for people.
+    /// Any other error, as a human-readable message.
     Other(String),
-    /// It was said already.
+    /// The error was already printed.
     Told,
-    /// A process ended with that code.
+    /// A remote process exited with this code.
     Exit(u8),
-    /// Who read the output has seen enough.
+    /// The reader of stdout closed the pipe.
     NobodyReads,
 }
 
-/// What a server says when it refuses.
+/// An error `Status` returned by the server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
     /// HTTP status code.
     pub(crate) code: u16,
-    /// For programs, as in `NotFound`.
+    /// Machine-readable reason, such as `NotFound`.
     pub(crate) reason: String,
-    /// For people.
+    /// Human-readable message.
     pub(crate) message: String,
-    /// What it is about.
+    /// Kind of the affected object.
     kind: String,
     name: String,
-    /// Fields or parts that are wrong: what they are called, and what is wrong with them.
+    /// The invalid fields, each with its error.
     pub(crate) causes: Vec<Cause>,
-    /// What was being done with which file.
+    /// The operation that failed and its file, such as `error when creating "pod.yaml"`.
     doing: Option<String>,
 }
 
-/// One of several things that are wrong.
+/// One entry of a `Status`'s `details.causes`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cause {
     pub(crate) reason: String,
@@ -57,7 +57,7 @@ pub(crate) struct Cause {
 }
 
 impl Status {
-    /// Of a `Status` object.
+    /// Parses a `Status` object.
     pub(crate) fn of(object: &Value) -> Self {
         fn text(object: &Value, field: &str) -> String {
             object[field].as_str().unwrap_or_default().to_owned()
@@ -79,11 +79,11 @@ impl Status {
         }
     }
 
-    /// Of an answer that isn't one of Kubernetes.
+    /// Creates a status for an error response whose body is not a Kubernetes `Status`.
     pub(crate) fn unexplained(code: u16, body: &str) -> Self {
         let message = match body.trim() {
-            "" => format!("the server answers with HTTP status {code}"),
-            body => format!("the server answers with HTTP status {code}: {body}"),
+            "" => format!("the server responded with HTTP status {code}"),
+            body => format!("the server responded with HTTP status {code}: {body}"),
         };
         Self { code, message, ..Self::default() }
     }
@@ -117,17 +117,17 @@ impl Status {
 }
 
 impl Failure {
-    /// With a text for people.
+    /// Creates a failure from a human-readable message.
     pub(crate) fn other(message: impl Display) -> Self {
         Self::Other(message.to_string())
     }
 
-    /// Is it that there is no such thing?
+    /// Returns whether the server responded with 404.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Server(status) if status.code == 404)
     }
 
-    /// Adds what was being done, as in `error when creating "pod.yaml"`.
+    /// Adds the failed operation as context, such as `error when creating "pod.yaml"`.
     pub(crate) fn when(mut self, doing: String) -> Self {
         if let Self::Server(status) = &mut self {
             status.doing = Some(doing);
@@ -135,7 +135,7 @@ impl Failure {
         self
     }
 
-    /// Tells people.
+    /// Prints the failure to stderr.
     pub(crate) fn tell(&self) {
         match self {
             Self::Server(status) => {
@@ -144,7 +144,7 @@ impl Failure {
                 }
             }
             Self::NoAgent { socket, error } => err(format_args!(
-                "error: no agent answers at {}: {error}; `husk agent` starts one, and --socket or HUSK_SOCKET says where another listens",
+                "error: cannot connect to the agent at {}: {error}; start one with `husk agent`, or set --socket or HUSK_SOCKET",
                 socket.display()
             )),
             Self::Other(message) => {
@@ -156,7 +156,8 @@ impl Failure {
     }
 }
 
-/// Does it for each. What fails is told and doesn't hold up the others, unless nothing can be done for them either.
+/// Runs `work` for each item. A failure is printed and does not stop the remaining items, unless they would fail in the
+/// same way.
 pub(crate) async fn each<T>(
     all: impl IntoIterator<Item = T>,
     mut work: impl AsyncFnMut(T) -> Result<(), Failure>,
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_read_as_those_of_kubectl() {
+    fn server_errors_match_kubectl_format() {
         let status = |reason: &str, causes: Value| {
             Status::of(&json!({
                 "kind": "Status", "code": 422, "reason": reason, "message": "all of it",
@@ -199,14 +200,17 @@ mod tests {
             }))
         };
         assert_eq!(status("NotFound", json!([])).line(), "Error from server (NotFound): all of it");
-        assert_eq!(Status::unexplained(502, " ").line(), "Error from server: the server answers with HTTP status 502");
+        assert_eq!(
+            Status::unexplained(502, " ").line(),
+            "Error from server: the server responded with HTTP status 502"
+        );
         let one = json!([{"field": "spec.a", "message": "Required value"}]);
         assert_eq!(status("Invalid", one).line(), "The Pod \"web\" is invalid: spec.a: Required value");
         let two =
             json!([{"field": "a", "message": "x"}, {"field": "b", "message": "y"}, {"field": "a", "message": "x"}]);
         assert_eq!(status("Invalid", two).line(), "The Pod \"web\" is invalid: \n* a: x\n* b: y");
         let doing = Failure::Server(Box::new(status("BadRequest", json!([])))).when("error when creating \"p\"".into());
-        let Failure::Server(doing) = doing else { panic!("it was one") };
+        let Failure::Server(doing) = doing else { panic!("expected a server failure") };
         assert_eq!(doing.line(), "Error from server (BadRequest): error when creating \"p\": all of it");
     }
 }

@@ -1,4 +1,4 @@
-//! `-f`: objects from files, folders and standard input.
+//! The `-f` flag: reads objects from files, directories and standard input.
 
 use std::path::{Path, PathBuf};
 
@@ -12,28 +12,28 @@ use super::resources::{Resource, Resources};
 use super::target::{Namespace, Target};
 use crate::{check, manifest};
 
-/// Files of a folder with other endings are left alone.
+/// Extensions of the files that are read from a directory. Other files are ignored.
 const ENDINGS: [&str; 3] = ["json", "yaml", "yml"];
 
-/// Which files.
+/// Flags that select manifest files.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Files {
-    /// Files or folders with manifests; `-` reads standard input
+    /// Manifest files or directories; `-` reads standard input
     #[arg(short, long, value_name = "FILE")]
     pub(crate) filename: Vec<PathBuf>,
-    /// Also files in the folders of a folder
+    /// Also read subdirectories, recursively
     #[arg(short = 'R', long)]
     recursive: bool,
 }
 
-/// An object of a file.
+/// An object read from a manifest.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     file: String,
     pub(crate) written: Written,
 }
 
-/// An object of a file, and where the server has it.
+/// An object read from a manifest, with its resource and namespace on the server.
 #[derive(Clone, Debug)]
 pub(crate) struct Placed {
     pub(crate) found: Found,
@@ -42,18 +42,19 @@ pub(crate) struct Placed {
 }
 
 impl Files {
-    /// Is none named?
+    /// Returns whether no file was given.
     pub(crate) fn is_empty(&self) -> bool {
         self.filename.is_empty()
     }
 
-    /// What is written in them.
+    /// Returns the objects in the files, without validating them.
     pub(crate) fn objects(&self) -> Result<Vec<Found>, Failure> {
         self.read(false).map(|(objects, _)| objects)
     }
 
-    /// What is written in them, if there is nothing wrong with it as far as can be seen from here. Problems are told;
-    /// the warnings come back as a server writes them.
+    /// Returns the objects in the files if they pass client-side validation.
+    ///
+    /// Prints all problems. The warnings are also returned, formatted as the server would send them.
     pub(crate) fn checked(&self) -> Result<(Vec<Found>, Vec<String>), Failure> {
         self.read(true)
     }
@@ -71,7 +72,7 @@ impl Files {
             };
             match husk_api::written(&text, &file) {
                 Ok(written) if checks => {
-                    // An empty file is one of several without anything in it, and no mistake.
+                    // An empty file is not an error, since other files may contain objects.
                     if !written.is_empty() {
                         let checked = husk_api::check_with_others(&text, &file);
                         warnings.extend(checked.warnings);
@@ -91,7 +92,7 @@ impl Files {
             return Err(Failure::Told);
         }
         if objects.is_empty() {
-            return Err(Failure::other("no objects passed: there is none in what -f names"));
+            return Err(Failure::other("no objects passed: the files given with -f contain none"));
         }
         let told = warnings.into_iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect();
         Ok((objects, told))
@@ -101,7 +102,7 @@ impl Files {
         let mut paths = Vec::new();
         for path in &self.filename {
             if path.to_str().is_some_and(|path| path.starts_with("http://") || path.starts_with("https://")) {
-                let message = format!("{}: manifests are not fetched: pipe one into `-f -`", path.display());
+                let message = format!("{}: URLs are not supported: pipe the manifest into `-f -`", path.display());
                 return Err(Failure::Other(message));
             }
             if path.is_dir() {
@@ -119,7 +120,7 @@ impl Files {
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             let path = entry.path();
-            // A link to a folder isn't followed: it may lead back.
+            // Symlinks to directories are not followed, because they may form a cycle.
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
             let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
             if is_folder && self.recursive {
@@ -131,7 +132,7 @@ impl Files {
         Ok(())
     }
 
-    /// The objects by their names only, each with its namespace.
+    /// Returns the objects as named targets, each with its namespace.
     pub(crate) fn targets(
         &self,
         resources: &Resources,
@@ -144,7 +145,7 @@ impl Files {
 }
 
 impl Found {
-    /// Where the server has it.
+    /// Resolves the object's resource and namespace on the server.
     pub(crate) fn placed(self, resources: &Resources, namespace: &Namespace) -> Result<Placed, Failure> {
         let json = &self.written.json;
         let (version, kind, name) = (text(&json["apiVersion"]), text(&json["kind"]), name_of(json));
@@ -170,7 +171,7 @@ impl Found {
         Ok(Placed { target: Target { resource, name }, namespace, found: self })
     }
 
-    /// What there is instead.
+    /// Lists the versions or kinds that the agent does serve, for an error message.
     fn alternatives(&self, resources: &Resources) -> String {
         let kind = text(&self.written.json["kind"]);
         let kinds = resources.kinds();
@@ -180,7 +181,7 @@ impl Found {
         }
     }
 
-    /// The object with the namespace that it is in.
+    /// Returns the object with `metadata.namespace` set.
     pub(crate) fn object(&self, namespace: Option<&str>) -> serde_json::Value {
         let mut object = self.written.json.clone();
         if let (Some(namespace), Some(metadata)) = (namespace, object["metadata"].as_object_mut()) {
@@ -189,7 +190,7 @@ impl Found {
         object
     }
 
-    /// Tells what the server says about it: with lines, if it is about fields.
+    /// Adds the file to a server error. Field errors are printed with their line numbers.
     pub(crate) fn explain(&self, error: Failure, doing: &str) -> Failure {
         match error {
             Failure::Server(status) if status.reason == "Invalid" && !status.causes.is_empty() => {
@@ -204,13 +205,13 @@ impl Found {
 }
 
 impl Placed {
-    /// `TYPE/NAME`, of what the server gave back.
+    /// Returns `TYPE/NAME` for an object returned by the server.
     pub(crate) fn named(&self, object: &serde_json::Value) -> String {
         named(&self.target.resource, name_of(object))
     }
 }
 
-/// `TYPE/NAME`.
+/// Formats `TYPE/NAME`.
 pub(crate) fn named(resource: &Resource, name: &str) -> String {
     format!("{}/{name}", resource.prefix())
 }

@@ -1,4 +1,4 @@
-//! Waiting for what becomes of an object.
+//! Waits for an object to reach some state.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use super::resources::items;
 use super::stream::{Happened, Watch};
 use super::target::Target;
 
-/// After a watch that ended at once.
+/// Delay before a watch that has ended is restarted.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Looks at an object whenever it changes, until there is an answer. `look` gets none while there is no such object.
+/// Calls `check` with the current object and after every change, until it returns a value. `check` receives `None`
+/// while the object does not exist.
 pub(crate) async fn until<T>(
     agent: &Agent,
     target: &Target,
@@ -36,7 +37,7 @@ pub(crate) async fn until<T>(
         loop {
             let event = match watch.next().await {
                 Ok(event) => event,
-                // What it goes on from is forgotten: from the beginning.
+                // The resource version has expired: list again.
                 Err(Failure::Server(status)) if status.code == 410 => None,
                 Err(error) => return Err(error),
             };
@@ -54,7 +55,7 @@ pub(crate) async fn until<T>(
     }
 }
 
-/// Waits until an object is gone, or another one has its name.
+/// Waits until an object is deleted or replaced by another of the same name.
 pub(crate) async fn until_gone(
     agent: &Agent,
     target: &Target,

@@ -1,11 +1,12 @@
-//! Event objects: when they happened, and how often.
+//! Timestamps and counts of `Event` objects.
 
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::output::text;
 
-/// Where it stands among others: by when it happened last. Times are whole seconds; within one the server's order counts.
+/// Returns the sort key of an event: the time of its last occurrence. Times have a resolution of one second, so ties
+/// are broken by resource version.
 pub(crate) fn order(event: &Value) -> (Option<Timestamp>, u64) {
     (last(event), text(&event["metadata"]["resourceVersion"]).parse().unwrap_or_default())
 }
@@ -17,7 +18,7 @@ fn last(event: &Value) -> Option<Timestamp> {
         .or_else(|| time(&event["metadata"]["creationTimestamp"]))
 }
 
-/// As in `3s`, or `3s (x4 over 2m)`.
+/// Formats the age of an event, such as `3s` or `3s (x4 over 2m)`.
 pub(crate) fn interval(event: &Value, now: Timestamp) -> String {
     let age = |time: Option<Timestamp>| time.map_or_else(|| "<unknown>".into(), |time| husk_api::age(time, now));
     let first = age(time(&event["eventTime"]).or_else(|| time(&event["firstTimestamp"])));
@@ -31,7 +32,7 @@ pub(crate) fn interval(event: &Value, now: Timestamp) -> String {
     }
 }
 
-/// A time that an object tells.
+/// Parses a timestamp field.
 pub(crate) fn time(value: &Value) -> Option<Timestamp> {
     text(value).parse().ok()
 }
@@ -44,7 +45,7 @@ mod tests {
 
     #[test]
     fn series_are_counted() {
-        let now = "2026-11-30T06:00:00Z".parse().expect("a time");
+        let now = "2026-11-30T06:00:00Z".parse().expect("valid timestamp");
         let (first, last) = ("2026-11-30T05:50:00Z", "2026-11-30T05:59:57Z");
         let once = json!({"firstTimestamp": last, "lastTimestamp": last, "count": 1});
         assert_eq!(interval(&once, now), "3s");

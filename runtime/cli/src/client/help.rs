@@ -1,4 +1,4 @@
-//! Examples for each verb.
+//! Help text and examples for each subcommand.
 
 /// For `husk get`.
 pub(super) const GET: &str = "\
@@ -15,8 +15,8 @@ Examples:
 
 /// For `husk apply`.
 pub(super) const APPLY: &str = "\
-Manifests are checked first, as `husk check` does it. Fields that others manage, such as what `kubectl` set, are theirs:
-changing one is a conflict, unless --force-conflicts takes it.
+Manifests are checked first, as by `husk check`. Changing a field that another manager owns, such as one set by `kubectl`,
+is a conflict unless --force-conflicts is given.
 
 Examples:
   husk apply -f pod.yaml
@@ -28,7 +28,7 @@ Examples:
 pub(super) const CREATE: &str = "\
 Examples:
   husk create -f pod.yaml
-  husk create -f job.yaml -o name       # with metadata.generateName: which name did it get?";
+  husk create -f job.yaml -o name       # print the name generated from metadata.generateName";
 
 /// For `husk describe`.
 pub(super) const DESCRIBE: &str = "\
@@ -42,13 +42,13 @@ pub(super) const LOGS: &str = "\
 Examples:
   husk logs web
   husk logs web -c sidecar -f
-  husk logs web --previous              # of the run before the last restart
+  husk logs web --previous              # the run before the last restart
   husk logs web --tail 20 --since 5m --timestamps
   husk logs -l app=web --all-containers --prefix";
 
 /// For `husk exec`.
 pub(super) const EXEC: &str = "\
-The exit code is that of the program.
+Exits with the program's exit code.
 
 Examples:
   husk exec web -- ls /data
@@ -64,7 +64,7 @@ Examples:
 
 /// For `husk delete`.
 pub(super) const DELETE: &str = "\
-Pods get the time that they ask for: preStop hooks, TERM to the apps, then to the sidecars, KILL when the time is over.
+Pods terminate gracefully: preStop hooks, TERM to the app containers, then to the sidecars, KILL when the grace period ends.
 
 Examples:
   husk delete pod web
@@ -82,23 +82,23 @@ Examples:
 
 /// For `husk timeline`.
 pub(super) const TIMELINE: &str = "\
-What `husk simulate` foresees, `husk timeline` shows as it came: phases and conditions, each container's states, what its probes
-said, how its instances ended, and the events. Times are by this machine's clock, and since the pod was first seen.
+Shows a pod's actual history, in the format of `husk simulate`: phases and conditions, container states, probe results,
+how each instance terminated, and events. Times are given by this machine's clock and relative to when the pod was first seen.
 
-The agent keeps some kilobytes for each pod, and the last 64 pods that are gone, in memory. After a restart of the agent
-a line begins with what the pod's record still says; the last line of the table tells from when on it is complete.
+The agent keeps a few kilobytes of history in memory for each pod and for the last 64 deleted pods. After the agent restarts,
+a timeline starts from the pod's checkpoint; the last line of the table shows since when it is complete.
 
 Examples:
   husk timeline web
-  husk timeline web --svg web.svg           a lane for each container; browsers show more where you point
+  husk timeline web --svg web.svg           one lane per container; hover in a browser for details
   husk timeline web --since 10m             why did it restart just now?
-  husk timeline web --previous              what became of the pod that had this name before?
+  husk timeline web --previous              what happened to the previous pod of this name?
   husk timeline web -o json | jq '.changes[] | select(.warning)'
   kubectl get --raw /api/v1/namespaces/default/pods/web/timeline";
 
 /// For `husk top`.
 pub(super) const TOP: &str = "\
-Figures come from the agent's metrics API; an agent that doesn't measure says so.
+The values come from the agent's metrics API. The command fails if the agent does not collect metrics.
 
 Examples:
   husk top pod
@@ -107,7 +107,7 @@ Examples:
 
 /// For `husk debug`.
 pub(super) const DEBUG: &str = "\
-The new container shares the pod's network and sees what the target does. It stays in the pod's status when it has ended.
+The new container shares the pod's network and sees what the target container sees. It stays in the pod's status after it exits.
 
 Examples:
   husk debug web --image busybox -it -- sh

@@ -1,4 +1,4 @@
-//! Images that are files beside a manifest: the agent, which has another folder, is told where they are.
+//! Makes image paths in a manifest absolute, because the agent runs in a different working directory.
 
 use std::path::Path;
 
@@ -6,12 +6,12 @@ use husk_agent::ImageTable;
 use husk_api::{Problem, Written};
 use serde_json::Value;
 
-/// Lists of containers.
+/// The container lists of a pod spec.
 const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
-/// Where pods are in objects.
+/// JSON pointers to the pod specs that an object may contain.
 const PODS: [&str; 2] = ["/spec", "/spec/template/spec"];
 
-/// Makes the paths of images absolute; they are relative to the folder of their manifest. What isn't there is a problem.
+/// Resolves relative image paths against the manifest's directory. Returns a problem for each path that does not exist.
 pub(crate) fn make_absolute(written: &mut Written, manifest: &Path, file: &str) -> Vec<Problem> {
     let folder = manifest.parent().unwrap_or(Path::new(""));
     let mut missing = Vec::new();
@@ -32,13 +32,13 @@ pub(crate) fn make_absolute(written: &mut Written, manifest: &Path, file: &str) 
         }
     }
     let problem = |(field, wanted): (String, String)| {
-        let message = format!("there is no {wanted}: a path of an image is relative to the folder of its manifest");
+        let message = format!("{wanted} does not exist: image paths are relative to the manifest's directory");
         written.problem(file, &field, message)
     };
     missing.into_iter().map(problem).collect()
 }
 
-/// The path where nothing is, if that is so.
+/// Makes a relative image path absolute in place. Returns the path if it does not exist.
 fn absolute(image: &mut Value, folder: &Path) -> Option<String> {
     let name = image.as_str().filter(|name| ImageTable::is_path(name) && !Path::new(name).is_absolute())?;
     let path = folder.join(name);
@@ -51,7 +51,7 @@ fn absolute(image: &mut Value, folder: &Path) -> Option<String> {
     }
 }
 
-/// The items of a list, which need not be there.
+/// Returns the items of an optional list.
 fn items<'a>(object: &'a mut Value, list: &str) -> impl Iterator<Item = &'a mut Value> {
     object.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten()
 }

@@ -1,4 +1,4 @@
-//! `husk logs`: the output of containers.
+//! `husk logs`: prints container logs.
 
 use clap::Args;
 use http_body_util::BodyExt;
@@ -16,11 +16,11 @@ use super::resources::items;
 use super::stream::Lines;
 use super::target::{Namespace, Selectors, pod_named};
 
-/// Of many pods only so many lines are shown, unless somebody says how many.
+/// Default of `--tail` when pods are chosen by a selector.
 const TAIL_OF_MANY: i64 = 10;
 const ALL: i64 = -1;
 
-/// What `husk logs` is asked.
+/// Arguments of `husk logs`.
 #[derive(Args, Debug)]
 pub(crate) struct Logs {
     /// The pod: `web` or `pod/web`
@@ -29,40 +29,40 @@ pub(crate) struct Logs {
     /// The container
     #[arg(value_name = "CONTAINER", conflicts_with = "container")]
     of: Option<String>,
-    /// The container; by default the first of the pod, or the one that it names in an annotation
+    /// Container name (default: the one in the default-container annotation, or else the first)
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
-    /// All containers of the pod
+    /// Show the logs of all containers in the pod
     #[arg(long, conflicts_with_all = ["container", "of"])]
     all_containers: bool,
-    /// Go on as more is written
+    /// Stream new output as it is written
     #[arg(short, long)]
     follow: bool,
-    /// Of the container's run before the present one
+    /// Show the log of the container's previous run
     #[arg(short, long)]
     previous: bool,
-    /// The last lines only; -1 for all
+    /// Show only this many of the most recent lines; -1 shows all
     #[arg(long, value_name = "LINES", allow_negative_numbers = true)]
     tail: Option<i64>,
-    /// Only what was written since so long ago, as in 5m
+    /// Show only lines newer than this duration, such as 5m
     #[arg(long, value_name = "TIME", conflicts_with = "since_time")]
     since: Option<Span>,
-    /// Only what was written since that time, as in 2026-11-30T06:00:00Z
+    /// Show only lines written after this time, such as 2026-11-30T06:00:00Z
     #[arg(long, value_name = "TIME")]
     since_time: Option<String>,
-    /// With the time before each line
+    /// Prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
-    /// At most so many bytes
+    /// Maximum number of bytes to show
     #[arg(long, value_name = "BYTES")]
     limit_bytes: Option<u64>,
-    /// With the pod and the container before each line
+    /// Prefix each line with its pod and container
     #[arg(long)]
     prefix: bool,
-    /// Follow at most so many logs at once
+    /// Maximum number of logs to follow concurrently
     #[arg(long, value_name = "COUNT", default_value_t = 5)]
     max_log_requests: usize,
-    /// What can't be read doesn't end the others
+    /// Continue with the other logs if one cannot be read
     #[arg(long)]
     ignore_errors: bool,
     #[command(flatten)]
@@ -73,14 +73,14 @@ pub(crate) struct Logs {
     connection: Connection,
 }
 
-/// One log.
+/// Identifies the log of one container.
 struct Log {
     pod: String,
     container: String,
 }
 
 impl Logs {
-    /// Shows them.
+    /// Prints the logs.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let namespace = self.namespace.name();
@@ -172,7 +172,7 @@ impl Logs {
         let ask = Ask::get(path(self.namespace.name(), &log.pod, "log")).query(query).accept("*/*");
         if self.prefix || (self.follow && is_many) || self.all_containers {
             let mut lines = Lines::of(agent, ask).await?;
-            // Whole lines, so that those of several logs don't mix.
+            // Copy whole lines, so that output from several logs is not interleaved within a line.
             while let Some(line) = lines.next().await? {
                 let prefix = if self.prefix { format!("[pod/{}/{}] ", log.pod, log.container) } else { String::new() };
                 let end: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
@@ -182,7 +182,7 @@ impl Logs {
         }
         let mut body = agent.open(ask).await?.into_body();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| Failure::Other(format!("the agent ended the connection: {error}")))?;
+            let frame = frame.map_err(|error| Failure::Other(format!("the agent closed the connection: {error}")))?;
             if let Ok(data) = frame.into_data() {
                 output::bytes(&data)?;
             }

@@ -1,6 +1,6 @@
-//! The verbs that talk to an agent: what `kubectl` has for a cluster, for one device.
+//! The subcommands that talk to an agent: the equivalent of `kubectl` for a single node.
 //!
-//! One verb, one file. [`connection`] is the way to the agent, [`output`] and [`table`] are forms of output.
+//! Each subcommand has its own file. [`connection`] is the HTTP client, and [`output`] and [`table`] format the output.
 
 mod apply;
 mod choice;
@@ -46,31 +46,31 @@ use clap::Subcommand;
 pub(crate) use self::duration::Span;
 use self::failure::Failure;
 
-/// What can be asked of an agent.
+/// Subcommands that use the agent's API.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Verb {
-    /// Show objects of an agent: pods, configmaps, events, …
+    /// List or show objects: pods, configmaps, events, …
     #[command(after_help = help::GET)]
     Get(get::Get),
-    /// Make objects as manifests say
+    /// Create or update objects from manifests
     #[command(after_help = help::APPLY)]
     #[cfg(feature = "tools")]
     Apply(apply::Apply),
-    /// Create objects that aren't there yet
+    /// Create new objects from manifests
     #[command(after_help = help::CREATE)]
     #[cfg(feature = "tools")]
     Create(create::Create),
-    /// Say everything about an object, for people
+    /// Show the details of objects
     #[command(after_help = help::DESCRIBE)]
     Describe(describe::Describe),
-    /// Show the output of containers
+    /// Print container logs
     #[command(after_help = help::LOGS)]
     Logs(logs::Logs),
     /// Run a program in a container
     #[command(after_help = help::EXEC)]
     #[cfg(feature = "tools")]
     Exec(exec::Exec),
-    /// Connect to the program that a container runs
+    /// Attach to a running container
     #[command(after_help = help::ATTACH)]
     #[cfg(feature = "tools")]
     Attach(exec::Attach),
@@ -78,22 +78,22 @@ pub(crate) enum Verb {
     #[command(after_help = help::DELETE)]
     #[cfg(feature = "tools")]
     Delete(delete::Delete),
-    /// Show what happened
+    /// List events
     #[command(after_help = help::EVENTS)]
     #[cfg(feature = "tools")]
     Events(events::Events),
-    /// Show what really happened to a pod: a table, and a picture
+    /// Show a pod's history as a table or a diagram
     #[command(after_help = help::TIMELINE)]
     #[cfg(feature = "tools")]
     Timeline(timeline::Show),
-    /// Show what pods and the node use
+    /// Show the resource usage of pods or the node
     #[command(after_help = help::TOP)]
     Top(top::Top),
-    /// Add a container to a pod that runs, to look into it
+    /// Add a debug container to a running pod
     #[command(after_help = help::DEBUG)]
     #[cfg(feature = "tools")]
     Debug(debug::Debug),
-    /// Wait until objects are as they should be
+    /// Wait for a condition on objects
     #[command(after_help = help::WAIT)]
     #[cfg(feature = "tools")]
     Wait(wait::Wait),
@@ -104,12 +104,12 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// Does it; what goes wrong is told.
+    /// Runs the subcommand and prints any error.
     pub(crate) fn run(self) -> ExitCode {
         Self::finish(self.done())
     }
 
-    /// The same with a microcontroller in place of the agent.
+    /// Runs the subcommand against a microcontroller instead of an agent.
     #[cfg(feature = "mcu")]
     pub(crate) fn run_on(self, device: &husk_mcu_host::Address) -> ExitCode {
         Self::finish(async {

@@ -1,4 +1,4 @@
-//! Forms of output: tables, YAML, JSON, names.
+//! Output formats: tables, YAML, JSON and names.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -11,28 +11,28 @@ use super::jsonpath::{self, JsonPath};
 use super::resources::Resource;
 use super::table::{Columns, cell};
 
-/// How objects are shown.
+/// An output format, as selected with `-o`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Form {
-    /// A table, also with the columns that are for wide screens.
+    /// The table rendered by the server.
     Table {
-        /// With all columns.
+        /// Whether to include the columns of `-o wide`.
         is_wide: bool,
     },
-    /// As `-o json`.
+    /// `-o json`.
     Json,
-    /// As `-o yaml`.
+    /// `-o yaml`.
     Yaml,
-    /// `TYPE/NAME`.
+    /// `-o name`: `TYPE/NAME`.
     Name,
-    /// A template, filled in.
+    /// `-o jsonpath=TEMPLATE`.
     JsonPath(JsonPath),
-    /// Columns of one's own, with their headings.
+    /// `-o custom-columns=…`: the heading and path of each column.
     Columns(Vec<(String, JsonPath)>),
 }
 
 impl Form {
-    /// For clap.
+    /// Parses the value of `-o`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let template = text.split_once('=').filter(|(form, _)| ["jsonpath", "custom-columns"].contains(form));
         if let Some((form, template)) = template {
@@ -56,7 +56,7 @@ impl Form {
     }
 }
 
-/// `HEADING:PATH,HEADING:PATH`.
+/// Parses a custom-columns spec: `HEADING:PATH,HEADING:PATH`.
 fn columns(text: &str) -> Result<Vec<(String, JsonPath)>, String> {
     let column = |column: &str| {
         let Some((heading, path)) =
@@ -69,7 +69,7 @@ fn columns(text: &str) -> Result<Vec<(String, JsonPath)>, String> {
     text.split(',').map(column).collect()
 }
 
-/// Writes objects in a form other than the server's table.
+/// Prints objects in any format other than the server's table.
 #[derive(Debug)]
 pub(crate) struct Printer {
     form: Form,
@@ -80,18 +80,18 @@ pub(crate) struct Printer {
 }
 
 impl Printer {
-    /// In that form.
+    /// Creates a printer for the given format.
     pub(crate) fn new(form: Form) -> Self {
         Self { form, keeps_managed_fields: false, has_headings: true, written: 0, table: Columns::default() }
     }
 
-    /// Columns without their headings.
+    /// Sets whether column headings are omitted.
     pub(crate) fn no_headers(mut self, is_without: bool) -> Self {
         self.has_headings = !is_without;
         self
     }
 
-    /// Shows who manages which field as well.
+    /// Sets whether `metadata.managedFields` is printed.
     pub(crate) fn keep_managed_fields(mut self, keeps: bool) -> Self {
         self.keeps_managed_fields = keeps;
         self
@@ -122,7 +122,7 @@ impl Printer {
         }
     }
 
-    /// Writes what happened to an object, if the form has a place for it.
+    /// Writes a watch event. Formats other than JSON and YAML show only the object.
     pub(crate) fn event(&mut self, happened: &str, object: &Value, resource: &Resource) -> Result<(), Failure> {
         match self.form {
             Form::Json | Form::Yaml => self.whole(&json!({"type": happened, "object": self.shown(object)})),
@@ -154,7 +154,7 @@ impl Printer {
     fn whole(&mut self, value: &Value) -> Result<(), Failure> {
         let text = match &self.form {
             Form::Json => pretty(value)?,
-            // No end of a line that isn't in the template.
+            // Do not append a newline: the template controls them.
             Form::JsonPath(template) => return bytes(template.render(value).as_bytes()),
             _ if self.written > 0 => format!("---\n{}", yaml(value)?),
             _ => yaml(value)?,
@@ -172,7 +172,7 @@ fn row(columns: &[(String, JsonPath)], object: &Value) -> Vec<String> {
     columns.iter().map(shown).collect()
 }
 
-/// Four spaces, as `kubectl` has it.
+/// Formats JSON with a four-space indent, like `kubectl`.
 fn pretty(value: &Value) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
@@ -185,12 +185,12 @@ fn yaml(value: &Value) -> Result<String, Failure> {
     serde_saphyr::to_string_with_options(value, options).map_err(Failure::other)
 }
 
-/// `metadata.name`.
+/// Returns an object's `metadata.name`.
 pub(crate) fn name_of(object: &Value) -> &str {
     text(&object["metadata"]["name"])
 }
 
-/// A text; empty if it isn't one.
+/// Returns a JSON string's contents, or an empty string for any other value.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

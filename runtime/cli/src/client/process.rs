@@ -1,4 +1,4 @@
-//! A process in a container, at the other end of a WebSocket.
+//! Streams a container process's I/O over a WebSocket.
 
 use std::io::Write;
 
@@ -28,26 +28,28 @@ const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
-/// Followed by the number of the channel that is closed.
+/// Close signal. The next byte is the number of the channel to close.
 const CLOSE: u8 = 255;
-/// As a shell has it for who ends at TERM.
+/// Exit code after SIGTERM, by shell convention.
 const TERMINATED: u8 = 128 + 15;
-/// So many pings may wait for an answer.
+/// Maximum number of pings queued for a pong.
 const PINGS: usize = 4;
 
-/// How the user takes part.
+/// The streams that the user connects to the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Manner {
-    /// Standard input goes to the process.
+    /// Whether standard input is forwarded to the process.
     pub(crate) stdin: bool,
-    /// The process has a terminal.
+    /// Whether the process has a TTY.
     pub(crate) tty: bool,
 }
 
-/// Says which instance of a container it is whose own process somebody is attached to.
+/// Response header that identifies the container instance of an attach session.
 const CONTAINER_ID: &str = "husk-container-id";
 
-/// Connects to a process, carries its streams, and fails with its exit code. If it is a container's own, that one's `containerID`.
+/// Connects to a process and relays its streams. A non-zero exit code is returned as a failure.
+///
+/// Returns the `containerID` if the process is a container's main process.
 pub(crate) async fn converse(
     agent: &Agent,
     path: &str,
@@ -57,7 +59,7 @@ pub(crate) async fn converse(
     let query = query
         .flag("stdin", manner.stdin)
         .with("stdout", true)
-        // A terminal has one output.
+        // A TTY merges stderr into stdout.
         .flag("stderr", !manner.tty)
         .flag("tty", manner.tty);
     let request = Request::builder()
@@ -78,22 +80,23 @@ pub(crate) async fn converse(
     let connection = hyper::upgrade::on(&mut response).await.map_err(Failure::other)?;
     let raw_mode = if manner.tty && manner.stdin { RawMode::enter() } else { None };
     let status = carry(TokioIo::new(connection), manner).await;
-    // What follows is written to a terminal that moves to the first column again.
+    // Leave raw mode first, so that newlines in further output return to the first column.
     drop(raw_mode);
     exit(&status?)?;
     Ok(container_id)
 }
 
-/// Carries data in both directions until the process has ended: its status.
+/// Relays data in both directions until the process exits, and returns its `Status`.
 async fn carry<C: AsyncRead + AsyncWrite>(connection: C, manner: Manner) -> Result<Value, Failure> {
     let (reader, writer) = tokio::io::split(connection);
     let (pings, pongs) = mpsc::channel(PINGS);
     let input = if manner.stdin { Some(stdin()?) } else { None };
-    // Who is told to end gives the terminal back first.
+    // Handle SIGTERM, so that the terminal is restored before exiting.
     let mut ending = signal(SignalKind::terminate())?;
     tokio::select! {
         status = receive(Reader::new(reader), pings) => status,
-        // A process may end before its input does. What it has said is still to be read then, and reading notices a connection that broke.
+        // A send error is ignored: the process may exit before its input ends, and its output must still be read.
+        // `receive` detects a broken connection.
         Ok(never) = send(Writer(writer), input, pongs, manner.tty) => match never {},
         Some(()) = ending.recv() => Err(Failure::Exit(TERMINATED)),
     }
@@ -104,19 +107,19 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: Reader<R>, pings: mpsc::Sende
     loop {
         let message = match reader.next().await {
             Ok(message) => message,
-            // The status is the last of what matters.
+            // An error after the final status does not matter.
             Err(error) => return status.ok_or(error),
         };
         let data = match message {
             Message::Data(data) => data,
             Message::Ping(data) => {
-                // One that isn't answered is followed by another.
+                // Dropping a ping is harmless, because another one follows.
                 let _ = pings.try_send(data);
                 continue;
             }
             Message::Close => {
                 return status
-                    .ok_or_else(|| Failure::other("the agent ended the connection before the process was over"));
+                    .ok_or_else(|| Failure::other("the agent closed the connection before the process exited"));
             }
         };
         match data.split_first() {
@@ -132,7 +135,7 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: Reader<R>, pings: mpsc::Sende
     }
 }
 
-/// Never ends but for errors: the process says when it is over.
+/// Sends input, terminal sizes and pongs. Returns only on error; the end of the session is detected by `receive`.
 async fn send<W: AsyncWrite + Unpin>(
     mut writer: Writer<W>,
     mut input: Option<mpsc::Receiver<Bytes>>,
@@ -163,7 +166,7 @@ async fn send<W: AsyncWrite + Unpin>(
     }
 }
 
-/// How the process ended.
+/// Converts the process's final `Status` to a result.
 fn exit(status: &Value) -> Result<(), Failure> {
     if status["status"] == "Success" {
         return Ok(());
@@ -189,11 +192,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_status_is_read_from_a_server_that_listens_no_longer() {
+    async fn status_is_read_after_write_side_fails() {
         let ((from, mut server), (to, listener)) = (duplex(64), duplex(64));
         drop(listener);
         tokio::spawn(async move {
-            // A ping, whose answer can't be written.
+            // Send a ping whose pong cannot be written.
             server.write_all(&[0x89, 0]).await?;
             tokio::time::sleep(Duration::from_millis(20)).await;
             server.write_all(&[0x82, 2, ERROR, b'4']).await

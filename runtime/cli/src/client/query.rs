@@ -1,19 +1,19 @@
-//! Paths and queries of requests.
+//! URL query strings and percent-encoding.
 
 use std::fmt::{self, Display, Write};
 
-/// A query: pairs that are written behind a path.
+/// A query string, as a list of key-value pairs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(Vec<(&'static str, String)>);
 
 impl Query {
-    /// With another pair.
+    /// Appends a pair.
     pub(crate) fn with(mut self, key: &'static str, value: impl Display) -> Self {
         self.0.push((key, value.to_string()));
         self
     }
 
-    /// With another pair if there is a value.
+    /// Appends a pair if `value` is `Some`.
     pub(crate) fn maybe(self, key: &'static str, value: Option<impl Display>) -> Self {
         match value {
             Some(value) => self.with(key, value),
@@ -21,7 +21,7 @@ impl Query {
         }
     }
 
-    /// With a flag if it is set.
+    /// Appends `key=true` if `is_set`.
     pub(crate) fn flag(self, key: &'static str, is_set: bool) -> Self {
         if is_set { self.with(key, true) } else { self }
     }
@@ -37,7 +37,7 @@ impl Display for Query {
     }
 }
 
-/// A text as part of a path or a query.
+/// Percent-encodes text for use in a path segment or query.
 pub(crate) fn encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_a_meaning_is_encoded() {
+    fn reserved_characters_are_encoded() {
         let query = Query::default().with("labelSelector", "a in (b,c)").flag("watch", true).flag("x", false);
         assert_eq!(query.maybe("y", None::<u8>).to_string(), "?labelSelector=a%20in%20%28b%2Cc%29&watch=true");
         assert_eq!(encoded("../a/é"), "..%2Fa%2F%C3%A9");

@@ -1,4 +1,4 @@
-//! What the server has: its resources, found by any of their names.
+//! API discovery: the server's resources, looked up by any of their names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use super::query::encoded;
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// One resource of the server.
+/// A resource type that the server provides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Resource {
-    /// Empty for the core group.
+    /// API group. Empty for the core group.
     pub(crate) group: String,
     pub(crate) version: String,
     pub(crate) kind: String,
@@ -27,23 +27,23 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
-    /// As in `v1` or `policy/v1`.
+    /// Returns the `apiVersion`, such as `v1` or `policy/v1`.
     pub(crate) fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// As in `pods` or `poddisruptionbudgets.policy`.
+    /// Returns the plural name with its group, such as `pods` or `poddisruptionbudgets.policy`.
     pub(crate) fn qualified(&self) -> String {
         if self.group.is_empty() { self.plural.clone() } else { format!("{}.{}", self.plural, self.group) }
     }
 
-    /// As in `pod` or `poddisruptionbudget.policy`: what stands before the slash and a name.
+    /// Returns the `TYPE` of `TYPE/NAME`, such as `pod` or `poddisruptionbudget.policy`.
     pub(crate) fn prefix(&self) -> String {
         let kind = self.kind.to_lowercase();
         if self.group.is_empty() { kind } else { format!("{kind}.{}", self.group) }
     }
 
-    /// The path of all objects of a namespace, or of all.
+    /// Returns the path of the collection in `namespace`, or across all namespaces.
     pub(crate) fn collection(&self, namespace: Option<&str>) -> String {
         let root =
             if self.group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{}/{}", self.group, self.version) };
@@ -53,7 +53,7 @@ impl Resource {
         }
     }
 
-    /// The path of an object.
+    /// Returns the path of an object.
     pub(crate) fn object(&self, namespace: &str, name: &str) -> String {
         format!("{}/{}", self.collection(Some(namespace)), encoded(name))
     }
@@ -72,12 +72,12 @@ impl Resource {
     }
 }
 
-/// Everything the server has.
+/// All resource types that the server provides.
 #[derive(Clone, Debug)]
 pub(crate) struct Resources(Vec<Arc<Resource>>);
 
 impl Resources {
-    /// Asks the server.
+    /// Fetches the resources through aggregated discovery.
     pub(crate) async fn of(agent: &Agent) -> Result<Self, Failure> {
         let mut all = Vec::new();
         for path in ["/api", "/apis"] {
@@ -92,7 +92,7 @@ impl Resources {
         Ok(Self(all))
     }
 
-    /// What a word means: a resource, or all of a category.
+    /// Resolves a name to one resource, or to all resources of a category.
     pub(crate) fn called(&self, word: &str) -> Result<Vec<Arc<Resource>>, Failure> {
         let name = word.to_lowercase();
         if let Some(found) = self.0.iter().find(|resource| resource.is_called(&name)) {
@@ -106,18 +106,18 @@ impl Resources {
         Ok(found)
     }
 
-    /// The resource that objects of a kind belong to.
+    /// Returns the resource for an API version and kind.
     pub(crate) fn of_kind(&self, api_version: &str, kind: &str) -> Option<Arc<Resource>> {
         self.0.iter().find(|resource| resource.kind == kind && resource.api_version() == api_version).cloned()
     }
 
-    /// Kinds with their versions.
+    /// Returns all kinds, each with its API version.
     pub(crate) fn kinds(&self) -> BTreeMap<String, String> {
         self.0.iter().map(|resource| (resource.kind.clone(), resource.api_version())).collect()
     }
 }
 
-/// The items of a JSON list; none if it isn't one.
+/// Returns the items of a JSON array, or an empty slice for any other value.
 pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resources_have_many_names() {
+    fn resources_resolve_by_any_name() {
         let budgets = Resource {
             group: "policy".into(),
             version: "v1".into(),

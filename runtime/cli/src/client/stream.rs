@@ -1,4 +1,4 @@
-//! Answers that go on: lines as they come, and the events of a watch.
+//! Streaming responses: lines and watch events.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -8,23 +8,24 @@ use serde_json::Value;
 use super::connection::{Agent, Ask};
 use super::failure::{Failure, Status};
 
-/// Lines as they come.
+/// Reads a response body line by line.
 #[derive(Debug)]
 pub(crate) struct Lines {
     body: Incoming,
     buffer: BytesMut,
-    /// So much of the buffer has no end of a line in it.
+    /// Length of the buffer's prefix that is known to contain no newline.
     searched: usize,
 }
 
 impl Lines {
-    /// Of an answer.
+    /// Sends a request and reads its response by lines.
     pub(crate) async fn of(agent: &Agent, ask: Ask<'_>) -> Result<Self, Failure> {
         let body = agent.open(ask).await?.into_body();
         Ok(Self { body, buffer: BytesMut::new(), searched: 0 })
     }
 
-    /// The next line with its end; the last may have none. None when all is read.
+    /// Returns the next line including its newline, which the last line may lack. Returns `None` at the end of the
+    /// body.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             if let Some(end) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
@@ -39,7 +40,7 @@ impl Lines {
                         self.buffer.extend_from_slice(&data);
                     }
                 }
-                Some(Err(error)) => return Err(Failure::Other(format!("the agent ended the connection: {error}"))),
+                Some(Err(error)) => return Err(Failure::Other(format!("the agent closed the connection: {error}"))),
                 None if self.buffer.is_empty() => return Ok(None),
                 None => {
                     self.searched = 0;
@@ -50,18 +51,18 @@ impl Lines {
     }
 }
 
-/// Something that happened to an object.
+/// Type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Happened {
     Added,
     Modified,
     Deleted,
-    /// Nothing; it only tells how far the server is.
+    /// No change; reports only the server's current resource version.
     Bookmark,
 }
 
 impl Happened {
-    /// As in a watch.
+    /// Returns the name used in the watch protocol.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Added => "ADDED",
@@ -72,18 +73,18 @@ impl Happened {
     }
 }
 
-/// A watch.
+/// A stream of watch events.
 #[derive(Debug)]
 pub(crate) struct Watch(Lines);
 
 impl Watch {
-    /// Begins one.
+    /// Starts a watch.
     pub(crate) async fn begin(agent: &Agent, mut ask: Ask<'_>) -> Result<Self, Failure> {
         ask.query = ask.query.with("watch", true);
         Lines::of(agent, ask).await.map(Self)
     }
 
-    /// What happened next; none when the server ends it.
+    /// Returns the next event, or `None` when the server ends the watch.
     pub(crate) async fn next(&mut self) -> Result<Option<(Happened, Value)>, Failure> {
         let Some(line) = self.0.next().await? else { return Ok(None) };
         let mut event: Value = serde_json::from_slice(&line).map_err(Failure::other)?;

@@ -1,21 +1,21 @@
-//! Columns of text, aligned as `kubectl` does it.
+//! Aligns text in columns like `kubectl`.
 
 use super::failure::Failure;
 use super::output::line;
 
-/// Spaces between two columns.
+/// Number of spaces between two columns.
 const PADDING: usize = 3;
-/// No column is narrower, with its padding.
+/// Minimum column width, including padding.
 const NARROWEST: usize = 6;
 
-/// Writes rows; columns never get narrower, so that rows which come later stand below the earlier ones.
+/// Writes aligned rows. Columns never shrink, so rows written later line up with earlier ones.
 #[derive(Debug, Default)]
 pub(crate) struct Columns {
     widths: Vec<usize>,
 }
 
 impl Columns {
-    /// The rows as lines.
+    /// Formats rows as aligned lines.
     pub(crate) fn lines(&mut self, rows: &[Vec<String>]) -> Vec<String> {
         for row in rows {
             for (column, cell) in row.iter().enumerate() {
@@ -47,13 +47,13 @@ impl Columns {
     }
 }
 
-/// A cell: one line, without what would move the cursor.
+/// Converts text to a table cell: its first line, with control characters replaced.
 pub(crate) fn cell(text: &str) -> String {
     let (first, is_cut) = match text.find(['\n', '\r', '\x0c']) {
         Some(end) => (&text[..end], true),
         None => (text, false),
     };
-    // As it is but for what a terminal would take as an order.
+    // Replace control characters, which a terminal would interpret.
     let mut cell: String = first.chars().map(|c| if c.is_control() && c != '\t' { '�' } else { c }).collect();
     if is_cut {
         cell.push_str("...");
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_below_each_other() {
+    fn columns_stay_aligned_across_writes() {
         let mut columns = Columns::default();
         let lines = columns.lines(&[row(&["NAME", "READY", "AGE"]), row(&["a", "1/1", "5s"])]);
         assert_eq!(lines, ["NAME   READY   AGE", "a      1/1     5s"]);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_is_one_line() {
+    fn cell_is_truncated_to_one_line() {
         assert_eq!(cell("one\ntwo"), "one...");
         assert_eq!(cell("\x1b[2Jx"), "�[2Jx");
     }

@@ -1,4 +1,4 @@
-//! What a command is about: `pods`, `po web`, `pod/web cm/settings`, `pods,cm -l app=web`.
+//! Parses resource arguments: `pods`, `po web`, `pod/web cm/settings`, `pods,cm -l app=web`.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::output::name_of;
 use super::query::Query;
 use super::resources::{Resource, Resources, items};
 
-/// In which namespace.
+/// The `--namespace` flag.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Namespace {
     /// The namespace
@@ -20,30 +20,30 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    /// Its name.
+    /// Returns the given namespace, or the default one.
     pub(crate) fn name(&self) -> &str {
         self.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE)
     }
 }
 
-/// Which of many objects.
+/// Label and field selector flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Selectors {
-    /// Only objects with these labels: `app=web,tier!=test`, `app in (a,b)`, `app`, `!app`
+    /// Label selector, such as `app=web,tier!=test`, `app in (a,b)`, `app`, `!app`
     #[arg(short = 'l', long, value_name = "LABELS")]
     pub(crate) selector: Option<String>,
-    /// Only objects with these values: `status.phase=Running`, `metadata.name!=web`
+    /// Field selector, such as `status.phase=Running`, `metadata.name!=web`
     #[arg(long, value_name = "FIELDS")]
     pub(crate) field_selector: Option<String>,
 }
 
 impl Selectors {
-    /// Is anything selected?
+    /// Returns whether no selector is given.
     pub(crate) fn is_empty(&self) -> bool {
         self.selector.is_none() && self.field_selector.is_none()
     }
 
-    /// As the server takes them.
+    /// Returns the selectors as query parameters.
     pub(crate) fn query(&self) -> Query {
         Query::default()
             .maybe("labelSelector", self.selector.as_ref())
@@ -59,7 +59,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Its path, if there is one; the objects are in `namespace`, or in all.
+    /// Returns the path of the object or collection. A `namespace` of `None` means all namespaces.
     pub(crate) fn path(&self, namespace: Option<&str>) -> String {
         match &self.name {
             Some(name) => self.resource.object(namespace.unwrap_or_default(), name),
@@ -68,7 +68,7 @@ impl Target {
     }
 }
 
-/// What the words of a command line mean.
+/// Parses the resource arguments of a command line.
 pub(crate) fn targets(resources: &Resources, words: &[String]) -> Result<Vec<Target>, Failure> {
     let Some((first, names)) = words.split_first() else {
         return Err(Failure::other("Required resource not specified: name one, as in `pods` or `pod/web`"));
@@ -96,7 +96,7 @@ pub(crate) fn targets(resources: &Resources, words: &[String]) -> Result<Vec<Tar
     Ok(targets)
 }
 
-/// `TYPE/NAME`.
+/// Parses a `TYPE/NAME` argument.
 fn slashed(resources: &Resources, word: &str) -> Result<Target, Failure> {
     let malformed = || {
         Failure::Other(format!("arguments in resource/name form must have a single resource and name, not {word:?}"))
@@ -113,18 +113,18 @@ fn slashed(resources: &Resources, word: &str) -> Result<Target, Failure> {
     }
 }
 
-/// The pod that is meant by `NAME`, `pod/NAME` or `po/NAME`.
+/// Returns the pod name from `NAME`, `pod/NAME` or `po/NAME`.
 pub(crate) async fn pod_named(agent: &Agent, word: &str) -> Result<String, Failure> {
     let Some((kind, name)) = word.split_once('/') else { return Ok(word.into()) };
     if ["pod", "pods", "po"].contains(&kind) && !name.is_empty() && !name.contains('/') {
         return Ok(name.into());
     }
-    // Whatever else it is, the server knows whether it has that.
+    // Resolve any other type through discovery, so that an unknown type gets its own error.
     let target = slashed(&Resources::of(agent).await?, word)?;
-    Err(Failure::Other(format!("cannot attach to {}: only pods have containers here", target.resource.kind)))
+    Err(Failure::Other(format!("cannot attach to {}: only pods are supported", target.resource.kind)))
 }
 
-/// Objects that were found by name or by selection, with their resources.
+/// Fetches the objects that match the targets and selectors, each with a target that names it.
 pub(crate) async fn found(
     agent: &Agent,
     targets: &[Target],

@@ -1,4 +1,4 @@
-//! The user's side of a process: terminal and standard input.
+//! The local terminal and standard input of an exec or attach session.
 
 use std::io::{IsTerminal, Read};
 
@@ -8,17 +8,17 @@ use tokio::sync::mpsc;
 
 use crate::out::err;
 
-/// So much is read at once.
+/// Maximum number of bytes per read.
 const PIECE: usize = 8 << 10;
-/// So many pieces may wait.
+/// Maximum number of queued chunks.
 const PIECES: usize = 4;
 
-/// A terminal that passes on every key; it is as before when this is dropped.
+/// Guard that keeps the terminal in raw mode and restores it on drop.
 #[derive(Debug)]
 pub(crate) struct RawMode(());
 
 impl RawMode {
-    /// None if standard input isn't a terminal, which is told.
+    /// Enters raw mode. Prints a warning and returns `None` if standard input is not a terminal.
     pub(crate) fn enter() -> Option<Self> {
         if !std::io::stdin().is_terminal() {
             err("Unable to use a TTY - input is not a terminal or the right kind of file");
@@ -30,18 +30,18 @@ impl RawMode {
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        // There is nothing else to try.
+        // Nothing can be done if this fails.
         let _ = disable_raw_mode();
     }
 }
 
-/// Columns and rows of the terminal, as the other side takes them.
+/// Returns the terminal size as a message for the resize channel.
 pub(crate) fn size_message() -> Option<String> {
     let (width, height) = size().ok()?;
     Some(format!("{{\"Width\":{width},\"Height\":{height}}}\n"))
 }
 
-/// What comes from standard input. A thread reads it, which nobody waits for: it may never come back.
+/// Returns a channel of chunks from standard input. The reader thread is detached, because a read may block forever.
 pub(crate) fn stdin() -> std::io::Result<mpsc::Receiver<Bytes>> {
     let (sender, receiver) = mpsc::channel(PIECES);
     std::thread::Builder::new().name("stdin".into()).spawn(move || {

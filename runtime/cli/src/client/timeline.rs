@@ -1,4 +1,4 @@
-//! `husk timeline`: what really happened to a pod.
+//! `husk timeline`: shows the recorded history of a pod.
 
 use std::path::PathBuf;
 
@@ -16,22 +16,22 @@ use super::target::{Namespace, pod_named};
 use crate::timeline::clock::local;
 use crate::timeline::{Output, svg, table};
 
-/// What `husk timeline` is asked.
+/// Arguments of `husk timeline`.
 #[derive(Args, Debug)]
 pub(crate) struct Show {
-    /// The pod: `web` or `pod/web`; it may be gone
+    /// The pod: `web` or `pod/web`; it may already be deleted
     #[arg(value_name = "POD")]
     pod: String,
-    /// Of the pod that had this name before
+    /// Show the previous pod of this name
     #[arg(short, long)]
     previous: bool,
-    /// Only what happened since so long ago, as in 5m
+    /// Show only changes newer than this duration, such as 5m
     #[arg(long, value_name = "TIME")]
     since: Option<Span>,
-    /// Draw a picture: a lane for each container
+    /// Write an SVG diagram with one lane per container
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// How the timeline is printed
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table, value_name = "FORMAT")]
     output: Output,
     #[command(flatten)]
@@ -41,7 +41,7 @@ pub(crate) struct Show {
 }
 
 impl Show {
-    /// Prints and draws.
+    /// Prints the timeline and writes the diagram.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let name = pod_named(&agent, &self.pod).await?;
@@ -50,7 +50,8 @@ impl Show {
         let document: Document = serde_json::from_value(document).map_err(Failure::other)?;
         let mut timeline = document.timeline().map_err(Failure::other)?;
         if let Some(since) = self.since {
-            let ago = since.or_forever().ok_or_else(|| Failure::other("--since needs a time, as in 5m"))?;
+            let ago =
+                since.or_forever().ok_or_else(|| Failure::other("--since needs a positive duration, such as 5m"))?;
             let end = timeline.over.unwrap_or(timeline.end);
             timeline = timeline.since(husk_core::Instant::ZERO + end.since_epoch().saturating_sub(ago));
         }
@@ -64,13 +65,13 @@ impl Show {
         }
         if let Some(path) = &self.svg {
             let written = std::fs::write(path, svg::draw(&timeline, &about(&timeline)));
-            written.map_err(|error| Failure::Other(format!("can't write the picture {}: {error}", path.display())))?;
+            written.map_err(|error| Failure::Other(format!("cannot write the diagram {}: {error}", path.display())))?;
         }
         Ok(())
     }
 }
 
-/// The line under the picture's title.
+/// Returns the diagram's subtitle.
 fn about(timeline: &Timeline) -> String {
     let mut parts = Vec::new();
     parts.extend(timeline.start.map(|start| format!("from {}", local(start))));

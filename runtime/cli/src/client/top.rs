@@ -1,4 +1,4 @@
-//! `husk top`: what pods and the node use, if the agent measures it.
+//! `husk top`: shows the resource usage of pods and the node, if the agent collects metrics.
 
 use clap::{Args, Subcommand};
 use husk_core::quantity::Quantity;
@@ -16,7 +16,7 @@ use super::target::Namespace;
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 const MEBI: i128 = 1 << 20;
 
-/// What `husk top` is asked.
+/// Arguments of `husk top`.
 #[derive(Args, Debug)]
 pub(crate) struct Top {
     #[command(subcommand)]
@@ -25,34 +25,34 @@ pub(crate) struct Top {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Of pods
+    /// Show the CPU and memory usage of pods
     #[command(visible_alias = "pods", alias = "po")]
     Pod {
-        /// The pod; all of the namespace if none is named
+        /// Pod name (default: all pods in the namespace)
         name: Option<String>,
-        /// Of each container
+        /// Show each container separately
         #[arg(long)]
         containers: bool,
-        /// Only pods with these labels
+        /// Label selector
         #[arg(short = 'l', long, value_name = "LABELS")]
         selector: Option<String>,
         #[command(flatten)]
         namespace: Namespace,
-        /// In all namespaces
+        /// Show pods in all namespaces
         #[arg(short = 'A', long)]
         all_namespaces: bool,
-        /// Without the line above the table
+        /// Omit the table header
         #[arg(long)]
         no_headers: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Of the node
+    /// Show the CPU and memory usage of the node
     #[command(visible_alias = "nodes", alias = "no")]
     Node {
-        /// The node
+        /// Node name
         name: Option<String>,
-        /// Without the line above the table
+        /// Omit the table header
         #[arg(long)]
         no_headers: bool,
         #[command(flatten)]
@@ -60,18 +60,18 @@ enum What {
     },
 }
 
-/// Nothing is shown that wasn't measured.
+/// Turns a 404 for the metrics API itself, rather than for a named object, into a clearer error.
 fn missing(error: Failure) -> Failure {
     match error {
         Failure::Server(status) if status.code == 404 && !status.message.contains('"') => {
-            Failure::other("Metrics API not available: this agent doesn't measure what pods use")
+            Failure::other("Metrics API not available: this agent does not collect pod metrics")
         }
         error => error,
     }
 }
 
 impl Top {
-    /// Shows it.
+    /// Prints the usage table.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         match self.what {
             What::Pod { name, containers, selector, namespace, all_namespaces, no_headers, connection } => {
@@ -146,14 +146,14 @@ fn milli(quantity: &Value) -> i128 {
     Quantity::parse(text(quantity)).map(|quantity| quantity.milli_value().into()).unwrap_or_default()
 }
 
-/// CPU and memory, as `kubectl top` writes them.
+/// Sums CPU and memory usage and formats them like `kubectl top`.
 fn usage<'a>(usages: impl IntoIterator<Item = &'a Value>) -> [String; 2] {
     let (mut cpu, mut memory) = (0, 0);
     for usage in usages {
         cpu += milli(&usage["cpu"]);
         memory += milli(&usage["memory"]);
     }
-    // All that a microcontroller has would be 0Mi.
+    // Use Ki below 1 MiB; otherwise every value on a microcontroller would be 0Mi.
     let memory = match memory / 1000 {
         bytes @ 1..MEBI => format!("{}Ki", (bytes + 1023) / 1024),
         bytes => format!("{}Mi", bytes / MEBI),

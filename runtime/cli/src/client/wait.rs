@@ -1,4 +1,4 @@
-//! `husk wait`: until objects are as they are wanted.
+//! `husk wait`: waits for a condition on objects.
 
 use std::time::Duration;
 
@@ -16,28 +16,29 @@ use super::output::{line, text};
 use super::resources::items;
 use super::target::Target;
 
-/// What a negative time means.
+/// Timeout used if `--timeout` is negative.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// What `husk wait` is asked.
+/// Arguments of `husk wait`.
 #[derive(Args, Debug)]
 pub(crate) struct Wait {
     #[command(flatten)]
     choice: Choice,
-    /// condition=Ready, condition=Ready=False, jsonpath='{.status.phase}'=Running, create, delete
-    #[arg(long = "for", value_name = "WHAT", value_parser = Wanted::parse)]
+    /// Condition to wait for: condition=Ready, condition=Ready=False, jsonpath='{.status.phase}'=Running, create,
+    /// delete
+    #[arg(long = "for", value_name = "CONDITION", value_parser = Wanted::parse)]
     wanted: Wanted,
-    /// All of them
+    /// Select all objects of the given types
     #[arg(long)]
     all: bool,
-    /// Wait no longer; 0 looks once, less than 0 is a week
+    /// Maximum time to wait; 0 checks once, and a negative value means one week
     #[arg(long, value_name = "TIME", default_value = "30s", allow_hyphen_values = true)]
     timeout: Span,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// What is waited for.
+/// The condition to wait for.
 #[derive(Clone, Debug)]
 enum Wanted {
     Condition { kind: String, status: String },
@@ -46,10 +47,10 @@ enum Wanted {
     Delete,
 }
 
-/// That it is as it is wanted.
+/// How the condition came to be met.
 enum Met {
     Now,
-    /// There was nothing to wait for.
+    /// The object was already gone, so there was nothing to wait for.
     Before,
 }
 
@@ -61,7 +62,7 @@ impl Wanted {
             return Ok(Self::Condition { kind: kind.into(), status: unquoted(status) });
         }
         if let Some(rest) = text.strip_prefix("jsonpath=") {
-            // The path may have equals signs of its own, in filters.
+            // The path itself may contain equals signs, in filters.
             let end =
                 rest.rfind('}').ok_or("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")?;
             let path = JsonPath::parse(rest[..=end].trim_start_matches(['\'', '"']))?;
@@ -75,7 +76,7 @@ impl Wanted {
         }
     }
 
-    /// Is an object as it is wanted?
+    /// Returns whether `object` meets the condition.
     fn is_met(&self, object: &Value) -> bool {
         match self {
             Self::Condition { kind, status } => items(&object["status"]["conditions"]).iter().any(|condition| {
@@ -99,7 +100,7 @@ impl Wanted {
 }
 
 impl Wait {
-    /// Waits.
+    /// Waits for each selected object.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let time = match self.timeout.0 {
@@ -134,12 +135,12 @@ impl Wait {
             },
             Wanted::Create => until(agent, target, namespace, |object| Ok(object.map(|_| ()))).await?,
             _ => {
-                // What isn't there is an error at once.
+                // A missing object is an immediate error.
                 agent.json(ask()).await?;
                 let look = |object: Option<&Value>| match object {
                     Some(object) => Ok(self.wanted.is_met(object).then_some(())),
                     None => Err(Failure::Other(format!(
-                        "{}/{} was deleted while it was waited for",
+                        "{}/{} was deleted before the condition was met",
                         target.resource.qualified(),
                         target.name.as_deref().unwrap_or_default()
                     ))),

@@ -1,4 +1,4 @@
-//! WebSockets (RFC 6455), the client's side, as far as streams of processes need them.
+//! A minimal WebSocket client (RFC 6455), sufficient for exec and attach streams.
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::failure::Failure;
 
-/// Longer messages are none of a process' output.
+/// Maximum size of a message. Process output never comes in larger ones.
 const MAX_MESSAGE: usize = 16 << 20;
 
 const CONTINUATION: u8 = 0x0;
@@ -16,11 +16,11 @@ const CLOSE: u8 = 0x8;
 const PING: u8 = 0x9;
 const PONG: u8 = 0xa;
 
-/// What the server sent.
+/// A message from the server.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     Data(Bytes),
-    /// To be answered with the same bytes.
+    /// A ping, which must be answered with a pong of the same payload.
     Ping(Bytes),
     Close,
 }
@@ -29,7 +29,7 @@ pub(crate) enum Message {
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     input: R,
-    /// What has come of a message that comes in parts; pings may stand between them.
+    /// The fragments received so far of the current message. Pings may arrive between fragments.
     begun: Vec<u8>,
 }
 
@@ -38,7 +38,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self { input, begun: Vec::new() }
     }
 
-    /// The next message. Must not be dropped while it waits.
+    /// Returns the next message. Not cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Message, Failure> {
         loop {
             let (is_last, opcode, data) = self.frame(MAX_MESSAGE - self.begun.len()).await?;
@@ -47,7 +47,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 PING => return Ok(Message::Ping(data.into())),
                 PONG => continue,
                 CONTINUATION | TEXT | BINARY => self.begun.extend_from_slice(&data),
-                _ => return Err(Failure::other("the agent breaks the protocol: an unknown kind of frame")),
+                _ => return Err(Failure::other("WebSocket protocol error: the agent sent an unknown frame type")),
             }
             if is_last {
                 return Ok(Message::Data(std::mem::take(&mut self.begun).into()));
@@ -65,8 +65,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             short => u64::from(short),
         };
         let length = usize::try_from(length).ok().filter(|length| *length <= room);
-        let length =
-            length.ok_or_else(|| Failure::other("the agent breaks the protocol: a message that is too long"))?;
+        let length = length.ok_or_else(|| Failure::other("WebSocket protocol error: message too long"))?;
         let mut data = vec![0; length];
         input.read_exact(&mut data).await?;
         Ok((head[0] & 0x80 != 0, head[0] & 0x0f, data))
@@ -78,12 +77,12 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 pub(crate) struct Writer<W>(pub(crate) W);
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    /// A message on a channel: its number stands before the data.
+    /// Sends data on a channel. The channel number is the first byte of the message.
     pub(crate) async fn channel(&mut self, channel: u8, data: &[u8]) -> std::io::Result<()> {
         self.frame(BINARY, &[&[channel], data].concat()).await
     }
 
-    /// The answer to a ping.
+    /// Sends a pong.
     pub(crate) async fn pong(&mut self, data: &[u8]) -> std::io::Result<()> {
         self.frame(PONG, data).await
     }
@@ -110,7 +109,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 }
 
-/// Bytes that nobody can guess.
+/// Returns unpredictable random bytes.
 pub(crate) fn random() -> [u8; 16] {
     *Uuid::new_v4().as_bytes()
 }
@@ -120,13 +119,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_come_as_they_were_sent() {
+    async fn messages_round_trip() {
         let mut sent = Vec::new();
         for data in [vec![1; 5], vec![2; 300], vec![3; 70_000]] {
             let mut written = Vec::new();
             Writer(&mut written).channel(7, &data).await.expect("memory");
-            assert_eq!(written[1] & 0x80, 0x80, "clients mask");
-            // The same without the mask, as a server sends it.
+            assert_eq!(written[1] & 0x80, 0x80, "client frames must be masked");
+            // Rebuild the frame without the mask, as a server would send it.
             let header = written.len() - data.len() - 1 - 4;
             let mask: [u8; 4] = written[header..header + 4].try_into().expect("four bytes");
             sent.extend_from_slice(&[written[0], written[1] & 0x7f]);
@@ -140,13 +139,13 @@ mod tests {
             assert_eq!(reader.next().await.expect("a message"), wanted);
         }
         assert_eq!(reader.next().await.expect("a ping"), Message::Ping(Bytes::new()));
-        assert_eq!(reader.next().await.expect("in parts"), Message::Data("ab".into()));
-        assert_eq!(reader.next().await.expect("an end"), Message::Close);
+        assert_eq!(reader.next().await.expect("a fragmented message"), Message::Data("ab".into()));
+        assert_eq!(reader.next().await.expect("a close frame"), Message::Close);
         assert!(reader.next().await.is_err());
     }
 
     #[tokio::test]
-    async fn no_memory_is_taken_on_the_word_of_a_header() {
+    async fn oversized_length_is_rejected_before_allocating() {
         let mut huge = vec![0x82, 127];
         huge.extend_from_slice(&u64::MAX.to_be_bytes());
         assert!(Reader::new(huge.as_slice()).next().await.is_err());

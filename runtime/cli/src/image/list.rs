@@ -1,4 +1,4 @@
-//! Images for people and for programs.
+//! Formats stored images as text and as JSON.
 
 use std::time::SystemTime;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cells::{NO_NAME, bytes, columns};
 
-/// A line for each name.
+/// Returns a table with one row per image name.
 pub(crate) fn table(images: &[StoredImage]) -> String {
     let mut rows = vec![["IMAGE", "DIGEST", "SIZE", "IN USE", "LAST USED"].map(String::from)];
     for image in images {
@@ -28,13 +28,13 @@ pub(crate) fn table(images: &[StoredImage]) -> String {
     columns(&rows)
 }
 
-/// The same for programs.
+/// Returns the images as a JSON array.
 pub(crate) fn json(images: &[StoredImage]) -> Result<String> {
     let images: Vec<Value> = images.iter().map(described).collect();
     Ok(serde_json::to_string_pretty(&images)?)
 }
 
-/// An image with its manifest and configuration.
+/// Describes an image, including its manifest and configuration.
 pub(crate) fn inspected(store: &ImageStore, image: &StoredImage) -> Result<Value> {
     let (manifest, config) = store.documents(image.digest)?;
     let mut value = described(image);

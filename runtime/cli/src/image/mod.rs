@@ -1,4 +1,4 @@
-//! `husk image`: the images in the store of an agent's data folder, whether the agent runs or not.
+//! `husk image`: manages the image store in an agent's data directory, whether or not the agent is running.
 
 mod builtin;
 mod list;
@@ -16,19 +16,19 @@ use crate::cells::{NO_NAME, bytes};
 use crate::out::{err, out};
 use crate::style;
 
-/// What `husk image` is asked.
+/// Arguments of `husk image`.
 #[derive(Args)]
 pub(crate) struct Image {
     #[command(subcommand)]
     verb: Verb,
-    /// The agent's data folder
-    #[arg(long, value_name = "FOLDER", env = "HUSK_DATA_DIR", global = true)]
+    /// The agent's data directory
+    #[arg(long, value_name = "DIR", env = "HUSK_DATA_DIR", global = true)]
     data_dir: Option<PathBuf>,
 }
 
 const PULL_HELP: &str = "\
-What is in the store already is not fetched again, and a pull that was cut off goes on where it was. An agent pulls by itself
-what its pods need; this is for images that have to be there before.
+Blobs already in the store are not fetched again, and an interrupted pull resumes. The agent pulls the images of its pods
+automatically; use this command to pull images in advance.
 
 Examples:
   husk image pull ghcr.io/example/app:1.0
@@ -41,73 +41,74 @@ enum Verb {
     /// List images
     #[command(visible_alias = "list")]
     Ls {
-        /// How they are shown
+        /// Output format
         #[arg(short, long, value_enum, value_name = "FORMAT", default_value = "table")]
         output: Output,
         /// List the images embedded in this binary instead of those in the store
         #[arg(long)]
         builtin: bool,
     },
-    /// Import an OCI image layout (a directory or a tar of one), a .wasm file, or a folder with modules and files
+    /// Import an OCI image layout (a directory or a tar archive), a .wasm file, or a directory of modules and files
     #[command(visible_alias = "load")]
     Import {
-        /// What to import
+        /// Files or directories to import
         #[arg(required = true, value_name = "PATH")]
         paths: Vec<PathBuf>,
-        /// What it is called, as in registry.example.com/web:1.0; of a layout with several images, the one to import
+        /// Name of the image, such as registry.example.com/web:1.0; in a layout with several images, selects the one to
+        /// import
         #[arg(short, long, value_name = "NAME")]
         name: Option<String>,
     },
     /// Pull images from registries
     #[command(after_help = PULL_HELP)]
     Pull(pull::Pull),
-    /// Show what an image is made of
+    /// Show an image's manifest and configuration
     Inspect {
-        /// A name, or a digest or its beginning
+        /// Image name, digest or digest prefix
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
-    /// Remove images, unless a pod uses them
+    /// Remove images that no pod uses
     #[command(visible_alias = "remove")]
     Rm {
-        /// A name, or a digest or its beginning
+        /// Image name, digest or digest prefix
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
-    /// Remove images that no pod uses, the longest unused first, until the disk is below the low threshold
+    /// Remove unused images, least recently used first, until disk usage is below the low threshold
     Gc(Gc),
 }
 
 #[derive(Args)]
 struct Gc {
-    /// Remove all that no pod uses and no bundle has, however full the disk is
+    /// Remove all images that no pod or bundle uses, regardless of disk usage
     #[arg(long)]
     all: bool,
-    /// Percent of the disk that have to be in use for anything to be removed (imageGCHighThresholdPercent)
+    /// Disk usage in percent above which images are removed (imageGCHighThresholdPercent)
     #[arg(long, value_name = "PERCENT", default_value_t = ImagesConfig::default().high_threshold_percent)]
     high: u8,
-    /// Percent of the disk that may be in use afterwards (imageGCLowThresholdPercent)
+    /// Disk usage in percent to reduce to (imageGCLowThresholdPercent)
     #[arg(long, value_name = "PERCENT", default_value_t = ImagesConfig::default().low_threshold_percent)]
     low: u8,
-    /// What came later than this ago stays (imageMinimumGCAge)
+    /// Keep images that were added more recently than this (imageMinimumGCAge)
     #[arg(long, value_name = "TIME", default_value = "2m")]
     minimum_age: Span,
-    /// What was unused for longer goes, however much room there is (imageMaximumGCAge)
+    /// Remove images unused for longer than this, regardless of disk usage (imageMaximumGCAge)
     #[arg(long, value_name = "TIME")]
     maximum_age: Option<Span>,
 }
 
-/// How images are shown.
+/// Output format of `husk image ls`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// A line for each name
+    /// One row per image name
     Table,
     /// A JSON array
     Json,
 }
 
 impl Image {
-    /// Does it.
+    /// Runs the subcommand.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let data_dir = self.data_dir.unwrap_or_else(husk_agent::default_data_dir);
         let store = ImageStore::of(&data_dir);
@@ -123,7 +124,7 @@ impl Image {
             }
             Verb::Import { paths, name } => {
                 if paths.len() > 1 && name.is_some() {
-                    bail!("--name is for one path; import the others by themselves");
+                    bail!("--name applies to a single path; import the paths separately");
                 }
                 for path in paths {
                     for imported in store.import(&path, name.as_deref())? {
@@ -150,10 +151,10 @@ impl Image {
             Verb::Gc(gc) => {
                 let Collected { removed, freed, missing } = gc.run(&store)?;
                 removed.iter().for_each(|digest| out(format_args!("removed {digest}")));
-                out(format_args!("{} images removed, {} free", removed.len(), bytes(freed)));
+                out(format_args!("{} images removed, {} freed", removed.len(), bytes(freed)));
                 if missing > 0 {
                     out(format_args!(
-                        "{} more should be free, but what is left is in use or too young",
+                        "{} more needs to be freed, but the remaining images are in use or too recent",
                         bytes(missing)
                     ));
                 }

@@ -1,4 +1,4 @@
-//! `husk image pull`: images of registries come into the store.
+//! `husk image pull`: pulls images from registries into the store.
 
 use std::env;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -15,31 +15,31 @@ use crate::out::{err, out};
 use crate::pull::puller;
 use crate::style;
 
-/// How often a terminal is told how far it is.
+/// Minimum interval between progress updates on a terminal.
 const REFRESH: Duration = Duration::from_millis(100);
 
-/// What `husk image pull` is asked.
+/// Arguments of `husk image pull`.
 #[derive(Args)]
 pub(super) struct Pull {
-    /// Names, as in registry.example.com/web:1.0 or web@sha256:…
+    /// Image references, such as registry.example.com/web:1.0 or web@sha256:…
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Credentials for registries, as `docker login` writes them; docker's own file if there is one
+    /// Registry credentials in the format of `docker login` (default: Docker's config.json, if it exists)
     #[arg(long, value_name = "FILE")]
     creds_file: Option<PathBuf>,
-    /// The registry speaks HTTP without TLS
+    /// Use plain HTTP instead of TLS
     #[arg(long, conflicts_with = "ca_file")]
     insecure: bool,
-    /// Certificates in PEM of whom one has to vouch for the registry, in place of the system's
+    /// PEM file of CA certificates to verify the registry with, instead of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// The configuration of an agent: what it says of registries and their credentials holds here as well
+    /// Agent configuration file, whose registry settings and credentials are used
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
     config: Option<PathBuf>,
 }
 
 impl Pull {
-    /// Pulls them, one after the other. That one can't be pulled is no reason to leave out the others.
+    /// Pulls the images in order. A failure does not stop the remaining ones.
     pub(super) fn run(&self, store: &ImageStore) -> Result<ExitCode> {
         let names: Vec<Reference> = self.names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
         let (registries, keys) = (self.registries(&names)?, self.keys()?);
@@ -97,14 +97,14 @@ impl Pull {
     }
 }
 
-/// Where `docker login` writes.
+/// Returns the path of the file that `docker login` writes.
 fn dockers_own() -> Option<PathBuf> {
     let folder = |name: &str| env::var_os(name).map(PathBuf::from).filter(|folder| folder.is_absolute());
     let folder = folder("DOCKER_CONFIG").or_else(|| folder("HOME").map(|home| home.join(Path::new(".docker"))));
     folder.map(|folder| folder.join("config.json"))
 }
 
-/// How far it is, on a line of a terminal that goes when it is over.
+/// A progress line on the terminal, which is erased on drop.
 struct Shown<'a> {
     name: &'a Reference,
     is_terminal: bool,

@@ -1,4 +1,4 @@
-//! Objects of all kinds but pods and nodes.
+//! Describes objects of all kinds other than pods and nodes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +20,7 @@ pub(super) fn config_map(out: &mut Text, map: &Value) {
     out.line(0, "");
 }
 
-/// Secrets are not shown: only how long they are.
+/// Describes a Secret. Prints only the sizes of the values.
 pub(super) fn secret(out: &mut Text, secret: &Value) {
     head(out, secret);
     out.line(0, "");
@@ -39,7 +39,7 @@ pub(super) fn namespace(out: &mut Text, namespace: &Value) {
     out.pair(0, "Status", text(&namespace["status"]["phase"]));
 }
 
-/// Whatever else: field by field.
+/// Describes an object of any other kind, field by field.
 pub(super) fn describe(out: &mut Text, object: &Value) {
     head(out, object);
     out.pair(0, "API Version", text(&object["apiVersion"]));
@@ -82,7 +82,7 @@ fn fields(out: &mut Text, level: usize, field: &str, value: &Value) {
     }
 }
 
-/// `minAvailable` is `Min Available` to people.
+/// Converts a field name to a title: `minAvailable` becomes `Min Available`.
 fn title(field: &str) -> String {
     let mut title = String::new();
     let mut before = ' ';
@@ -100,7 +100,7 @@ fn title(field: &str) -> String {
     title
 }
 
-/// Of what is written in Base64.
+/// Returns the decoded length of a Base64 value.
 fn length(value: &Value) -> usize {
     STANDARD.decode(text(value)).map_or(0, |bytes| bytes.len())
 }

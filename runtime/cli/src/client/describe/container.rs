@@ -1,4 +1,4 @@
-//! Containers, as `kubectl describe pod` writes them.
+//! Describes containers in the format of `kubectl describe pod`.
 
 use serde_json::Value;
 
@@ -81,7 +81,7 @@ fn state(out: &mut Text, title: &str, state: &Value) {
     out.pair(3, "Finished", date(&ended["finishedAt"]));
 }
 
-/// Limits and requests, those that are there.
+/// Writes the limits and requests that are set.
 pub(super) fn resources(out: &mut Text, level: usize, resources: &Value) {
     for (title, field) in [("Limits", "limits"), ("Requests", "requests")] {
         let Some(list) = resources[field].as_object().filter(|list| !list.is_empty()) else { continue };
@@ -194,14 +194,14 @@ fn environment(out: &mut Text, pod: &Value, container: &Value) {
     }
 }
 
-/// What a reference to a field comes to, as far as the object says it.
+/// Resolves a `fieldRef` if it refers to the pod's metadata. Returns an empty string otherwise.
 fn known_field(pod: &Value, path: &str) -> String {
     let typed = husk_api::pod_from_json(pod).ok();
     let is_of_metadata = path.starts_with("metadata.");
     typed.filter(|_| is_of_metadata).and_then(|pod| husk_api::field_value(path, &pod).ok()).unwrap_or_default()
 }
 
-/// What a reference to resources comes to; without limits that is the node's matter.
+/// Resolves a `resourceFieldRef` from the pod spec alone. If no limit is set, the real value depends on the node.
 fn known_resource(pod: &Value, container: &Value, source: &Value) -> String {
     let reference = &source["resourceFieldRef"];
     let value = || {

@@ -1,4 +1,4 @@
-//! `husk describe`: everything there is to know about objects, for people.
+//! `husk describe`: prints a detailed, human-readable description of objects.
 
 mod any;
 mod container;
@@ -21,12 +21,12 @@ use super::query::Query;
 use super::resources::{Resources, items};
 use super::target::{Selectors, Target, found};
 
-/// What `husk describe` is asked.
+/// Arguments of `husk describe`.
 #[derive(Args, Debug)]
 pub(crate) struct Describe {
     #[command(flatten)]
     choice: Choice,
-    /// With what happened to it
+    /// Include the object's events
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     show_events: bool,
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub(crate) struct Describe {
 }
 
 impl Describe {
-    /// Describes them.
+    /// Prints the description of each selected object.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let resources = Resources::of(&agent).await?;
@@ -55,7 +55,7 @@ impl Describe {
         Ok(())
     }
 
-    /// The object of that name, or those whose names begin so.
+    /// Returns the object with the target's name or, if there is none, all objects whose names have it as a prefix.
     async fn matching(
         &self,
         agent: &Agent,
@@ -91,7 +91,7 @@ impl Describe {
             ("", "Namespace") => any::namespace(&mut text, object),
             _ => any::describe(&mut text, object),
         }
-        // What happens to a namespace happens to what is in it, and nothing happens to secrets.
+        // Events refer to the objects in a namespace, not to the namespace itself, and Secrets have no events.
         if self.show_events && !["Namespace", "Secret"].contains(&target.resource.kind.as_str()) {
             self.events(agent, object, &mut text).await?;
         }
@@ -100,7 +100,7 @@ impl Describe {
 
     async fn events(&self, agent: &Agent, object: &Value, described: &mut Text) -> Result<(), Failure> {
         let metadata = &object["metadata"];
-        // Who writes events about a node knows its name and not its uid.
+        // Node events carry the node's name in place of its UID.
         let uid = if object["kind"] == "Node" { text(&metadata["name"]) } else { husk_apiserver::node_pod_uid(object) };
         let query = Query::default().with(
             "fieldSelector",

@@ -1,4 +1,4 @@
-//! Nodes, as `kubectl describe node` writes them.
+//! Describes nodes in the format of `kubectl describe node`.
 
 use husk_core::quantity::Quantity;
 use jiff::Timestamp;
@@ -116,7 +116,8 @@ fn allocated(out: &mut Text, pods: &[Value], allocatable: &Value) {
     }
 }
 
-/// What the containers of pods ask for. Those that run one after the other need as much as the largest.
+/// Sums the requests or limits of `pods` for one resource. Init containers run in sequence, so only the largest one
+/// counts.
 fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &str) -> Quantity {
     let mut total = Quantity::from_milli(0);
     for pod in pods {
@@ -141,7 +142,7 @@ fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &s
     total
 }
 
-/// As in `500m (25%)`.
+/// Formats a quantity with its share of the total, such as `500m (25%)`.
 fn share(quantity: &Quantity, of: &Value, resource: &str) -> String {
     let shown = match (resource, quantity.is_zero()) {
         (_, true) => "0".to_owned(),

@@ -1,4 +1,4 @@
-//! Pods, as `kubectl describe pod` writes them.
+//! Describes pods in the format of `kubectl describe pod`.
 
 use husk_core::qos::qos_class;
 use jiff::Timestamp;
@@ -116,7 +116,7 @@ fn gates(out: &mut Text, pod: &Value) {
     }
 }
 
-/// What the status says, else what follows from the resources.
+/// Returns the QoS class from the status, or computes it from the resources if the status has none.
 fn qos(pod: &Value) -> String {
     match text(&pod["status"]["qosClass"]) {
         "" => {
@@ -127,7 +127,7 @@ fn qos(pod: &Value) -> String {
     }
 }
 
-/// As in `key=value:NoSchedule op=Exists for 300s`.
+/// Formats a toleration, such as `key=value:NoSchedule op=Exists for 300s`.
 fn toleration(toleration: &Value) -> String {
     let mut shown = text(&toleration["key"]).to_owned();
     if !text(&toleration["value"]).is_empty() {

@@ -1,4 +1,5 @@
-//! Text with tabs, which become columns: each as wide as what stands in it on neighbouring lines.
+//! Text whose tabs are aligned into columns, like Go's `tabwriter`. A column is as wide as its widest cell on adjacent
+//! lines.
 
 use std::fmt::Display;
 
@@ -8,48 +9,48 @@ use serde_json::Value;
 use crate::client::happenings::time;
 use crate::client::output::text;
 
-/// Spaces between two columns.
+/// Number of spaces between two columns.
 const PADDING: usize = 2;
-/// Longer annotations are cut.
+/// Maximum length of an annotation. Longer ones are truncated.
 const LONGEST_ANNOTATION: usize = 140;
-/// What nobody wants to read.
+/// Annotation that is omitted from the output.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 pub(super) const NONE: &str = "<none>";
 
-/// A text that grows line by line.
+/// A buffer that is written line by line.
 #[derive(Debug, Default)]
 pub(super) struct Text(String);
 
 impl Text {
-    /// A line, indented by so many levels.
+    /// Appends a line, indented by `level` levels.
     pub(super) fn line(&mut self, level: usize, line: impl Display) {
         self.0.push_str(&"  ".repeat(level));
-        // What others wrote may not move the cursor; tabs and ends of lines are ours.
+        // Replace control characters other than tab and newline, so that untrusted text cannot move the cursor.
         self.0.extend(line.to_string().chars().map(|c| if c.is_control() && c != '\t' && c != '\n' { '�' } else { c }));
         self.0.push('\n');
     }
 
-    /// A name and a value.
+    /// Appends a `name: value` line.
     pub(super) fn pair(&mut self, level: usize, name: &str, value: impl Display) {
         self.line(level, format_args!("{name}:\t{value}"));
     }
 
-    /// Keys with values, one on a line.
+    /// Appends `key=value` pairs, one per line.
     pub(super) fn labels(&mut self, title: &str, labels: &Value) {
         let pairs: Vec<String> =
             labels.as_object().into_iter().flatten().map(|(key, value)| format!("{key}={}", text(value))).collect();
         self.below(title, &pairs);
     }
 
-    /// Lines, the first beside the title.
+    /// Appends `lines` in one column, with the first next to the title.
     pub(super) fn below(&mut self, title: &str, lines: &[String]) {
         let Some((first, rest)) = lines.split_first() else { return self.pair(0, title, NONE) };
         self.pair(0, title, first);
         rest.iter().for_each(|line| self.line(0, format_args!("\t{line}")));
     }
 
-    /// The same for annotations, which may be long.
+    /// Appends annotations, one per line. Long values are moved to their own lines and truncated.
     pub(super) fn annotations(&mut self, annotations: &Value) {
         let all = annotations.as_object().into_iter().flatten().filter(|(key, _)| *key != LAST_APPLIED);
         let mut lines = Vec::new();
@@ -65,7 +66,7 @@ impl Text {
         self.below("Annotations", &lines);
     }
 
-    /// With columns in place of tabs.
+    /// Returns the text with tabs expanded to aligned columns.
     pub(super) fn aligned(&self) -> String {
         let lines: Vec<Vec<&str>> = self.0.lines().map(|line| line.split('\t').collect()).collect();
         let mut widths: Vec<Vec<usize>> =
@@ -74,7 +75,7 @@ impl Text {
         for column in 0..columns {
             let mut begin = 0;
             while begin < lines.len() {
-                // The last cell of a line is in no column.
+                // The last cell of a line does not belong to a column.
                 let is_in = |line: &Vec<&str>| line.len() > column + 1;
                 let run = lines[begin..].iter().take_while(|line| is_in(line)).count();
                 let block = &mut widths[begin..begin + run];
@@ -104,7 +105,7 @@ fn shortened(line: &str, longest: usize) -> String {
     line.chars().take(longest - 3).chain("...".chars()).collect()
 }
 
-/// A time as people of here read it, as in `Mon, 30 Nov 2026 05:44:41 +0000`.
+/// Formats a timestamp in the local time zone, such as `Mon, 30 Nov 2026 05:44:41 +0000`.
 pub(super) fn date(value: &Value) -> String {
     match time(value) {
         Some(time) => time.to_zoned(TimeZone::system()).strftime("%a, %d %b %Y %H:%M:%S %z").to_string(),
@@ -112,12 +113,12 @@ pub(super) fn date(value: &Value) -> String {
     }
 }
 
-/// As people write it.
+/// Formats a boolean as `True` or `False`.
 pub(super) fn truth(value: &Value) -> &'static str {
     if value == true { "True" } else { "False" }
 }
 
-/// A value as it is written, without quotes.
+/// Formats a JSON value, without quotes if it is a string.
 pub(super) fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tabs_become_columns_of_neighbours() {
+    fn tabs_align_across_adjacent_lines() {
         let mut text = Text::default();
         text.pair(0, "Name", "web");
         text.pair(0, "Namespace", "default");
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn long_annotations_are_cut() {
+    fn long_annotations_are_truncated() {
         let mut text = Text::default();
         text.annotations(&json!({"a": "x", "b": "1\n2", "c": "y".repeat(200), LAST_APPLIED: "{}"}));
         let wanted = format!(

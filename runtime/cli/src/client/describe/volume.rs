@@ -1,4 +1,4 @@
-//! Volumes, as `kubectl describe pod` writes them.
+//! Describes volumes in the format of `kubectl describe pod`.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::text::{NONE, Text, plain};
 use crate::client::output::text;
 use crate::client::resources::items;
 
-/// Kinds of volumes: the field, what it is, and what is told about it: name, field, and what stands for nothing.
+/// A volume type: its field name, its description, and its details as (title, field, placeholder if unset).
 type Row = (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
 
 const KINDS: [Row; 7] = [

@@ -19,42 +19,42 @@ use crate::client::target::Target;
 use crate::out::err;
 
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
-/// So many objects come in one answer.
+/// Maximum number of objects per list response.
 const PAGE: usize = 500;
 
-/// What `husk get` is asked.
+/// Arguments of `husk get`.
 #[derive(Args, Debug)]
 pub(crate) struct Get {
     #[command(flatten)]
     choice: Choice,
-    /// The form: json, yaml, name, wide, jsonpath=TEMPLATE, custom-columns=HEADING:PATH,…
-    #[arg(short, long, value_name = "FORM", value_parser = Form::parse, default_value = "", hide_default_value = true)]
+    /// Output format: json, yaml, name, wide, jsonpath=TEMPLATE, custom-columns=HEADING:PATH,…
+    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse, default_value = "", hide_default_value = true)]
     output: Form,
-    /// Go on and show what changes
+    /// After listing, watch for changes
     #[arg(short, long)]
     watch: bool,
-    /// Show what changes, but not what there is
+    /// Watch for changes without listing first
     #[arg(long)]
     watch_only: bool,
-    /// Say of each change what it is: ADDED, MODIFIED or DELETED
+    /// Show the type of each watch event: ADDED, MODIFIED or DELETED
     #[arg(long)]
     output_watch_events: bool,
-    /// With the labels in a column
+    /// Show all labels in an extra column
     #[arg(long)]
     show_labels: bool,
-    /// With columns for these labels
+    /// Show each of these labels in its own column
     #[arg(short = 'L', long, value_name = "LABELS", value_delimiter = ',')]
     label_columns: Vec<String>,
-    /// With the resource before each name
+    /// Prefix each name with its resource type
     #[arg(long)]
     show_kind: bool,
-    /// Without the line above the table
+    /// Omit the table header
     #[arg(long)]
     no_headers: bool,
-    /// An object that isn't there is no error
+    /// Treat "not found" as success
     #[arg(long)]
     ignore_not_found: bool,
-    /// With `metadata.managedFields` in YAML and JSON
+    /// Keep `metadata.managedFields` in YAML and JSON output
     #[arg(long)]
     show_managed_fields: bool,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub(crate) struct Get {
 }
 
 impl Get {
-    /// Shows it.
+    /// Prints the objects.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let resources = Resources::of(&agent).await?;
@@ -87,7 +87,8 @@ impl Get {
         Ask::get(target.path(own.as_deref())).query(query)
     }
 
-    /// Whether an error is one to go on after: told at the end.
+    /// Defers a not-found error so that it is reported at the end, or drops it with `--ignore-not-found`. Any other
+    /// error is fatal.
     fn missing(&self, error: Failure) -> Result<Option<Failure>, Failure> {
         match error {
             error if !error.is_not_found() => Err(error),
@@ -122,7 +123,7 @@ impl Get {
         told(missing)
     }
 
-    /// All pages of a list.
+    /// Fetches all pages of a list.
     async fn pages(
         &self,
         agent: &Agent,
@@ -193,7 +194,7 @@ impl Get {
         };
         let accept = if matches!(self.output, Form::Table { .. }) { TABLE } else { "application/json" };
         let mut shown = Shown::new(self, &target.resource);
-        // A watch is one of a collection.
+        // Only collections can be watched, so a single object is selected by name.
         let selectors = match &target.name {
             Some(name) => Query::default().with("fieldSelector", format!("metadata.name={name}")),
             None => self.choice.selectors.query(),
@@ -218,13 +219,13 @@ impl Get {
     }
 }
 
-/// Tells what is missing; that there is something is a failure.
+/// Prints the deferred not-found errors, and fails if there are any.
 fn told(missing: Vec<Failure>) -> Result<(), Failure> {
     missing.iter().for_each(Failure::tell);
     if missing.is_empty() { Ok(()) } else { Err(Failure::Told) }
 }
 
-/// What a watch has shown.
+/// Output state of a watch.
 enum Shown<'a> {
     Rows(Rows<'a>),
     Objects { printer: Printer, resource: &'a Resource, with_events: bool },
@@ -238,7 +239,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// What is there at the beginning.
+    /// Prints the initial list.
     fn first(&mut self, page: &Value, is_one: bool) -> Result<(), Failure> {
         match self {
             Self::Rows(rows) => {

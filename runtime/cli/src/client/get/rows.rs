@@ -1,4 +1,4 @@
-//! The server's table, with the columns that were asked for.
+//! Renders the server's `Table` with the requested columns.
 
 use serde_json::Value;
 
@@ -14,14 +14,14 @@ pub(super) struct Rows<'a> {
     resource: &'a Resource,
     shows_kind: bool,
     is_wide: bool,
-    /// Which of the server's columns are shown.
+    /// Indices of the server's columns that are shown.
     shown: Vec<usize>,
-    /// Which of them is the name: events begin with a time.
+    /// Index of the name column. It is not always the first: event tables start with a time.
     name: Option<usize>,
     header: Option<Vec<String>>,
     rows: Vec<Vec<String>>,
     columns: Columns,
-    /// For those who want to know.
+    /// Watch event type, shown with `--output-watch-events`.
     pub(super) happened: &'static str,
 }
 
@@ -35,7 +35,7 @@ impl<'a> Rows<'a> {
         self.rows.is_empty()
     }
 
-    /// Whether a column stands before those of the server.
+    /// Returns whether a namespace column precedes the server's columns.
     fn shows_namespace(&self) -> bool {
         self.get.choice.all_namespaces && self.resource.is_namespaced
     }
@@ -46,7 +46,7 @@ impl<'a> Rows<'a> {
             let is_shown = |column: &Value| self.is_wide || column["priority"].as_i64().unwrap_or_default() == 0;
             self.shown = (0..definitions.len()).filter(|index| is_shown(&definitions[*index])).collect();
             self.name = definitions.iter().position(|column| column["name"] == "Name");
-            // Columns come again with each page, but are shown once.
+            // Every page repeats the column definitions, but the header is printed once.
             if self.header.is_none() {
                 self.header = Some(self.header_of(definitions));
             }
@@ -103,10 +103,10 @@ impl<'a> Rows<'a> {
         cells
     }
 
-    /// Writes what was added since the last time.
+    /// Writes the rows added since the last call.
     pub(super) fn write(&mut self) -> Result<(), Failure> {
         let mut rows = Vec::new();
-        // Shown once: what is kept is that it was.
+        // The header is printed once. `Some` of an empty header records that it was.
         if let Some(header) = self.header.as_mut().map(std::mem::take)
             && !self.get.no_headers
             && !header.is_empty()

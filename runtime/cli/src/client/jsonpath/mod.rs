@@ -1,4 +1,5 @@
-//! The paths of `kubectl`: `{.status.phase}`, `{.items[*].metadata.name}`, `{range .items[*]}{.metadata.name}{"\n"}{end}`.
+//! `kubectl`'s JSONPath templates: `{.status.phase}`, `{.items[*].metadata.name}`,
+//! `{range .items[*]}{.metadata.name}{"\n"}{end}`.
 
 mod parse;
 
@@ -6,7 +7,7 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
-/// A template: texts, and paths to what stands between them.
+/// A template of literal text and path expressions.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct JsonPath(Vec<Piece>);
 
@@ -14,7 +15,7 @@ pub(crate) struct JsonPath(Vec<Piece>);
 enum Piece {
     Text(String),
     Path(Vec<Step>),
-    /// The template for each of what the path leads to.
+    /// Renders the inner template once for each match of the path.
     Range(Vec<Step>, Vec<Piece>),
 }
 
@@ -22,11 +23,11 @@ enum Piece {
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Field(String),
-    /// All of these.
+    /// The matches of all of these paths.
     Union(Vec<Vec<Step>>),
-    /// The fields of that name, however deep; without a name everything.
+    /// Recursive descent: all fields of this name at any depth, or all values if there is no name.
     Deep(Option<String>),
-    /// These items; from the end if less than 0.
+    /// The items at these indices. A negative index counts from the end.
     Items(Vec<i64>),
     Slice {
         from: Option<i64>,
@@ -37,7 +38,7 @@ enum Step {
     Filter(Filter),
 }
 
-/// Which items of a list.
+/// A predicate on the items of a list.
 #[derive(Clone, Debug, PartialEq)]
 enum Filter {
     Exists(Vec<Step>),
@@ -61,12 +62,12 @@ enum Operator {
 }
 
 impl JsonPath {
-    /// Reads a template; a path may stand there without braces.
+    /// Parses a template. A single path may be written without braces.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         parse::template(text).map(Self)
     }
 
-    /// What its first path leads to.
+    /// Returns the matches of the template's first path.
     pub(crate) fn find<'a>(&self, object: &'a Value) -> Vec<&'a Value> {
         let path = self.0.iter().find_map(|piece| match piece {
             Piece::Path(path) => Some(path),
@@ -75,7 +76,7 @@ impl JsonPath {
         path.map(|path| walk(path, object)).unwrap_or_default()
     }
 
-    /// The template filled in.
+    /// Renders the template for `object`.
     pub(crate) fn render(&self, object: &Value) -> String {
         let mut text = String::new();
         render(&self.0, object, &mut text);
@@ -83,7 +84,7 @@ impl JsonPath {
     }
 }
 
-/// A value as it is shown.
+/// Formats a value for output. Strings are not quoted and null is empty.
 pub(crate) fn shown(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -141,7 +142,7 @@ impl Step {
     }
 }
 
-/// Counted from the beginning.
+/// Converts a possibly negative index to an offset from the start.
 fn place_of(place: i64, length: usize) -> i64 {
     if place < 0 { place + i64::try_from(length).unwrap_or(i64::MAX) } else { place }
 }
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn templates_are_filled_in() {
+    fn templates_render() {
         let object = json!({
             "kind": "List",
             "items": [
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_told() {
+    fn malformed_templates_are_rejected() {
         for template in ["{.a", "{.a[}", "{.a[?(@.b==)]}", "{range .a}", "{end}", "{.a[x]}", "{'a}", "{.a[1}", "{.a b}"]
         {
             assert!(JsonPath::parse(template).is_err(), "{template}");

@@ -1,10 +1,10 @@
-//! Reads templates.
+//! Parser for JSONPath templates.
 
 use serde_json::Value;
 
 use super::{Filter, Operand, Operator, Piece, Step};
 
-/// Longest first, so that none hides another.
+/// Ordered longest first, so that `<` does not shadow `<=`.
 const OPERATORS: [(&str, Operator); 6] = [
     ("==", Operator::Equal),
     ("!=", Operator::NotEqual),
@@ -19,7 +19,7 @@ pub(super) fn template(text: &str) -> Result<Vec<Piece>, String> {
         let path = if text.starts_with(['.', '$', '[', '@']) { text.to_owned() } else { format!(".{text}") };
         return Ok(vec![Piece::Path(whole_path(&path)?)]);
     }
-    // The pieces so far, and those that a range is in, with its path.
+    // `pieces` is the current level. `outer` holds the pieces and the path of each enclosing `range`.
     let mut pieces = Vec::new();
     let mut outer: Vec<(Vec<Piece>, Vec<Step>)> = Vec::new();
     let mut rest = text;
@@ -54,7 +54,7 @@ pub(super) fn template(text: &str) -> Result<Vec<Piece>, String> {
     Ok(pieces)
 }
 
-/// Where the closing brace stands, outside of quotes.
+/// Returns the offset of the first closing brace outside quotes.
 fn end_of_braces(text: &str) -> Option<usize> {
     let mut quote = None;
     let mut is_escaped = false;
@@ -125,7 +125,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A name after a dot; a backslash takes the meaning from what follows.
+    /// Parses a field name after a dot. A backslash escapes the next character.
     fn name(&mut self) -> String {
         let mut name = String::new();
         let mut chars = self.rest.char_indices();
@@ -154,7 +154,7 @@ impl Reader<'_> {
             return Ok(Step::All);
         }
         if self.rest.starts_with(['"', '\'']) {
-            // Names in quotes are paths too: a dot in a name needs a backslash.
+            // Quoted names are paths too, so a literal dot in a name needs a backslash.
             let mut paths = Vec::new();
             loop {
                 paths.push(whole_path(&format!(".{}", self.in_quotes()?))?);
@@ -200,12 +200,13 @@ impl Reader<'_> {
         }
         let end = self.rest.find([')', ' ', '=', '!', '<', '>']).unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
-        let value: Value = serde_json::from_str(word).map_err(|_| format!("{word:?} is no value to compare with"))?;
+        let value: Value =
+            serde_json::from_str(word).map_err(|_| format!("{word:?} is not a valid comparison value"))?;
         self.rest = rest;
         Ok(Operand::Value(value))
     }
 
-    /// A text in quotes of either kind.
+    /// Parses a single- or double-quoted string and resolves its escapes.
     fn quoted(&mut self) -> Result<String, String> {
         let raw = self.in_quotes()?;
         let mut text = String::new();
@@ -224,10 +225,10 @@ impl Reader<'_> {
         Ok(text)
     }
 
-    /// What stands in quotes, as it stands there.
+    /// Returns the raw contents of a quoted string.
     fn in_quotes(&mut self) -> Result<&str, String> {
         let text = self.rest;
-        let quote = text.chars().next().filter(|c| matches!(c, '"' | '\'')).ok_or("a text in quotes is missing")?;
+        let quote = text.chars().next().filter(|c| matches!(c, '"' | '\'')).ok_or("expected a quoted string")?;
         let mut is_escaped = false;
         for (at, c) in text.char_indices().skip(1) {
             match c {
