@@ -1,4 +1,4 @@
-//! Objects as they are written in a manifest, whatever their kinds are: what a client sends to a server.
+//! Schemaless parsing of a manifest, for clients that send objects of any kind to a server.
 
 use serde_json::Value as Json;
 
@@ -6,22 +6,22 @@ use crate::problem::Problem;
 use crate::tree::{Node, Value};
 use crate::yaml;
 
-/// An object as it is written.
+/// An object as written in a manifest.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// Which document of the file, counted from 1.
+    /// 1-based index of the document in the file.
     pub index: usize,
-    /// The line it begins on, counted from 1.
+    /// 1-based line on which the object starts.
     pub line: usize,
-    /// The object; of a repeated key, what stands last.
+    /// The object's content. For a duplicate key, the last value wins.
     pub json: Json,
-    /// Where it stands in its document: empty, or `items[3]` in a list.
+    /// Path of the object within its document: empty, or for example `items[3]` in a list.
     prefix: String,
     node: Node,
 }
 
 impl Written {
-    /// A problem with one of its fields.
+    /// Creates a problem located at one of the object's fields.
     pub fn problem(&self, file: &str, field: &str, message: String) -> Problem {
         let path = match (self.prefix.as_str(), field) {
             ("", field) => field.into(),
@@ -32,10 +32,11 @@ impl Written {
     }
 }
 
-/// Every object of a manifest: YAML documents, JSON, or a list of objects.
+/// Parses all objects of a manifest: YAML documents, JSON, or a list of objects.
 ///
 /// # Errors
-/// If the text can't be read, or something in it is no object with an `apiVersion` and a `kind`.
+/// Returns errors if the text cannot be parsed or contains anything other than objects with an `apiVersion` and a
+/// `kind`.
 pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
     let (nodes, stop) = yaml::documents(text);
     let mut reading = Reading { file, objects: Vec::new(), errors: Vec::new() };
@@ -73,7 +74,7 @@ impl Reading<'_> {
                 );
             }
         }
-        // What a server lists is written so as well.
+        // Also accept typed lists such as `PodList`, which servers return.
         let is_list = node.text("kind").is_some_and(|kind| kind.ends_with("List"));
         match node.entry("items").map(|entry| &entry.value.value) {
             Some(Value::List(items)) if is_list => {
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_of_all_kinds_with_their_lines() {
+    fn parses_any_kind_with_line_numbers() {
         let text = "apiVersion: v1\nkind: List\nitems:\n- apiVersion: x/v2\n  kind: Thing\n  spec:\n    a: [1, 2]\n---\n---\napiVersion: v1\nkind: ConfigMap\n";
         let objects = written(text, "f").expect("two objects");
         let [thing, map] = objects.as_slice() else { panic!("{objects:?}") };
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_told() {
+    fn non_objects_are_rejected() {
         for (text, wanted) in [
             ("- 1\n", "expected an object"),
             ("apiVersion: v1\n", "no kind"),

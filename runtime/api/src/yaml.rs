@@ -1,7 +1,6 @@
-//! From text to documents.
+//! YAML parsing into document trees.
 //!
-//! Everything is bounded, because a manifest may come from anywhere: the size of the text, the depth, and what aliases
-//! unfold to.
+//! Manifests are untrusted, so the input size, the nesting depth and the expansion of aliases are all limited.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,31 +9,32 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use crate::tree::{Entry, Node, Value};
 use crate::{json, scalar};
 
-/// The largest text that is read, in bytes: as much as an API server takes in one request.
+/// Maximum input size in bytes. It equals the API server's request body limit.
 pub const MAX_BYTES: usize = 3 << 20;
-/// The deepest nesting that is read. The deepest field of a pod lies at 15.
+/// Maximum nesting depth. The deepest field of a pod is at depth 15.
 pub const MAX_DEPTH: usize = 64;
-/// The most values one document may hold once its aliases are unfolded.
+/// Maximum number of values in one document after alias expansion.
 pub const MAX_VALUES: usize = 100_000;
-/// The most bytes of text one document may hold once its aliases are unfolded.
+/// Maximum number of bytes of text in one document after alias expansion.
 pub const MAX_UNFOLDED_BYTES: usize = 2 * MAX_BYTES;
 
-/// Why reading stopped.
+/// An error that stopped parsing.
 #[derive(Debug)]
 pub(crate) struct Stop {
-    /// The document, from 1.
+    /// 1-based index of the document.
     pub(crate) document: usize,
-    /// The line, from 1.
+    /// 1-based line, if known.
     pub(crate) line: Option<usize>,
-    /// What is wrong and what to do.
+    /// Description of the error and its remedy.
     pub(crate) message: String,
 }
 
-/// All documents up to the first that can't be read, and why it can't. Empty documents are left out but counted.
+/// Parses documents until the first error, which is returned too. Empty documents are omitted but counted in the
+/// indices.
 pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<Stop>) {
     if text.len() > MAX_BYTES {
         let message =
-            format!("the file has {} bytes and at most {MAX_BYTES} are read; split it into several files", text.len());
+            format!("the file has {} bytes and the limit is {MAX_BYTES}; split it into several files", text.len());
         return (Vec::new(), Some(Stop { document: 1, line: None, message }));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -51,7 +51,7 @@ pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<Stop>) {
                 Ok(()) => continue,
                 Err(message) => (span.start.line(), message),
             },
-            // The parser has a limit of its own, which it may reach before the reader here sees a value.
+            // The parser may hit its own recursion limit before it emits an event.
             Err(error) if error.info().contains("recursion limit") => (error.marker().line(), too_deep()),
             Err(error) => (error.marker().line(), format!("this is not YAML: {}", error.info())),
         };
@@ -64,7 +64,7 @@ pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<Stop>) {
 #[derive(Default)]
 struct Reader {
     done: Vec<(usize, Node)>,
-    /// The document being read, from 1.
+    /// 1-based index of the current document.
     document: usize,
     open: Vec<Open>,
     anchors: HashMap<usize, Node>,
@@ -72,7 +72,7 @@ struct Reader {
     bytes: usize,
 }
 
-/// A list or map that has not ended.
+/// A list or map that has not been closed yet.
 struct Open {
     line: usize,
     anchor: usize,
@@ -81,7 +81,7 @@ struct Open {
 
 enum Content {
     List(Vec<Node>),
-    /// `merged` came by `<<` and gives way to what is written out.
+    /// `merged` holds the entries from `<<`, which explicit entries override.
     Map {
         entries: Vec<Entry>,
         merged: Vec<Entry>,
@@ -89,11 +89,11 @@ enum Content {
     },
 }
 
-/// A key that waits for its value.
+/// A key whose value has not been parsed yet.
 struct Key {
     text: String,
     line: usize,
-    /// A plain `<<`.
+    /// Whether the key is an unquoted `<<`.
     merges: bool,
 }
 
@@ -111,9 +111,9 @@ impl Reader {
             Event::DocumentEnd => Ok(()),
             Event::Alias(anchor) => {
                 let Some(node) = self.anchors.get(&anchor) else {
-                    return Err("an alias inside the value that it names has no end; remove it".into());
+                    return Err("an alias inside its own anchor is recursive; remove it".into());
                 };
-                // Counted before it is copied: a billion laughs stop here.
+                // Check the size before copying, to stop a "billion laughs" attack.
                 let Weight { values, bytes, depth } = Weight::of(node);
                 if !self.within(values, bytes) {
                     return Err(too_much());
@@ -160,14 +160,14 @@ impl Reader {
         }
         if let Some(Open { content: Content::Map { key: None, .. }, .. }) = self.open.last() {
             return Err(
-                "a key must be a word, not a list or map; a value that begins with { or [ may lack its quotes".into()
+                "a key must be a scalar, not a list or map; a value that begins with { or [ may need quotes".into()
             );
         }
         self.open.push(Open { line, anchor, content });
         Ok(())
     }
 
-    /// Puts a value where it belongs: under the waiting key, at the end of the list, or as the document.
+    /// Adds a value under the pending key, to the end of the open list, or as the document root.
     fn add(&mut self, node: Node, anchor: usize) -> Result<(), String> {
         if anchor > 0 {
             let Weight { values, bytes, .. } = Weight::of(&node);
@@ -181,7 +181,7 @@ impl Reader {
             Some(Open { content: Content::Map { entries, merged, key }, .. }) => match key.take() {
                 Some(Key { merges: true, .. }) => merge(merged, node)?,
                 Some(Key { text, line, .. }) => entries.push(Entry { key: text, line, value: node }),
-                None => return Err("a key must be a word, not an alias".into()),
+                None => return Err("a key must be a scalar, not an alias".into()),
             },
         }
         Ok(())
@@ -202,23 +202,23 @@ impl Reader {
 }
 
 fn too_deep() -> String {
-    format!("values are nested deeper than {MAX_DEPTH}; no Kubernetes object is")
+    format!("values are nested deeper than {MAX_DEPTH}, which no Kubernetes object requires")
 }
 
 fn too_much() -> String {
     format!(
-        "the document unfolds to more than {MAX_VALUES} values or {MAX_UNFOLDED_BYTES} bytes; \
+        "the document expands to more than {MAX_VALUES} values or {MAX_UNFOLDED_BYTES} bytes; \
          split it, or write the values out instead of using so many aliases"
     )
 }
 
-/// How much there is in a tree.
+/// Size of a tree.
 #[derive(Clone, Copy, Default)]
 struct Weight {
     values: usize,
-    /// Of text.
+    /// Bytes of text.
     bytes: usize,
-    /// Lists and maps in each other.
+    /// Nesting depth of lists and maps.
     depth: usize,
 }
 
@@ -245,7 +245,7 @@ impl Weight {
     }
 }
 
-/// Keys are strings: `on:` is the key `true`, as kubectl takes it.
+/// Converts a key to a string. As in kubectl, `on:` becomes the key `true`.
 fn key_text(value: &Value, written: &str) -> String {
     match value {
         Value::Bool(value) => value.to_string(),
@@ -254,7 +254,7 @@ fn key_text(value: &Value, written: &str) -> String {
     }
 }
 
-/// `<<: {…}` and `<<: [{…}, …]`.
+/// Handles the merge key: `<<: {…}` and `<<: [{…}, …]`.
 fn merge(merged: &mut Vec<Entry>, node: Node) -> Result<(), String> {
     let sources = match node.value {
         Value::List(items) => items,
@@ -269,7 +269,8 @@ fn merge(merged: &mut Vec<Entry>, node: Node) -> Result<(), String> {
     Ok(())
 }
 
-/// What is written out wins, wherever it stands; of two merged maps the first wins.
+/// Combines explicit and merged entries. Explicit entries take precedence regardless of position, then earlier merged
+/// maps.
 fn with_merged(mut entries: Vec<Entry>, merged: Vec<Entry>) -> Vec<Entry> {
     if merged.is_empty() {
         return entries;

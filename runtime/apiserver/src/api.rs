@@ -1,4 +1,4 @@
-//! One request: from its path to its answer.
+//! Request dispatch.
 
 use std::sync::{Arc, OnceLock};
 
@@ -21,18 +21,18 @@ use crate::route::{Place, Route, route};
 use crate::status::ApiError;
 use crate::{create, delete, discovery, eviction, exec, health, logs, openapi, read, stream, timeline, update};
 
-/// Facts about the device that answers depend on.
+/// Properties of the node that affect responses.
 #[derive(Clone, Debug, Default)]
 pub struct Device {
     /// Name of the node that pods run on.
     pub node_name: String,
     /// Version of the agent.
     pub agent_version: String,
-    /// Features that are on.
+    /// Enabled feature gates.
     pub gates: Gates,
 }
 
-/// The Kubernetes API of a device. Clones share it.
+/// The Kubernetes API of a node. Clones share the same state.
 #[derive(Clone)]
 pub struct Api(Arc<Inner>);
 
@@ -45,15 +45,15 @@ struct Inner {
 }
 
 impl Api {
-    /// Over objects and what runs them.
+    /// Creates the API over an object store and the backend that runs the pods.
     pub fn new(objects: Objects, backend: Arc<dyn Backend>, device: Device) -> Self {
         Self(Arc::new(Inner { objects, backend, device, ending: watch::Sender::new(false), checks: OnceLock::new() }))
     }
 
-    /// With what else is looked at when somebody asks how it is; once.
+    /// Adds checks to the health endpoints. Only the first call has an effect.
     #[must_use]
     pub fn checked(self, checks: Vec<Check>) -> Self {
-        // Who says it again is not heard.
+        // Later calls are ignored.
         let _ = self.0.checks.set(checks);
         self
     }
@@ -62,12 +62,12 @@ impl Api {
         self.0.checks.get().map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The objects.
+    /// Returns the object store.
     pub fn objects(&self) -> &Objects {
         &self.0.objects
     }
 
-    /// About the device.
+    /// Returns the properties of the node.
     pub fn device(&self) -> &Device {
         &self.0.device
     }
@@ -76,18 +76,18 @@ impl Api {
         &self.0.backend
     }
 
-    /// Ends what would go on for ever: watches and followed logs.
+    /// Ends all long-running requests: watches and followed logs.
     pub fn end(&self) {
         self.0.ending.send_replace(true);
     }
 
-    /// Resolves when the server ends.
+    /// Resolves when the server shuts down.
     pub(crate) async fn ended(&self) {
-        // The sender lives as long as this does.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.0.ending.subscribe().wait_for(|ending| *ending).await;
     }
 
-    /// Answers a request.
+    /// Handles a request.
     pub(crate) async fn handle(&self, request: &mut Request<Incoming>) -> Response {
         let answer = match route(request.uri().path()) {
             Some(Route::Objects(place)) => self.objects_request(place, request).await,
@@ -103,7 +103,7 @@ impl Api {
         answer.unwrap_or_else(|error| respond::error(&error))
     }
 
-    /// What doesn't depend on objects.
+    /// Serves the routes that do not depend on stored objects.
     fn fixed(&self, route: &Route, request: &Request<Incoming>) -> Response {
         let accept = header(request, &ACCEPT);
         match route {
@@ -141,7 +141,7 @@ impl Api {
         let verb = verb(request, &place)?;
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let door = place.subresource.map_or(Door::Main, |subresource| subresource.door);
-        // Streams have forms of their own.
+        // Streaming subresources do not use content negotiation.
         match door {
             Door::Timeline => return timeline::answer(self, &place, &query),
             Door::Log => return logs::answer(self, &place, &query).await,
@@ -168,7 +168,7 @@ impl Api {
     }
 }
 
-/// A request about objects.
+/// A parsed request for a resource.
 #[derive(Debug)]
 pub(crate) struct Ask {
     pub(crate) place: Place,
@@ -178,7 +178,7 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
-    /// The object that it is about; routes with these verbs have a name.
+    /// Returns the name of the target object, or `""` for a collection.
     pub(crate) fn name(&self) -> &str {
         self.place.name.as_deref().unwrap_or_default()
     }
@@ -188,7 +188,7 @@ impl Ask {
     }
 }
 
-/// What is to be done, if the resource has that.
+/// Returns the Kubernetes verb of a request, or 405 if the resource does not support it.
 fn verb(request: &Request<Incoming>, place: &Place) -> Result<&'static str, ApiError> {
     let watches = || Query::parse(request.uri().query().unwrap_or_default()).flag("watch");
     let verb = match (request.method().as_str(), &place.name) {
@@ -203,7 +203,7 @@ fn verb(request: &Request<Incoming>, place: &Place) -> Result<&'static str, ApiE
         _ => return Err(ApiError::method_not_allowed()),
     };
     let verbs = place.subresource.map_or(place.resource.verbs, |subresource| subresource.verbs);
-    // Objects are made in a collection, in the namespace that they are to be in.
+    // `create` must target a collection, and for a namespaced resource a specific namespace.
     let misplaced = verb == "create"
         && place.subresource.is_none()
         && (place.name.is_some() || place.resource.namespaced && place.namespace.is_none());

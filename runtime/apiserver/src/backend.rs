@@ -1,4 +1,4 @@
-//! What the server needs of the node: output of containers, and processes in them.
+//! The interface to the node: container logs, exec and attach.
 
 use std::pin::Pin;
 
@@ -10,19 +10,19 @@ use tokio::sync::mpsc;
 
 use crate::status::ApiError;
 
-/// A future that can be kept anywhere.
+/// A boxed, sendable future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Runs what the server's pods say.
+/// Access to the containers of the node that runs the pods.
 ///
-/// It takes pods from a watch of the storage, as a kubelet takes them from its API server, and writes their statuses through
-/// [`crate::Objects`]. What is here are the ways into running containers.
+/// Like a kubelet, the node receives pods by watching the storage, and it writes their statuses through
+/// [`crate::Objects`]. This trait covers only the operations that need direct access to the node.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// The output of a container: of its instance before the present one if `previous`.
+    /// Returns the logs of a container, or of its previous instance if `previous` is set.
     async fn logs(&self, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError>;
 
-    /// Starts a process in a container. It ends when the future is dropped.
+    /// Starts a process in a container. Dropping the returned future terminates the process.
     async fn exec(
         &self,
         target: Target<'_>,
@@ -31,36 +31,37 @@ pub trait Backend: Send + Sync + 'static {
         streams: Streams,
     ) -> Result<BoxFuture<Exit>, ApiError>;
 
-    /// Figures about the node, if it has any.
+    /// Returns the node's metrics, if it provides any.
     fn metrics(&self) -> Option<Metrics> {
         None
     }
 
-    /// What happened to the pod of that name, or to the one that had it before, if that is known. The pod may be gone.
+    /// Returns the timeline of the named pod or, if `previous` is set, of the earlier pod with that name. The pod may
+    /// already be deleted.
     fn timeline(&self, namespace: &str, name: &str, previous: bool) -> Option<Value> {
         let _ = (namespace, name, previous);
         None
     }
 
-    /// Connects to a container's own process. When the future is dropped, the process goes on.
+    /// Attaches to a container's main process. Dropping the returned future does not terminate the process.
     async fn attach(&self, target: Target<'_>, tty: bool, streams: Streams) -> Result<Attached, ApiError>;
 }
 
-/// Figures for Prometheus.
+/// Metrics in a Prometheus exposition format.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     /// `Content-Type` of the text.
     pub content_type: &'static str,
-    /// The text.
+    /// The response body.
     pub text: String,
 }
 
-/// Which container.
+/// The container that a request targets.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
-    /// The pod as it is stored.
+    /// The stored pod.
     pub pod: &'a Value,
-    /// Name of the container; the pod has it.
+    /// Name of a container that exists in the pod.
     pub container: &'a str,
 }
 
@@ -74,33 +75,33 @@ impl<'a> Target<'a> {
 /// A container's output.
 #[derive(Debug, Default)]
 pub struct LogSource {
-    /// What there is.
+    /// Lines written so far.
     pub lines: Vec<LogLine>,
-    /// What follows; none if that wasn't asked for. It is closed when nothing can follow any more.
+    /// Subsequent lines, if the request follows the log. The channel closes when no more can be written.
     pub more: Option<mpsc::Receiver<LogLine>>,
 }
 
 /// A line of output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
-    /// When it was written.
+    /// Time at which the line was written.
     pub time: Timestamp,
-    /// What was written, without the end of the line.
+    /// Content of the line, without the line terminator.
     pub text: Bytes,
-    /// The line has no end here: it goes on in the next one, or its writer ended in the middle of it.
+    /// Whether the line is unterminated: it continues in the next entry, or the writer exited mid-line.
     pub partial: bool,
 }
 
-/// The streams of a process, those that were asked for.
+/// The streams of a process that the client requested.
 #[derive(Debug, Default)]
 pub struct Streams {
     /// Closed at the end of input.
     pub stdin: Option<mpsc::Receiver<Bytes>>,
-    /// Fails when the client is gone.
+    /// Standard output. Sending fails after the client disconnects.
     pub stdout: Option<mpsc::Sender<Bytes>>,
-    /// The same.
+    /// Standard error. Sending fails after the client disconnects.
     pub stderr: Option<mpsc::Sender<Bytes>>,
-    /// Sizes of the terminal, if there is one.
+    /// Terminal size changes, if the process has a terminal.
     pub resize: Option<mpsc::Receiver<TerminalSize>>,
 }
 
@@ -114,20 +115,20 @@ pub struct TerminalSize {
     pub height: u16,
 }
 
-/// A connection to a container's own process.
+/// A connection to a container's main process.
 pub struct Attached {
-    /// `containerID` of the instance: there may have been a restart since whoever asked looked at the pod.
+    /// `containerID` of the attached instance. The container may have restarted since the caller read the pod.
     pub container_id: String,
-    /// Its end.
+    /// Resolves when the process exits.
     pub exit: BoxFuture<Exit>,
 }
 
 /// How a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// With a code.
+    /// The process exited with this code.
     Code(i32),
-    /// It could not be started or was lost; the text says why.
+    /// The process could not be started or was lost. The text gives the reason.
     Failed(String),
 }
 

@@ -1,4 +1,4 @@
-//! Bodies of requests: bounded, in the forms that clients send.
+//! Size-limited reading and decoding of request bodies.
 
 use std::time::Duration;
 
@@ -10,52 +10,52 @@ use crate::protobuf;
 use crate::status::ApiError;
 use husk_api::RawObject;
 
-/// As upstream: objects are small.
+/// Maximum size of a request body, as upstream.
 pub(crate) const MAX_BODY: usize = 3 << 20;
 
-/// A client that sends more slowly is given up.
+/// Timeout for reading a request body.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The rest of a body that nobody wanted has less time.
+/// Timeout for draining an unused body.
 const FINISH: Duration = Duration::from_secs(5);
-/// And is read so far: what is larger by mistake is told so.
+/// Maximum number of bytes to drain, so that a client with an oversized body still receives the error.
 const FINISH_SIZE: usize = 64 << 20;
 
-/// A body with the type its sender gave it.
+/// A request body and its media type.
 #[derive(Debug)]
 pub(crate) struct Body {
-    /// Without parameters; JSON if none was given, as one client does.
+    /// Media type without parameters. Defaults to JSON, because one client omits the header.
     pub(crate) media_type: String,
-    /// The bytes.
+    /// Content of the body.
     pub(crate) bytes: Bytes,
 }
 
 impl Body {
-    /// Reads a body to its end, or to the limit.
+    /// Reads the whole body, subject to the size limit and the timeout.
     pub(crate) async fn read(content_type: Option<&str>, body: &mut Incoming) -> Result<Self, ApiError> {
         let media_type = content_type.and_then(|text| text.split(';').next()).unwrap_or_default().trim();
         let media_type = if media_type.is_empty() { "application/json" } else { media_type };
         let collected = tokio::time::timeout(TIMEOUT, Limited::new(body, MAX_BODY).collect());
-        match collected.await.map_err(|_| ApiError::new(408, "Timeout", "the body didn't come in time"))? {
+        match collected.await.map_err(|_| ApiError::new(408, "Timeout", "timed out reading the request body"))? {
             Ok(collected) => Ok(Self { media_type: media_type.to_ascii_lowercase(), bytes: collected.to_bytes() }),
             Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(ApiError::too_large(MAX_BODY)),
             Err(error) => Err(ApiError::bad_request(format!("the body could not be read: {error}"))),
         }
     }
 
-    /// Reads what is left of a body that nobody wanted: who still sends when the connection closes hears that it broke, and not
-    /// why the request was refused.
+    /// Drains the rest of an unused body. If the connection closed while the client was still sending, the client would
+    /// see a connection error instead of the response.
     pub(crate) async fn finish(body: &mut Incoming) {
         let mut rest = Limited::new(body, FINISH_SIZE);
         let reading = async { while let Some(Ok(_)) = rest.frame().await {} };
         let _ = tokio::time::timeout(FINISH, reading).await;
     }
 
-    /// Was anything sent?
+    /// Returns whether the body is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// As an object.
+    /// Decodes the body according to its media type.
     pub(crate) fn object(&self) -> Result<RawObject, ApiError> {
         match self.media_type.as_str() {
             "application/json" => self.json(),
@@ -65,7 +65,9 @@ impl Body {
                     protobuf::Error::UnknownKind(kind) => {
                         ApiError::unsupported_media_type(&format!("application/json, application/yaml for {kind}"))
                     }
-                    protobuf::Error::Malformed => ApiError::bad_request("the body is no Kubernetes protobuf object"),
+                    protobuf::Error::Malformed => {
+                        ApiError::bad_request("the body is not a valid Kubernetes protobuf object")
+                    }
                 })?;
                 Ok(RawObject { value, repeated: Vec::new() })
             }
@@ -75,13 +77,13 @@ impl Body {
         }
     }
 
-    /// As JSON, whatever its type.
+    /// Decodes the body as JSON, regardless of its media type.
     pub(crate) fn json(&self) -> Result<RawObject, ApiError> {
         husk_api::json_of_json(&self.bytes)
             .map_err(|error| ApiError::bad_request(format!("the body is not JSON: {error}")))
     }
 
-    /// As YAML, which JSON may stand for.
+    /// Decodes the body as YAML, which includes JSON.
     pub(crate) fn yaml(&self) -> Result<RawObject, ApiError> {
         if let Ok(read) = husk_api::json_of_json(&self.bytes) {
             return Ok(read);

@@ -1,4 +1,4 @@
-//! Looks after disruption budgets: their statuses say how many pods may be evicted now (DISR-02).
+//! The disruption budget controller, which computes how many pods may be evicted (DISR-02).
 
 use husk_api::label_selector;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
@@ -13,10 +13,10 @@ use crate::resources::{BUDGETS, PODS};
 use crate::selection::labels;
 use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
 
-/// So often a status is computed if others change the budget in between.
+/// Maximum number of attempts to write a status when the budget is modified concurrently.
 const ATTEMPTS: usize = 16;
 
-/// Keeps the statuses of all budgets up to date, until it is dropped.
+/// Keeps the statuses of all budgets up to date until the future is dropped.
 pub(crate) async fn look_after(objects: &Objects) -> Result<(), StorageError> {
     let (pods, budgets) = (PODS.scope(None), BUDGETS.scope(None));
     let mut pods = objects.watch(pods.clone(), objects.storage(&pods.resource).revision())?;
@@ -53,7 +53,7 @@ pub(crate) async fn look_after(objects: &Objects) -> Result<(), StorageError> {
     }
 }
 
-/// What of a pod a budget looks at.
+/// Returns the properties of a pod that affect a budget.
 fn counts(pod: &Value) -> (bool, bool, bool, &Value) {
     (has_ended(pod), is_ready(pod), pod["metadata"]["deletionTimestamp"].is_null(), &pod["metadata"]["labels"])
 }
@@ -62,24 +62,25 @@ fn has_ended(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
-/// For which pods of its namespace a budget speaks. An empty selector is for all, one that can't be read for none.
+/// Returns a budget's pod selector. An empty selector matches all pods of the namespace, and an invalid one matches
+/// none.
 pub(crate) fn selector(budget: &Value) -> Selector {
     let written = husk_api::from_json::<Option<LabelSelector>>(&budget["spec"]["selector"]).ok();
     written.and_then(|written| label_selector(written.as_ref()).ok()).unwrap_or_else(Selector::nothing)
 }
 
-/// Is the pod's condition Ready true?
+/// Returns whether the pod's `Ready` condition is true.
 pub(crate) fn is_ready(pod: &Value) -> bool {
     let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// Computes a budget's status anew.
+/// Recomputes and stores a budget's status.
 pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageError> {
     let storage = objects.storage(&key.resource);
     for _ in 0..ATTEMPTS {
         let Some(current) = storage.get(key).await? else { return Ok(()) };
-        // Pods after the budget: what an eviction takes from it while they are looked at is not given back.
+        // Read the pods after the budget, so that a concurrent eviction causes a conflict instead of being overwritten.
         let pods = objects.list(&PODS.scope(Some(&key.namespace))).await?.items;
         let mut budget = (*current).clone();
         budget["status"] = computed(&current, &pods);
@@ -91,7 +92,7 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageE
             other => return other.map(drop),
         }
     }
-    Err(StorageError::Failed(format!("{} is changed all the time", key.name)))
+    Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
 }
 
 fn computed(budget: &Value, pods: &[Shared]) -> Value {
@@ -177,7 +178,7 @@ mod tests {
     use crate::memory::Memory;
     use crate::storage::{Page, Scope, Storage};
 
-    /// While somebody looks at the pods for the first time, one of them is evicted: it goes, and the budget says so.
+    /// Storage that evicts a pod and decrements the budget during the first listing of pods.
     struct Evicting(Memory, AtomicBool);
 
     #[async_trait]
@@ -197,7 +198,7 @@ mod tests {
                     (PODS.key("default", "a"), "/metadata/deletionTimestamp", json!("2030-01-01T00:00:00Z")),
                     (BUDGETS.key("default", "b"), "/status/disruptionsAllowed", json!(0)),
                 ] {
-                    let current = self.0.get(&key).await?.expect("it is there");
+                    let current = self.0.get(&key).await?.expect("the object exists");
                     let mut object = (*current).clone();
                     *object.pointer_mut(field).expect("a field") = value;
                     self.0.put(&key, Expected::Revision(revision_of(&current)), object).await?;
@@ -220,14 +221,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_an_eviction_takes_meanwhile_is_not_given_back() {
+    async fn refresh_does_not_undo_concurrent_eviction() {
         let objects = Objects::new(Arc::new(Evicting(Memory::default(), AtomicBool::new(false))));
         for name in ["a", "c"] {
             let pod = json!({
                 "metadata": {"name": name, "namespace": "default", "deletionTimestamp": null},
                 "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
             });
-            objects.create(&PODS.key("default", name), pod).await.expect("memory takes it");
+            objects.create(&PODS.key("default", name), pod).await.expect("the write succeeds");
         }
         let key = BUDGETS.key("default", "b");
         let budget = json!({
@@ -235,8 +236,8 @@ mod tests {
             "spec": {"minAvailable": 1, "selector": {}},
             "status": {"disruptionsAllowed": 1},
         });
-        objects.create(&key, budget).await.expect("memory takes it");
-        refresh(&objects, &key).await.expect("memory takes it");
+        objects.create(&key, budget).await.expect("the write succeeds");
+        refresh(&objects, &key).await.expect("the write succeeds");
         let status = objects.get(&key).await.expect("memory").expect("a budget")["status"].clone();
         assert_eq!((&status["currentHealthy"], &status["disruptionsAllowed"]), (&json!(1), &json!(0)));
     }

@@ -1,4 +1,4 @@
-//! What has changed: how it is read, and a bounded ring of it that any number of watchers read at their own pace.
+//! Change notifications, and a bounded ring buffer that any number of watchers read at their own pace.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,32 +11,32 @@ use crate::storage::{Key, Scope, Shared, StorageError};
 /// One write.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// Its number.
+    /// Revision of the write.
     pub revision: u64,
     /// The object's key.
     pub key: Key,
-    /// The object before; none if it is new.
+    /// The object before the write, or `None` if it was created.
     pub before: Option<Shared>,
-    /// The object after; none if it is gone.
+    /// The object after the write, or `None` if it was deleted.
     pub after: Option<Shared>,
-    /// For a removal: the object as it was, with the revision of the removal.
+    /// For a deletion, the last state of the object with the revision of the deletion.
     pub removed: Option<Shared>,
 }
 
-/// Reads changes of a scope one after the other.
+/// An ordered stream of the changes in a scope.
 #[async_trait]
 pub trait Feed: Send {
-    /// The next change; waits for it. Who is too slow is told that it missed some. Can be given up and called again.
+    /// Waits for the next change. Fails if the reader is too slow and has missed changes. This method is cancel-safe.
     async fn next(&mut self) -> Result<Arc<Change>, StorageError>;
 
-    /// Everything up to here has been given out.
+    /// Returns the revision up to which all changes have been delivered.
     fn revision(&self) -> u64;
 }
 
-/// What a storage gives to those who watch it.
+/// A watch on a storage.
 pub type Watch = Box<dyn Feed>;
 
-/// The last changes of a storage. Clones share them.
+/// The most recent changes of a storage. Clones share the same buffer.
 #[derive(Clone, Debug)]
 pub struct Changes(Arc<Inner>);
 
@@ -50,18 +50,18 @@ struct Inner {
 #[derive(Debug)]
 struct Ring {
     changes: VecDeque<Arc<Change>>,
-    /// The revision before the oldest change that is remembered: watches can go on from here.
+    /// The revision just before the oldest retained change. It is the earliest at which a watch can start.
     floor: u64,
 }
 
 impl Changes {
-    /// Remembers nothing before `revision`, and `capacity` changes from there on.
+    /// Creates a buffer that starts after `revision` and retains up to `capacity` changes.
     pub fn new(capacity: usize, revision: u64) -> Self {
         let ring = Mutex::new(Ring { changes: VecDeque::new(), floor: revision });
         Self(Arc::new(Inner { capacity: capacity.max(1), ring, newest: watch::Sender::new(revision) }))
     }
 
-    /// Takes the next change. Revisions only grow.
+    /// Appends a change. Revisions must be increasing.
     pub fn push(&self, change: Change) {
         let revision = change.revision;
         let mut ring = self.ring();
@@ -73,12 +73,12 @@ impl Changes {
         self.0.newest.send_replace(revision);
     }
 
-    /// The revision of the newest change.
+    /// Returns the revision of the newest change.
     pub fn revision(&self) -> u64 {
         *self.0.newest.borrow()
     }
 
-    /// What changes in a scope after a revision.
+    /// Watches a scope for changes after the revision `since`.
     pub fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
         let current = self.revision();
         if since > current {
@@ -100,7 +100,7 @@ impl Changes {
 struct Reader {
     changes: Changes,
     scope: Scope,
-    /// All changes up to here were looked at.
+    /// Revision of the last change examined.
     seen: u64,
     newest: watch::Receiver<u64>,
 }
@@ -113,7 +113,7 @@ impl Feed for Reader {
             if let Some(change) = self.try_next()? {
                 return Ok(change);
             }
-            // The sender lives in the changes that this holds.
+            // This cannot fail, because `self.changes` owns the sender.
             let _ = self.newest.changed().await;
         }
     }

@@ -1,4 +1,4 @@
-//! Which container a request is about, and whether that can be asked of it.
+//! Selection of the container that a request targets, and checks of its state.
 
 use serde_json::Value;
 
@@ -8,16 +8,16 @@ use crate::route::Place;
 use crate::status::ApiError;
 use crate::storage::Shared;
 
-/// Lists of containers with the lists of their statuses.
+/// The container lists of a spec, each paired with the corresponding status list.
 const LISTS: [(&str, &str); 3] = [
     ("containers", "containerStatuses"),
     ("initContainers", "initContainerStatuses"),
     ("ephemeralContainers", "ephemeralContainerStatuses"),
 ];
-/// Says which container is meant if none is named.
+/// Annotation that names the container to use if the request names none.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// The pod that a request is about.
+/// Returns the pod that a request targets.
 pub(crate) async fn pod(api: &Api, place: &Place) -> Result<Shared, ApiError> {
     let name = place.name.as_deref().unwrap_or_default();
     let found = api.objects().get(&place.resource.key(place.namespace(), name)).await;
@@ -26,7 +26,7 @@ pub(crate) async fn pod(api: &Api, place: &Place) -> Result<Shared, ApiError> {
         .ok_or_else(|| ApiError::not_found(place.resource, name))
 }
 
-/// The container of that name, or the only one.
+/// Resolves the container name. Without a name, uses the annotated default or the only container.
 pub(crate) fn named(pod: &Value, name: Option<&str>) -> Result<String, ApiError> {
     let names = |list: &str| {
         let containers = pod["spec"][list].as_array().into_iter().flatten();
@@ -61,7 +61,7 @@ pub(crate) fn named(pod: &Value, name: Option<&str>) -> Result<String, ApiError>
     }
 }
 
-/// Has the container written anything that can be shown?
+/// Checks that the container has logs to return.
 pub(crate) fn has_log(pod: &Value, name: &str, previous: bool) -> Result<(), ApiError> {
     let pod_name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let status = status(pod, name);
@@ -72,7 +72,7 @@ pub(crate) fn has_log(pod: &Value, name: &str, previous: bool) -> Result<(), Api
     }
     let waiting = status.map(|status| &status["state"]["waiting"]).filter(|waiting| !waiting.is_null());
     let reason = match (status, waiting) {
-        // Between two instances there is the output of the last one.
+        // While the container waits to restart, the logs of its last instance are available.
         (Some(_), Some(_)) if last_ended => return Ok(()),
         (Some(_), Some(waiting)) => waiting["reason"].as_str().unwrap_or("ContainerCreating"),
         (Some(_), None) => return Ok(()),
@@ -86,7 +86,7 @@ pub(crate) fn has_log(pod: &Value, name: &str, previous: bool) -> Result<(), Api
     Err(ApiError::bad_request(format!("container \"{name}\" in pod \"{pod_name}\" is waiting to start: {message}")))
 }
 
-/// Can a process be started in it, or connected to?
+/// Checks that the container is running, as exec and attach require.
 pub(crate) fn is_running(pod: &Value, name: &str) -> Result<(), ApiError> {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     if matches!(phase, "Succeeded" | "Failed") {

@@ -15,11 +15,11 @@ use crate::respond::{self, Response};
 use crate::status::{ApiError, Cause};
 use crate::storage::{Shared, StorageError};
 
-/// Without letters that make words.
+/// Alphabet of generated name suffixes. It has no vowels, so that suffixes cannot form words.
 const SUFFIX_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX_LENGTH: usize = 5;
 const LONGEST_NAME: usize = 63;
-/// So often a name is made up if it is taken.
+/// Maximum number of attempts to generate an unused name.
 const NAME_ATTEMPTS: usize = 8;
 
 /// Creates an object.
@@ -28,7 +28,7 @@ pub(crate) async fn create(api: &Api, ask: &Ask, body: Body) -> Result<Response,
     Ok(respond::with_warnings(read::one(ask, 201, &object)?, &warnings))
 }
 
-/// Makes an object, by an apply or not. Gives what there is to warn about too.
+/// Creates an object, for a `create` request or a server-side apply. Also returns warnings for the client.
 pub(crate) async fn made(
     api: &Api,
     ask: &Ask,
@@ -44,7 +44,7 @@ pub(crate) async fn made(
     if object["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty()) {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
-    // Typed objects have metadata.
+    // `metadata` is always present after typed decoding.
     remove_metadata(
         &mut object,
         &[
@@ -101,7 +101,7 @@ pub(crate) async fn made(
     Err(ApiError::already_exists(resource, &prefix))
 }
 
-/// The namespace must be there, and stay.
+/// Checks that the namespace exists and is not terminating.
 async fn namespace_takes(api: &Api, ask: &Ask, name: &str) -> Result<(), ApiError> {
     let resource = ask.place.resource;
     if !resource.namespaced {
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_names_are_no_longer_than_names_may_be() {
+    fn generated_names_respect_length_limit() {
         let name = generated("web-");
         assert!(name.starts_with("web-") && name.len() == 9, "{name}");
         assert_eq!(generated(&"x".repeat(200)).len(), 63);

@@ -1,6 +1,7 @@
-//! Who a device is to the network, and whom it lets in: a certificate, and bearer tokens.
+//! Credentials for network access: the node's TLS certificate and the bearer tokens that it accepts.
 //!
-//! Tokens and not certificates of clients, because those have dates, and a board that has lost its clock would let nobody in.
+//! Clients use tokens because client certificates have validity periods, and a node that has lost its clock would
+//! reject them all.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,24 +16,25 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// What a folder of credentials has.
+/// The contents of a credentials directory.
 pub struct Credentials {
     pub(crate) tls: TlsAcceptor,
     digests: Vec<String>,
 }
 
 impl Credentials {
-    /// The file with the device's certificate and those above it, in PEM.
+    /// Name of the PEM file with the node's certificate chain.
     pub const CERTIFICATE: &str = "tls.crt";
-    /// The file with its key, in PEM.
+    /// Name of the PEM file with the private key.
     pub const KEY: &str = "tls.key";
-    /// The file with a line for each token: its [digest](Self::digest), and whose it is. Who steals a device learns no token from it.
+    /// Name of the file with one line per token: its [digest](Self::digest) and its owner. The tokens cannot be
+    /// recovered from a stolen node.
     pub const TOKENS: &str = "tokens";
 
-    /// Reads a folder.
+    /// Loads the credentials from a directory.
     ///
     /// # Errors
-    /// A file is missing or isn't what it should be; the message names it.
+    /// Returns an error that names the file if one is missing or malformed.
     pub fn read(folder: &Path) -> io::Result<Self> {
         let wrong = |file: &str, error: &dyn fmt::Display| {
             io::Error::other(format!("{}: {error}", folder.join(file).display()))
@@ -52,12 +54,13 @@ impl Credentials {
         Ok(Self { tls: Arc::new(config).into(), digests })
     }
 
-    /// What a device keeps of a token: its SHA-256 in hexadecimal digits.
+    /// Returns the stored form of a token: its SHA-256 digest in hexadecimal.
     pub fn digest(token: &str) -> String {
         format!("{:x}", Sha256::digest(token))
     }
 
-    /// Whether a request has a token. How long digests take to compare says nothing of the tokens.
+    /// Returns whether a request has a valid bearer token. Only digests are compared, so timing reveals nothing about
+    /// the tokens.
     pub(crate) fn admit(&self, headers: &HeaderMap) -> bool {
         let token = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         token.is_some_and(|token| self.digests.contains(&Self::digest(token)))

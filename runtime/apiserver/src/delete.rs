@@ -1,4 +1,4 @@
-//! Deleting objects: at once, within a grace, or when what is in them is gone.
+//! Deletion of objects: immediately, after a grace period, or after their contents are deleted.
 
 use husk_core::deletion::{self, Deletion, Target, Verdict};
 use husk_core::status::Phase;
@@ -21,7 +21,7 @@ use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
 
 const ATTEMPTS: usize = 8;
 
-/// How something is to be deleted.
+/// Options of a delete request.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct DeleteOptions {
@@ -31,7 +31,7 @@ pub(crate) struct DeleteOptions {
     propagation_policy: Option<String>,
 }
 
-/// What must hold of an object for its deletion.
+/// Conditions that an object must meet to be deleted.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Preconditions {
@@ -40,7 +40,7 @@ pub(crate) struct Preconditions {
 }
 
 impl DeleteOptions {
-    /// Of the body if there is one, else of the query.
+    /// Reads the options from the body or, if it is empty, from the query.
     fn of(ask: &Ask, body: &Body) -> Result<Self, ApiError> {
         let mut options = if body.is_empty() {
             Self {
@@ -77,7 +77,7 @@ impl DeleteOptions {
     }
 }
 
-/// What became of an object.
+/// Result of a deletion.
 pub(crate) struct Outcome {
     pub(crate) object: Shared,
     pub(crate) is_gone: bool,
@@ -102,7 +102,7 @@ pub(crate) async fn delete(api: &Api, ask: &Ask, body: Body) -> Result<Response,
     one(ask, 200, &outcome.object)
 }
 
-/// Deletes every object that was selected.
+/// Deletes all objects that match the selectors.
 pub(crate) async fn collection(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
     let options = DeleteOptions::of(ask, &body)?;
     let resource = ask.place.resource;
@@ -115,7 +115,7 @@ pub(crate) async fn collection(api: &Api, ask: &Ask, body: Body) -> Result<Respo
         let key = resource.key(text("namespace"), text("name"));
         match remove(api, resource, &key, &options).await {
             Ok(outcome) => deleted.push(outcome.object),
-            // Somebody was faster.
+            // The object was deleted concurrently.
             Err(error) if error.code == 404 => {}
             Err(error) => return Err(error),
         }
@@ -123,7 +123,7 @@ pub(crate) async fn collection(api: &Api, ask: &Ask, body: Body) -> Result<Respo
     Ok(whole_list(&list_head(ask, &json!({"resourceVersion": page.revision.to_string()})), &deleted))
 }
 
-/// Deletes an object, or begins to.
+/// Deletes an object or marks it for deletion.
 pub(crate) async fn remove(
     api: &Api,
     resource: &Resource,
@@ -163,7 +163,8 @@ pub(crate) async fn remove(
     Err(ApiError::outdated(resource, &key.name))
 }
 
-/// Nothing keeps it any more: its grace is over, nobody has to finish anything.
+/// Returns whether an object can be removed from storage: it is marked for deletion, with a zero grace period and no
+/// finalizers.
 pub(crate) fn is_over(object: &Value) -> bool {
     let metadata = &object["metadata"];
     let is_kept = metadata["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty())
@@ -174,7 +175,7 @@ pub(crate) fn is_over(object: &Value) -> bool {
         && !is_kept
 }
 
-/// The object as one that is being deleted; none if there is nothing to change about that.
+/// Returns the object marked for deletion, or `None` if the request changes nothing.
 fn marked(resource: &Resource, current: &Value, grace: Option<i64>) -> Option<Value> {
     let mut object = current.clone();
     let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
@@ -193,7 +194,7 @@ fn marked(resource: &Resource, current: &Value, grace: Option<i64>) -> Option<Va
     Some(object)
 }
 
-/// Pods: as the core decides.
+/// Applies the core's graceful deletion rules to a pod.
 fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
     let metadata = &pod["metadata"];
     let deletion = metadata["deletionTimestamp"].as_str().map(|timestamp| Deletion {
@@ -229,18 +230,18 @@ fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
     Some(pod)
 }
 
-/// The core's time counts from an epoch that the shell chooses: here that of Unix.
+/// Converts a timestamp to the core's time. The driver chooses the epoch, and here it is the Unix epoch.
 pub(crate) fn instant(time: Timestamp) -> Instant {
     Instant::from_secs(u64::try_from(time.as_second()).unwrap_or(0))
 }
 
-/// The same backwards.
+/// Converts the core's time to a timestamp, using the Unix epoch.
 pub(crate) fn timestamp(instant: Instant) -> Timestamp {
     let seconds = i64::try_from(instant.since_epoch().as_secs()).unwrap_or(i64::MAX);
     Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX)
 }
 
-/// Is an object the one that is to be deleted?
+/// Checks the UID and resource version preconditions.
 pub(crate) fn preconditions(
     resource: &Resource,
     name: &str,

@@ -1,4 +1,4 @@
-//! What there is: groups, versions and resources, in the new form and the old.
+//! API discovery: groups, versions and resources, in the aggregated and the legacy format.
 
 use serde_json::{Value, json};
 
@@ -8,10 +8,10 @@ use crate::resources::RESOURCES;
 use crate::respond::{self, Response};
 use crate::status::ApiError;
 
-/// The type has to be told, or `kubectl` takes it for the old form and finds nothing.
+/// Content type of aggregated discovery. Without it, `kubectl` assumes the legacy format and finds no resources.
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// `/api`
+/// Serves `/api`.
 pub(crate) fn core(accept: Option<&str>) -> Response {
     if takes_aggregated_discovery(accept) {
         return aggregated(&[""]);
@@ -24,7 +24,7 @@ pub(crate) fn core(accept: Option<&str>) -> Response {
     respond::json(200, &versions)
 }
 
-/// `/apis`
+/// Serves `/apis`.
 pub(crate) fn groups(accept: Option<&str>) -> Response {
     if takes_aggregated_discovery(accept) {
         return aggregated(&group_names());
@@ -33,7 +33,7 @@ pub(crate) fn groups(accept: Option<&str>) -> Response {
     respond::json(200, &json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}))
 }
 
-/// `/apis/GROUP`
+/// Serves `/apis/GROUP`.
 pub(crate) fn group(name: &str) -> Response {
     if !group_names().contains(&name) {
         return respond::error(&ApiError::no_such_path());
@@ -44,7 +44,7 @@ pub(crate) fn group(name: &str) -> Response {
     respond::json(200, &group)
 }
 
-/// `/api/VERSION` and `/apis/GROUP/VERSION`
+/// Serves `/api/VERSION` and `/apis/GROUP/VERSION`.
 pub(crate) fn resources(group: &str, version: &str) -> Response {
     let served: Vec<&Resource> =
         RESOURCES.iter().copied().filter(|resource| resource.group == group && resource.version == version).collect();
@@ -58,7 +58,7 @@ pub(crate) fn resources(group: &str, version: &str) -> Response {
     respond::json(200, &list)
 }
 
-/// Named groups, without the core one.
+/// Returns the named groups, excluding the core group.
 fn group_names() -> Vec<&'static str> {
     let mut names: Vec<&str> =
         RESOURCES.iter().map(|resource| resource.group).filter(|name| !name.is_empty()).collect();
@@ -66,7 +66,7 @@ fn group_names() -> Vec<&'static str> {
     names
 }
 
-/// Versions of a group.
+/// Returns the versions of a group.
 fn versions(group: &str) -> Vec<&'static str> {
     let mut versions: Vec<&str> =
         RESOURCES.iter().filter(|resource| resource.group == group).map(|resource| resource.version).collect();

@@ -1,4 +1,4 @@
-//! `os`: what can't be asked of Linux and of Windows.
+//! Validation of `spec.os` and of the fields that are forbidden on Linux or on Windows.
 
 use k8s_openapi::api::core::v1 as k8s;
 
@@ -7,7 +7,7 @@ use super::names;
 
 const NOT_ON_WINDOWS: &str = "cannot be set for a windows pod";
 const NOT_ON_LINUX: &str = "windows options cannot be set for a linux pod";
-/// The largest credential spec of a group managed service account.
+/// Maximum size of the credential spec of a group managed service account (gMSA).
 const MAX_CREDENTIAL_BYTES: usize = 64 << 10;
 
 pub(super) fn validate(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
@@ -76,7 +76,7 @@ fn windows(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// The security contexts of all containers.
+/// Returns the security contexts of all containers with their paths.
 fn contexts<'a>(spec: &'a k8s::PodSpec, path: &Path) -> Vec<(Path, &'a k8s::SecurityContext)> {
     let init = spec.init_containers.iter().flatten().map(|container| &container.security_context);
     let apps = spec.containers.iter().map(|container| &container.security_context);
@@ -96,7 +96,7 @@ fn contexts<'a>(spec: &'a k8s::PodSpec, path: &Path) -> Vec<(Path, &'a k8s::Secu
     all
 }
 
-/// Containers that are processes of a Windows host: all of a pod or none.
+/// Validates Windows HostProcess containers: either all containers of a pod use `hostProcess` or none does.
 pub(super) fn host_processes(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let of_pod = spec.security_context.as_ref().and_then(|context| context.windows_options.as_ref());
     let of_pod = of_pod.and_then(|options| options.host_process);
@@ -126,7 +126,7 @@ pub(super) fn host_processes(spec: &k8s::PodSpec, path: &Path, errors: &mut Erro
     errors.forbidden(path, "hostProcess containers are disallowed by cluster policy");
 }
 
-/// `windowsOptions`, of a pod or a container.
+/// Validates the `windowsOptions` of a pod or a container.
 pub(super) fn windows_options(options: Option<&k8s::WindowsSecurityContextOptions>, path: &Path, errors: &mut Errors) {
     let Some(options) = options else { return };
     if let Some(name) = &options.gmsa_credential_spec_name {
@@ -142,7 +142,7 @@ pub(super) fn windows_options(options: Option<&k8s::WindowsSecurityContextOption
     }
 }
 
-/// `DOMAIN\USER` or `USER`.
+/// Validates a Windows user name: `DOMAIN\USER` or `USER`.
 fn user_name(name: &str, path: &Path, errors: &mut Errors) {
     if name.is_empty() {
         return errors.invalid(path, "runAsUserName cannot be an empty string");

@@ -1,4 +1,4 @@
-//! Where and when a pod may run: gates, tolerations, spread.
+//! Validation of readiness gates, scheduling gates, tolerations and topology spread constraints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub(super) fn scheduling_group(spec: &k8s::PodSpec, path: &Path, errors: &mut Er
     }
 }
 
-/// Also on their own, when a pod gets more of them.
+/// Validates tolerations. Also called when an update adds tolerations.
 pub(super) fn tolerations(tolerations: &[k8s::Toleration], gates: &Gates, path: &Path, errors: &mut Errors) {
     for (index, toleration) in tolerations.iter().enumerate() {
         let path = path.index(index);
@@ -70,7 +70,7 @@ pub(super) fn tolerations(tolerations: &[k8s::Toleration], gates: &Gates, path: 
     }
 }
 
-/// A number that fits 64 bits, written in the only way there is.
+/// Checks that `text` is a 64-bit integer in canonical form.
 fn whole_number(text: &str, path: &Path, errors: &mut Errors) {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_canonical = text == "0" || !digits.starts_with('0') && is_digits(digits);
@@ -91,7 +91,7 @@ pub(super) fn topology_spread(spec: &k8s::PodSpec, path: &Path, errors: &mut Err
     let what = |constraint: &k8s::TopologySpreadConstraint| {
         (constraint.topology_key.clone(), constraint.when_unsatisfiable.clone())
     };
-    // A later one of the same is an error of those before it.
+    // Of duplicate constraints, all but the last are reported.
     let last: BTreeMap<_, usize> = constraints.iter().enumerate().map(|(index, one)| (what(one), index)).collect();
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);

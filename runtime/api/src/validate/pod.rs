@@ -1,4 +1,4 @@
-//! A pod as it is created.
+//! Validation of a pod on creation.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,12 @@ use super::{
 };
 use crate::gates::Gates;
 
-/// Everything that keeps a pod from being created, by the rules that Husk runs with.
+/// Validates a pod for creation with Husk's default feature gates.
 pub fn validate_pod(pod: &k8s::Pod) -> Vec<FieldError> {
     validate_pod_with(pod, &Gates::default())
 }
 
-/// The same with other feature gates.
+/// Validates a pod for creation with the given feature gates.
 pub fn validate_pod_with(pod: &k8s::Pod, gates: &Gates) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let spec_path = Path::new("spec");
@@ -36,7 +36,7 @@ pub fn validate_pod_with(pod: &k8s::Pod, gates: &Gates) -> Vec<FieldError> {
     errors.into_sorted()
 }
 
-/// What holds for a pod at all times.
+/// Checks the rules that apply both on creation and on update.
 pub(super) fn metadata_and_spec(pod: &k8s::Pod, gates: &Gates, errors: &mut Errors) {
     let empty = k8s::PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&empty);
@@ -47,7 +47,7 @@ pub(super) fn metadata_and_spec(pod: &k8s::Pod, gates: &Gates, errors: &mut Erro
     }
     let path = Path::new("spec");
     validate_spec(spec, &pod.metadata, gates, &path, errors);
-    // A template may lack these two, a pod may not.
+    // The following two rules apply to pods but not to templates.
     service_account_tokens(spec, &path, errors);
     trimmed_images(&spec.containers, &path.child("containers"), errors);
     trimmed_images(spec.init_containers.as_deref().unwrap_or_default(), &path.child("initContainers"), errors);
@@ -106,7 +106,7 @@ fn validate_spec(
     placement::scheduling_group(spec, &path.child("schedulingGroup"), errors);
 }
 
-/// Names of objects that the pod refers to.
+/// Validates the names of the objects that the pod references.
 fn names_of_others(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let table = [
         (&spec.service_account_name, "serviceAccountName"),
@@ -148,12 +148,12 @@ pub(super) fn trimmed_image(image: &str, path: &Path, errors: &mut Errors) {
     errors.invalid_if(image.trim() != image, &path.child("image"), "must not have leading or trailing whitespace");
 }
 
-/// A text that is not there is empty.
+/// Returns the string, or `""` if it is absent.
 pub(super) fn text(text: &Option<String>) -> &str {
     text.as_deref().unwrap_or_default()
 }
 
-/// Names must be unique; gives whether this one was new.
+/// Reports `name` if it is a duplicate. Returns whether it was new.
 pub(super) fn unique<'a>(name: &'a str, known: &mut BTreeSet<&'a str>, path: &Path, errors: &mut Errors) -> bool {
     let is_new = known.insert(name);
     if !is_new {

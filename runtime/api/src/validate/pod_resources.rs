@@ -1,4 +1,4 @@
-//! Resources of a pod as a whole: they bound what its containers ask for.
+//! Validation of pod-level resources against those of the containers.
 
 use husk_core::resources::{is_pod_level, pod_limits, pod_requests};
 use k8s_openapi::api::core::v1 as k8s;
@@ -30,7 +30,7 @@ pub(super) fn validate(written: &k8s::ResourceRequirements, scope: &Scope<'_>, p
     }
 }
 
-/// Together the containers may not ask for more than the pod has; huge pages are never shared out twice.
+/// Checks that the containers' total requests, and their total huge page limits, do not exceed the pod-level values.
 fn sums(written: &k8s::ResourceRequirements, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let containers = of_containers(spec);
     let (requested, mut limited) = (pod_requests(&containers), pod_limits(&containers));

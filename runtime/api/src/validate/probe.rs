@@ -53,7 +53,7 @@ fn common(probe: &k8s::Probe, path: &Path, errors: &mut Errors) {
     errors.invalid_if(is_too_short, &path.child("terminationGracePeriodSeconds"), "must be greater than 0");
 }
 
-/// What a probe or hook does: exactly one of these.
+/// The handlers of a probe or hook. Exactly one must be set.
 pub(super) struct Actions<'a> {
     pub(super) exec: Option<&'a k8s::ExecAction>,
     pub(super) http_get: Option<&'a k8s::HTTPGetAction>,
@@ -63,7 +63,7 @@ pub(super) struct Actions<'a> {
 }
 
 impl Actions<'_> {
-    /// `grace` is the pod's, for hooks that sleep.
+    /// Validates the handlers. `grace` is the pod's termination grace period, which limits a `sleep` hook.
     pub(super) fn validate(&self, grace: Option<i64>, path: &Path, errors: &mut Errors) {
         let mut only = Only { has_one: false, path, errors };
         if let Some(action) = only.first(self.exec, "exec") {
@@ -91,7 +91,7 @@ impl Actions<'_> {
     }
 }
 
-/// Lets the first action pass; what is wrong inside others does not matter.
+/// Accepts the first handler and reports each further one without validating its contents.
 struct Only<'a> {
     has_one: bool,
     path: &'a Path,
@@ -123,7 +123,7 @@ fn http_get(action: &k8s::HTTPGetAction, path: &Path, errors: &mut Errors) {
     if let Some(protocol) = action.protocol.as_deref() {
         errors.one_of(protocol, &path.child("protocol"), &["HTTP1", "HTTP2"]);
         let both = protocol == "HTTP2" && text(&action.scheme) == "HTTPS";
-        let rule = "HTTP2 is spoken in the clear only; with scheme HTTPS the server chooses";
+        let rule = "HTTP2 is supported only in cleartext; with scheme HTTPS the protocol is negotiated";
         errors.invalid_if(both, &path.child("protocol"), rule);
     }
     for header in action.http_headers.iter().flatten() {

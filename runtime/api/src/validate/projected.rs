@@ -8,10 +8,10 @@ use super::errors::{Errors, Path};
 use super::pod::text;
 use super::{affinity, names, paths, sources};
 
-/// What a token lasts at least and at most, in seconds.
+/// Minimum and maximum lifetime of a service account token, in seconds.
 const MIN_EXPIRATION: i64 = 10 * 60;
 const MAX_EXPIRATION: i64 = 1 << 32;
-/// The same for a certificate; those of Kubernetes' own signers end earlier.
+/// Minimum and maximum lifetime of a pod certificate, in seconds. The `kubernetes.io` signers have a lower maximum.
 const MIN_CERTIFICATE: i32 = 60 * 60;
 const MAX_CERTIFICATE: i32 = 91 * 24 * 60 * 60;
 const MAX_OWN_CERTIFICATE: i32 = 24 * 60 * 60;
@@ -69,7 +69,7 @@ fn contents(source: &k8s::VolumeProjection, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// (Where the token's path is looked at upstream names the volume, not the token.)
+/// Validates a token projection. As upstream, errors in its `path` are reported under the volume's field path.
 fn token(token: &k8s::ServiceAccountTokenProjection, path: &Path, volume: &Path, errors: &mut Errors) {
     let seconds = token.expiration_seconds.unwrap_or(3600);
     let expiration = path.child("expirationSeconds");
@@ -106,7 +106,7 @@ fn trust_bundle(bundle: &k8s::ClusterTrustBundleProjection, path: &Path, errors:
     paths::not_reserved(&bundle.path, &path.child("path"), errors);
 }
 
-/// Bundles of a signer begin with its name.
+/// Validates a trust bundle name, ignoring the signer prefix.
 fn bundle_name(name: &str) -> Vec<String> {
     names::subdomain(name.rsplit_once(':').map_or(name, |(_, own)| own))
 }
@@ -136,7 +136,7 @@ fn certificate(certificate: &k8s::PodCertificateProjection, path: &Path, errors:
     }
 }
 
-/// `domain.example.com/path`.
+/// Validates a signer name of the form `domain.example.com/path`.
 fn signer_name(name: &str, path: &Path, errors: &mut Errors) {
     const MAX_DOMAIN: usize = 253;
     const MAX_NAME: usize = 571;
@@ -167,7 +167,7 @@ fn first_broken(text: &str, form: fn(&str) -> Vec<String>, path: &Path, errors: 
     }
 }
 
-/// The files that a source makes, where the manifest names them and upstream compares them.
+/// Returns the file paths of a source that upstream checks for conflicts.
 fn places(source: &k8s::VolumeProjection) -> Vec<&str> {
     let secret = source.secret.iter().flat_map(|secret| secret.items.iter().flatten()).map(|item| &item.path);
     let map = source.config_map.iter().flat_map(|map| map.items.iter().flatten()).map(|item| &item.path);

@@ -1,4 +1,4 @@
-//! Changes of resources while a pod runs.
+//! Validation of in-place resizes.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,8 @@ pub(super) fn validate(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &m
     }
 }
 
-/// The old pod with the new one's resources. A pod with other containers is taken as it is, so that it is refused.
+/// Returns the old pod with the new pod's resources. If the containers differ, the new ones are kept so that validation
+/// rejects them.
 fn only_resources(old: &k8s::Pod, new: &k8s::Pod) -> k8s::Pod {
     let (Some(old_spec), Some(new_spec)) = (&old.spec, &new.spec) else { return new.clone() };
     let init = |spec: &k8s::PodSpec| spec.init_containers.clone().unwrap_or_default();
@@ -56,7 +57,7 @@ fn only_resources(old: &k8s::Pod, new: &k8s::Pod) -> k8s::Pod {
     spec.resources = new_spec.resources.clone();
     spec.containers = with_resources(&old_spec.containers, &new_spec.containers);
     spec.init_containers = spec.init_containers.as_ref().map(|_| with_resources(&old_init, &new_init));
-    // Requests follow from limits again.
+    // Default the requests from the limits again.
     default_pod(&mut pod);
     pod
 }
@@ -78,14 +79,14 @@ fn known_class(pod: &k8s::Pod) -> String {
     stated.unwrap_or_else(|| qos_class(&core_spec(pod)).as_str().into())
 }
 
-/// A node that knows how to resize reports the resources of what runs.
+/// Returns whether the node supports resizing, which it indicates by reporting the resources of running containers.
 fn is_supported(pod: &k8s::Pod) -> bool {
     let statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let mut running = statuses.filter(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()));
     running.next().is_none_or(|status| status.resources.is_some())
 }
 
-/// What the pod has as a whole; in `masked` it is set back to the old.
+/// Validates a change of pod-level resources and resets them in `masked` to the old values.
 fn pod_level(old: &k8s::PodSpec, masked: &mut k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let says = |spec: &k8s::PodSpec| {
         spec.resources.as_ref().is_some_and(|resources| !is_empty(&resources.requests) || !is_empty(&resources.limits))
@@ -140,7 +141,7 @@ fn init(spec: &k8s::PodSpec) -> &[k8s::Container] {
     spec.init_containers.as_deref().unwrap_or_default()
 }
 
-/// What has been given can be changed, not taken away, and nothing but CPU and memory.
+/// Validates a change of container resources: only CPU and memory may change, and nothing may be removed.
 fn containers(old: &k8s::PodSpec, mut masked: k8s::PodSpec, path: &Path, errors: &mut Errors) {
     for (list, old, new) in [
         ("containers", old.containers.as_slice(), masked.containers.as_slice()),
@@ -171,7 +172,7 @@ fn containers(old: &k8s::PodSpec, mut masked: k8s::PodSpec, path: &Path, errors:
             }
         }
     }
-    // Whatever else differs is said only if nothing else is wrong.
+    // Report other differences only if there is no more specific error.
     if errors.len() == 0 && !equal(&masked, old) {
         errors.forbidden(path, "only cpu and memory resources are mutable");
     }
@@ -191,7 +192,8 @@ fn removed(
     }
 }
 
-/// Sets back what may change. (Claims get lost here, as upstream: a container with claims can't be resized.)
+/// Resets the resizable resources to their old values. As upstream, this drops claims, so a container with claims
+/// cannot be resized.
 fn mask(container: &mut k8s::Container, old: &k8s::Container) {
     let (old, new) = (old.resources.clone().unwrap_or_default(), container.resources.clone().unwrap_or_default());
     container.resources = Some(set_back(&old, &new));

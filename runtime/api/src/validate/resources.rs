@@ -1,4 +1,4 @@
-//! Resources of a container: names, amounts, requests against limits, claims, how to resize.
+//! Validation of container resources: names, quantities, requests against limits, claims and resize policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use super::names;
 use super::pod::text;
 use crate::amount;
 
-/// Rules for the name of a resource.
+/// Validator for a resource name.
 pub(super) type NameRules = fn(&str, &Path, &mut Errors);
 
-/// Names without a domain that exist, for containers or elsewhere.
+/// Standard resource names without a domain, for containers and for other objects.
 const STANDARD: [&str; 20] = [
     "cpu",
     "memory",
@@ -39,7 +39,7 @@ const STANDARD: [&str; 20] = [
     "services.loadbalancers",
 ];
 const FOR_CONTAINERS: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
-/// Countable things.
+/// Resources whose quantities must be integers.
 const WHOLE: [&str; 9] = [
     "pods",
     "resourcequotas",
@@ -112,7 +112,7 @@ fn fills_pages(name: &str, amount: &Quantity) -> bool {
     })
 }
 
-/// Rules for any resource.
+/// Validates a resource name in any context.
 pub(super) fn resource_name(name: &str, path: &Path, errors: &mut Errors) {
     let before = errors.len();
     errors.invalid_all(path, names::qualified(name));
@@ -122,7 +122,7 @@ pub(super) fn resource_name(name: &str, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// Rules for a resource of a container.
+/// Validates the name of a container resource.
 pub(super) fn container_resource_name(name: &str, path: &Path, errors: &mut Errors) {
     resource_name(name, path, errors);
     if !name.contains('/') {
@@ -149,12 +149,12 @@ fn is_whole(name: &str) -> bool {
     WHOLE.contains(&name) || is_extended(name)
 }
 
-/// Whether more may be used than was requested.
+/// Returns whether the limit of a resource may exceed its request.
 fn may_overcommit(name: &str) -> bool {
     is_native(name) && !is_huge_page(name)
 }
 
-/// So many names stand in a message at most.
+/// Maximum number of claim names listed in a message.
 const MOST_SHOWN: usize = 100;
 
 fn claim_names(claims: &[k8s::ResourceClaim], of_pod: &BTreeSet<&str>, path: &Path, errors: &mut Errors) {
@@ -166,7 +166,7 @@ fn claim_names(claims: &[k8s::ResourceClaim], of_pod: &BTreeSet<&str>, path: &Pa
             errors.required(&path, "");
             continue;
         }
-        // Naming the whole claim includes its parts.
+        // A reference to a whole claim overlaps with references to its requests.
         if known.contains(&(name, "")) {
             errors.duplicate(&path);
         } else {
@@ -183,7 +183,7 @@ fn claim_names(claims: &[k8s::ResourceClaim], of_pod: &BTreeSet<&str>, path: &Pa
             known.insert((name, request));
         }
         if !of_pod.contains(name) {
-            // Not all of many, or many wrong names would fill the memory with right ones.
+            // Limit the list. Otherwise memory use would grow with the number of errors times the number of claims.
             let mut shown: Vec<&str> = of_pod.iter().copied().take(MOST_SHOWN).collect();
             shown.extend((of_pod.len() > MOST_SHOWN).then_some("…"));
             let which = if shown.is_empty() { " which is empty".into() } else { format!(": {}", shown.join(", ")) };
@@ -193,7 +193,7 @@ fn claim_names(claims: &[k8s::ResourceClaim], of_pod: &BTreeSet<&str>, path: &Pa
     }
 }
 
-/// `resourceClaims` of a pod; gives their names.
+/// Validates the pod's `resourceClaims` and returns their names.
 pub(super) fn pod_claims<'a>(
     spec: &'a k8s::PodSpec,
     metadata: &ObjectMeta,
@@ -240,7 +240,7 @@ pub(super) fn pod_claims<'a>(
     known
 }
 
-/// What a change of resources does to a running container.
+/// Validates the `resizePolicy` of a container.
 pub(super) fn resize_policy(container: &k8s::Container, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let mut known: BTreeSet<&str> = BTreeSet::new();
     for (index, policy) in container.resize_policy.iter().flatten().enumerate() {

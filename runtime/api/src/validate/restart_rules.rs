@@ -9,7 +9,7 @@ const NEEDS_POLICY: &str = "must specify restartPolicy when restart rules are us
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 
-/// Rules of an init container without a policy are not looked at.
+/// Validates the restart policy of an init container. Without a policy, the contents of its rules are not checked.
 pub(super) fn validate_init(container: &k8s::Container, gates: &Gates, path: &Path, errors: &mut Errors) {
     let has_rules = container.restart_policy_rules.as_ref().is_some_and(|rules| !rules.is_empty());
     match &container.restart_policy {

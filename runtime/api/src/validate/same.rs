@@ -1,14 +1,14 @@
-//! When two objects say the same.
+//! Semantic equality of objects.
 
 use serde_json::Value as Json;
 
 use crate::amount;
 
-/// Fields where `false` is the same as nothing.
+/// Fields for which `false` is equivalent to unset.
 const FLAGS: [&str; 7] = ["hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "stdinOnce", "tty"];
-/// Fields where 0 is the same as nothing.
+/// Fields for which 0 is equivalent to unset.
 const NUMBERS: [&str; 3] = ["initialDelaySeconds", "hostPort", "partition"];
-/// Fields where `{}` is the same as nothing. `emptyDir: {}` says something.
+/// Fields for which `{}` is equivalent to unset. This does not include `emptyDir: {}`.
 const MAPS: [&str; 9] = [
     "resources",
     "limits",
@@ -20,10 +20,10 @@ const MAPS: [&str; 9] = [
     "volumeAttributes",
     "userAnnotations",
 ];
-/// Lists of amounts, which are equal if they are as much.
+/// Resource lists, whose quantities are compared by value.
 const AMOUNTS: [&str; 3] = ["limits", "requests", "overhead"];
 
-/// Whether two objects say the same: what is empty is as good as not there.
+/// Returns whether two objects are semantically equal, treating empty values as unset.
 pub(super) fn equal<T: serde::Serialize>(a: &T, b: &T) -> bool {
     let json = |object: &T| serde_json::to_value(object).map(normal).unwrap_or_default();
     json(a) == json(b)
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_empty_is_as_good_as_not_there() {
+    fn empty_values_equal_unset() {
         let table = [
             (json!({"hostPort": 0, "tty": false, "args": [], "nodeSelector": {}}), json!({}), true),
             (json!({"emptyDir": {}}), json!({}), false),

@@ -9,7 +9,7 @@ use super::pod::text;
 use super::{names, os, paths};
 
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
-/// The longest name of an AppArmor profile.
+/// Maximum length of an AppArmor profile name.
 const MAX_PROFILE_BYTES: usize = 4095;
 const MAX_ID: i64 = i32::MAX as i64;
 
@@ -43,7 +43,7 @@ pub(super) fn of_pod(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, pat
 
 pub(super) fn of_container(context: &k8s::SecurityContext, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let privileged = context.privileged == Some(true);
-    // No Husk node allows it; it is upstream's default too.
+    // Husk never allows privileged containers, which is also upstream's default.
     errors.forbidden_if(privileged, &path.child("privileged"), "disallowed by cluster policy");
     user_or_group(context.run_as_user, &path.child("runAsUser"), errors);
     user_or_group(context.run_as_group, &path.child("runAsGroup"), errors);
@@ -87,7 +87,7 @@ fn sysctls(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, path: &Path, 
             errors.duplicate(&path);
         }
         known.insert(name);
-        // Without a namespace of its own the pod would change the host.
+        // In a host namespace, a namespaced sysctl would modify the host.
         let dotted = dotted(name);
         let of_network = dotted.starts_with("net.");
         let of_ipc = ["kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|start| dotted.starts_with(start))
@@ -99,7 +99,7 @@ fn sysctls(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, path: &Path, 
     }
 }
 
-/// With dots between its parts: where the first thing between two parts is a slash, dots and slashes change places.
+/// Normalizes a sysctl name to dot separators. If the first separator is a slash, dots and slashes are swapped.
 fn dotted(name: &str) -> String {
     let swap = |c| match c {
         '/' => '.',

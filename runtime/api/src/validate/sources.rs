@@ -1,4 +1,4 @@
-//! Sources of volumes, kind by kind.
+//! Validation of volume sources.
 
 use k8s_openapi::api::core::v1 as k8s;
 
@@ -8,25 +8,25 @@ use super::pod::text;
 use super::{claims, disks, env, names, paths, projected};
 use crate::amount;
 
-/// The rules for one kind of source.
+/// Validator for one kind of volume source.
 pub(super) type Check = fn(&k8s::Volume, &Path, &mut Errors);
 
 const MAX_DRIVER_BYTES: usize = 63;
-/// Fields of the downward API that files can show.
+/// Pod fields that a downward API volume may reference.
 const VOLUME_FIELDS: [&str; 5] =
     ["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
 
-/// A kind of source that is set.
+/// A volume source that is set.
 pub(super) struct Source {
     pub(super) field: &'static str,
-    /// Where its own errors stand.
+    /// Field name under which errors inside the source are reported.
     pub(super) checked_as: &'static str,
-    /// Where it stands that there is another one already.
+    /// Field name under which a conflict with another source is reported.
     pub(super) in_others_way: &'static str,
     pub(super) check: Check,
 }
 
-/// The sources that are set, in the order that counts when there are several.
+/// Returns the sources that are set, in upstream's order of precedence.
 pub(super) fn of(volume: &k8s::Volume) -> impl Iterator<Item = Source> {
     let table: [(bool, &'static str, Check); 30] = [
         (volume.empty_dir.is_some(), "emptyDir", empty_dir),
@@ -61,7 +61,7 @@ pub(super) fn of(volume: &k8s::Volume) -> impl Iterator<Item = Source> {
         (volume.image.is_some(), "image", image),
     ];
     table.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, field, check)| {
-        // Not all are called by their names: upstream's slips are part of its answers.
+        // Some of upstream's error paths are misnamed. They are reproduced for compatibility.
         let (checked_as, in_others_way) = match field {
             "gcePersistentDisk" => ("persistentDisk", field),
             "cephfs" => (field, "cephFS"),
@@ -102,7 +102,7 @@ fn config_map(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
     keys(source.items.as_deref().unwrap_or_default(), &path.child("items"), errors);
 }
 
-/// Also in projected volumes.
+/// Validates the `items` of a ConfigMap or Secret source. Also used for projected volumes.
 pub(super) fn keys(items: &[k8s::KeyToPath], path: &Path, errors: &mut Errors) {
     for (index, item) in items.iter().enumerate() {
         let path = path.index(index);
@@ -121,7 +121,7 @@ fn downward_api(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// Also in projected volumes. (The path without the item is upstream's.)
+/// Validates a downward API file. Also used for projected volumes. As upstream, the error path omits the item's index.
 pub(super) fn downward_file(file: &k8s::DownwardAPIVolumeFile, path: &Path, errors: &mut Errors) {
     errors.required_text(Some(&file.path), &path.child("path"), "");
     paths::not_reserved(&file.path, &path.child("path"), errors);
@@ -169,7 +169,7 @@ fn csi(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
     match source.node_publish_secret_ref.as_ref().map(|secret| secret.name.as_str()) {
         None => {}
         Some("") => errors.required(&path.child("nodePublishSecretRef").child("name"), ""),
-        // The path is upstream's.
+        // The error path matches upstream's.
         Some(name) => errors.invalid_all(&path.child("name"), names::subdomain(name)),
     }
 }

@@ -1,4 +1,4 @@
-//! Changes of a pod: which fields may change, and how.
+//! Validation of pod updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +15,19 @@ const ONLY_THESE: &str = "pod updates may not change fields other than `spec.con
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),\
     `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// The door that a change comes through.
+/// The subresource through which a pod is updated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Subresource {
     /// The pod itself.
     #[default]
     None,
-    /// `pods/NAME/ephemeralcontainers`: only those change.
+    /// `pods/NAME/ephemeralcontainers`, which changes only the ephemeral containers.
     EphemeralContainers,
-    /// `pods/NAME/resize`: only resources change.
+    /// `pods/NAME/resize`, which changes only the resources.
     Resize,
 }
 
-/// Everything that keeps `new` from taking the place of `old`; both are defaulted.
+/// Validates an update from `old` to `new`. Both pods must have been defaulted.
 pub fn validate_pod_update(old: &k8s::Pod, new: &k8s::Pod, subresource: Subresource, gates: &Gates) -> Vec<FieldError> {
     let mut errors = Errors::default();
     match subresource {
@@ -59,7 +59,7 @@ fn update(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &mut Errors) {
     }
 }
 
-/// The new spec with everything that may change set back to the old.
+/// Returns the new spec with all mutable fields reset to their old values.
 fn masked(old: &k8s::PodSpec, new: &k8s::PodSpec, path: &Path, errors: &mut Errors) -> k8s::PodSpec {
     let mut spec = new.clone();
     for (container, old) in spec.containers.iter_mut().zip(&old.containers) {
@@ -82,7 +82,7 @@ fn masked(old: &k8s::PodSpec, new: &k8s::PodSpec, path: &Path, errors: &mut Erro
     spec
 }
 
-/// Before it is placed, a pod's choice of nodes may become narrower.
+/// Checks that the node selector of a gated pod only becomes more restrictive.
 fn selector_of_gated(old: &k8s::PodSpec, spec: &mut k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let new = spec.node_selector.clone().unwrap_or_default();
     let kept = old.node_selector.iter().flatten().all(|(key, value)| new.get(key) == Some(value));
@@ -129,13 +129,13 @@ fn only_adds(before: &k8s::NodeSelectorTerm, after: &k8s::NodeSelectorTerm) -> b
     };
     let (before, after) = (lists(before), lists(after));
     if before.iter().all(Vec::is_empty) {
-        // An empty term matches nothing: with a condition it would match more.
+        // An empty term matches no node, so adding a requirement would widen the match.
         return after.iter().all(Vec::is_empty);
     }
     before.iter().zip(&after).all(|(before, after)| after.starts_with(before))
 }
 
-/// Gives whether it makes sense to look further.
+/// Validates image changes. Returns whether validation should continue.
 fn images(old: &[k8s::Container], new: &[k8s::Container], path: &Path, errors: &mut Errors) -> bool {
     if old.len() != new.len() {
         errors.forbidden(path, "pod updates may not add or remove containers");
@@ -149,7 +149,7 @@ fn images(old: &[k8s::Container], new: &[k8s::Container], path: &Path, errors: &
     true
 }
 
-/// Gives whether it makes sense to look further.
+/// Validates a change of `activeDeadlineSeconds`. Returns whether validation should continue.
 fn deadline(old: &k8s::PodSpec, new: &k8s::PodSpec, path: &Path, errors: &mut Errors) -> bool {
     let before = errors.len();
     match (old.active_deadline_seconds, new.active_deadline_seconds) {
@@ -183,7 +183,7 @@ fn added_tolerations(old: &k8s::PodSpec, new: &k8s::PodSpec, gates: &Gates, path
 fn removed_gates(old: &k8s::PodSpec, new: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let gates = new.scheduling_gates.as_deref().unwrap_or_default();
     let known: BTreeSet<&str> = old.scheduling_gates.iter().flatten().map(|gate| gate.name.as_str()).collect();
-    // A second one of a name is an error of its own.
+    // Duplicate names are reported separately.
     let last: BTreeMap<&str, usize> =
         gates.iter().enumerate().map(|(index, gate)| (gate.name.as_str(), index)).collect();
     for (index, gate) in gates.iter().enumerate() {
@@ -207,7 +207,7 @@ fn ephemeral(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &mut Errors)
     let new = written.unwrap_or_default();
     let path = Path::new("spec").child("ephemeralContainers");
     for old in old.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten()) {
-        // The last of one name counts; a second one is an error of its own.
+        // Use the last container with that name. Duplicates are reported separately.
         match new.iter().rfind(|new| new.name == old.name) {
             None => {
                 errors.forbidden(&path, format!("existing ephemeral containers \"{}\" may not be removed", old.name));
@@ -232,7 +232,7 @@ pub(super) fn is_mirror(pod: &k8s::Pod) -> bool {
     pod.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(annotations::MIRROR))
 }
 
-/// The old pod under the name that the new one gives: what a subresource does not touch stays as it was.
+/// Returns the old pod with the new pod's identity, as the base for a subresource update.
 pub(super) fn with_identity(old: &k8s::Pod, new: &k8s::Pod) -> k8s::Pod {
     let mut pod = old.clone();
     pod.metadata.name = new.metadata.name.clone();
@@ -242,7 +242,7 @@ pub(super) fn with_identity(old: &k8s::Pod, new: &k8s::Pod) -> k8s::Pod {
     with_metadata_kept(old, &pod)
 }
 
-/// What a client may leave out, because the server knows it.
+/// Returns `new` with the server-managed metadata that a client may omit copied from `old`.
 fn with_metadata_kept(old: &k8s::Pod, new: &k8s::Pod) -> k8s::Pod {
     let mut pod = new.clone();
     let (metadata, old) = (&mut pod.metadata, &old.metadata);

@@ -1,4 +1,4 @@
-//! Volumes of a pod: their names, and that each has one source.
+//! Validation of a pod's volumes: their names, and that each has exactly one source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use super::{names, sources};
 
 const MAX_ISCSI_NAME: usize = 64;
 
-/// Gives the volumes that are sound by name: a mount of a broken one is reported as well, as upstream does.
+/// Validates the volumes and returns the valid ones by name. As upstream, a mount of an invalid volume is then reported
+/// too.
 pub(super) fn validate<'a>(
     spec: &'a k8s::PodSpec,
     metadata: &ObjectMeta,
@@ -55,7 +56,7 @@ fn source(volume: &k8s::Volume, metadata: &ObjectMeta, path: &Path, errors: &mut
     names_with(volume, first == Some("ephemeral"), text(&metadata.name), path, errors);
 }
 
-/// The volume's name becomes part of other names.
+/// Validates the names derived from the volume's name.
 fn names_with(volume: &k8s::Volume, makes_claim: bool, pod: &str, path: &Path, errors: &mut Errors) {
     let name = volume.name.as_str();
     if makes_claim && !pod.is_empty() && !name.is_empty() {
@@ -71,7 +72,7 @@ fn names_with(volume: &k8s::Volume, makes_claim: bool, pod: &str, path: &Path, e
     errors.invalid_if(is_long, &path.child("name"), rule);
 }
 
-/// A claim that is made for the pod can't be one that the pod refers to as well.
+/// Checks that no volume references a claim that is created for one of the pod's ephemeral volumes.
 fn claims_are_apart(spec: &k8s::PodSpec, pod: &str, path: &Path, errors: &mut Errors) {
     if pod.is_empty() {
         return;
