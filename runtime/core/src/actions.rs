@@ -1,7 +1,7 @@
-//! What one look at a pod says has to be done: containers to start, to stop, to reset.
+//! Computes the actions for one pod sync: the containers to start, stop and reset.
 //!
-//! Level triggered, as upstream's `computePodActions`: everything is computed anew from the state, so that a lost edge can't
-//! wedge a pod.
+//! The computation is level-triggered, like upstream's `computePodActions`. It depends only on the current state, so a
+//! missed event cannot leave a pod stuck.
 
 mod init;
 mod resize;
@@ -19,27 +19,27 @@ use crate::restart;
 use crate::runtime::{Instance, InstanceState, RuntimeStatus, StopReason, Verdict};
 use crate::spec::{ContainerKind, ContainerSpec, PodSpec, Resources, RestartPolicy};
 
-/// What is known of a pod when its actions are computed.
+/// The pod state from which actions are computed.
 #[derive(Clone, Copy, Debug)]
 pub struct PodView<'a> {
-    /// What the pod is asked to be.
+    /// Desired state of the pod.
     pub spec: &'a PodSpec,
-    /// `deletionTimestamp` is set.
+    /// Whether `deletionTimestamp` is set.
     pub deleting: bool,
-    /// Every container is to be restarted in place (RESTART-09).
+    /// Whether all containers are to be restarted in place (RESTART-09).
     pub restart_all: bool,
-    /// What the runtime reports.
+    /// State reported by the runtime.
     pub runtime: &'a RuntimeStatus,
     /// Resources last applied per container, where resizing in place is possible.
     pub actuated: Option<&'a BTreeMap<String, Resources>>,
 }
 
-/// What has to be done. Lists of containers to start are indexes into the list of the pod's spec.
+/// The actions for one pod sync. Containers to start are given as indexes into the corresponding list of the pod spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodActions {
-    /// The pod is over, or its sandbox is lost: stop what runs.
+    /// Whether to stop all running containers, because the pod has finished or lost its sandbox.
     pub kill_pod: bool,
-    /// A sandbox has to be made, with this attempt number.
+    /// Whether to create a sandbox, with attempt number `attempt`.
     pub create_sandbox: bool,
     /// Attempt number of the sandbox.
     pub attempt: u32,
@@ -53,20 +53,20 @@ pub struct PodActions {
     pub containers_to_kill: Vec<ContainerToKill>,
     /// Instances to remove, in order, for a restart in place.
     pub containers_to_reset: Vec<ContainerToReset>,
-    /// Updates of resources in place, in order.
+    /// In-place resource updates, in order.
     pub updates: ResizeUpdates,
 }
 
 /// A running instance that has to be stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerToKill {
-    /// Which list the container stands in.
+    /// The list of the pod spec that holds the container.
     pub kind: ContainerKind,
-    /// Where in that list.
+    /// Index into that list.
     pub index: usize,
-    /// Why.
+    /// Reason for the stop.
     pub reason: StopReason,
-    /// For people.
+    /// Human-readable message.
     pub message: String,
 }
 
@@ -75,13 +75,13 @@ pub struct ContainerToKill {
 pub struct ContainerToReset {
     /// Name of the container.
     pub name: String,
-    /// Which of its instances, counted from the newest.
+    /// Index of the instance, counted from the newest.
     pub instance: usize,
-    /// It must be stopped first.
+    /// Whether the instance must be stopped first.
     pub kill: bool,
 }
 
-/// Computes what has to be done.
+/// Computes the actions for one pod sync.
 pub fn compute(view: PodView<'_>) -> PodActions {
     let mut actions = PodActions::default();
     let changed = sandbox_changed(view, &mut actions);
@@ -119,13 +119,14 @@ pub fn compute(view: PodView<'_>) -> PodActions {
     actions
 }
 
-/// Has any regular container got an instance that runs or was made to run, so that initialization must be done?
+/// Returns true if any regular container has a created or running instance, which implies that initialization is
+/// complete.
 pub fn any_regular_container_active(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
     let active = |instance: &Instance| matches!(instance.state, InstanceState::Created | InstanceState::Running);
     spec.containers.iter().filter_map(|container| runtime.newest(&container.name)).any(active)
 }
 
-/// A new sandbox is needed if there is none, if the newest isn't ready, or if more than one claims to be.
+/// Returns true if a new sandbox is needed: there is none, the newest is not usable, or more than one is ready.
 fn sandbox_changed(view: PodView<'_>, actions: &mut PodActions) -> bool {
     let sandboxes = &view.runtime.sandboxes;
     let Some(newest) = sandboxes.first() else {
@@ -191,7 +192,7 @@ fn start_if_wanted(
     }
     actions.containers_to_start.push(index);
     if newest.is_some_and(|i| i.state == InstanceState::Unknown) {
-        // It may still run: make sure that it doesn't.
+        // The container may still be running, so kill it first.
         actions.containers_to_kill.push(ContainerToKill {
             kind: ContainerKind::App,
             index,
@@ -201,7 +202,7 @@ fn start_if_wanted(
     }
 }
 
-/// Keeps a running container, or stops it and perhaps starts another. Returns true if it is kept.
+/// Keeps a running container, or stops it and possibly restarts it. Returns true if it is kept.
 fn keep_running(
     view: PodView<'_>,
     index: usize,

@@ -1,4 +1,4 @@
-//! Is there room for a pod on the node? (RES-08, RES-14)
+//! Checks whether a pod's requests fit on the node (RES-08, RES-14).
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,14 +11,14 @@ use crate::scheduling::Taint;
 use crate::selector::Labels;
 use crate::spec::ResourceList;
 
-/// A limit that isn't shared: each container has its own fuel to burn (RES-05).
+/// Name of the fuel resource. Fuel is a per-container limit and is not shared between containers (RES-05).
 pub const FUEL: &str = "husk.dev/fuel";
 
-/// What the node has and is.
+/// The node's resources and scheduling attributes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeState {
-    /// `status.allocatable`; none if nothing is limited. `cpu`, `memory`, `ephemeral-storage` and `pods` that aren't listed are
-    /// not limited; of other resources, such as devices, there is only what is listed.
+    /// `status.allocatable`, or `None` if nothing is limited. `cpu`, `memory`, `ephemeral-storage` and `pods` are
+    /// unlimited if not listed. Any other unlisted resource, such as a peripheral, has zero capacity.
     pub allocatable: Option<ResourceList>,
     /// `metadata.labels`.
     pub labels: Labels,
@@ -26,24 +26,24 @@ pub struct NodeState {
     pub taints: Vec<Taint>,
     /// `spec.unschedulable`.
     pub cordoned: bool,
-    /// `kubernetes.io/os` of the device; empty if it takes pods for any (POD-10).
+    /// The node's `kubernetes.io/os`; empty if it admits pods for any OS (POD-10).
     pub os: String,
 }
 
-/// A resource that does not suffice.
+/// A resource of which the node has too little for a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Insufficient {
-    /// Its name.
+    /// Name of the resource.
     pub resource: String,
-    /// What the pod asks for.
+    /// Amount that the pod requests.
     pub requested: Quantity,
-    /// What others have.
+    /// Amount allocated to other pods.
     pub used: Quantity,
-    /// What there is.
+    /// Allocatable amount of the node.
     pub capacity: Quantity,
 }
 
-/// What does not suffice for these requests, if `used` is given away already.
+/// Returns the resources for which `requests` do not fit, given that `used` is already allocated.
 pub fn insufficient(node: &NodeState, used: &ResourceList, requests: &ResourceList) -> Vec<Insufficient> {
     let Some(allocatable) = &node.allocatable else { return Vec::new() };
     let lacking = requests.iter().filter(|(_, amount)| !amount.is_zero()).filter_map(|(resource, requested)| {
@@ -55,14 +55,14 @@ pub fn insufficient(node: &NodeState, used: &ResourceList, requests: &ResourceLi
     lacking.collect()
 }
 
-/// What there is of a resource; none if there is no limit.
+/// Returns the capacity of a resource, or `None` if it is unlimited.
 pub fn capacity(allocatable: &ResourceList, resource: &str) -> Option<Quantity> {
     let native = matches!(resource, "cpu" | "memory" | "ephemeral-storage" | "pods") || resource == FUEL;
     allocatable.get(resource).cloned().or_else(|| (!native).then_some(Quantity::ZERO))
 }
 
 impl Insufficient {
-    /// As the scheduler says it: `Insufficient cpu`.
+    /// Returns the scheduler's reason, such as `Insufficient cpu`.
     pub fn reason(&self) -> String {
         match self.resource.as_str() {
             "pods" => "Too many pods".to_string(),
@@ -70,12 +70,12 @@ impl Insufficient {
         }
     }
 
-    /// As the node says it: status reason `OutOfcpu`.
+    /// Returns the kubelet's status reason, such as `OutOfcpu`.
     pub fn status_reason(&self) -> String {
         format!("OutOf{}", self.resource)
     }
 
-    /// As the node says it: its message, with figures (CPU in thousandths).
+    /// Returns the kubelet's status message, with the amounts (CPU in millicores).
     pub fn message(&self) -> String {
         let amount =
             |quantity: &Quantity| if self.resource == "cpu" { quantity.milli_value() } else { quantity.value() };
@@ -89,21 +89,21 @@ impl Insufficient {
     }
 }
 
-/// Why a pod waits, of all the reasons of the only node: `0/1 nodes are available: 1 Insufficient cpu.`
+/// Formats the scheduler's message for a single node, such as `0/1 nodes are available: 1 Insufficient cpu.`
 pub fn unschedulable(mut reasons: Vec<String>) -> String {
     reasons.sort();
     let counted: Vec<String> = reasons.iter().map(|reason| format!("1 {reason}")).collect();
     format!("0/1 nodes are available: {}.", counted.join(", "))
 }
 
-/// Adds to what is given away.
+/// Adds `more` to the allocated resources.
 pub(crate) fn charge(used: &mut ResourceList, more: &ResourceList) {
     for (resource, amount) in more {
         used.entry(resource.clone()).or_default().add_saturating(amount);
     }
 }
 
-/// Takes back what was given away.
+/// Subtracts `less` from the allocated resources.
 pub(crate) fn release(used: &mut ResourceList, less: &ResourceList) {
     for (resource, amount) in less {
         let left = used.get(resource).and_then(|sum| sum.checked_sub(amount)).filter(|left| left.signum() > 0);

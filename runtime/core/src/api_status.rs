@@ -1,4 +1,4 @@
-//! A pod's whole status, from what the runtime reports and what the status said before (STATE-01 to STATE-05).
+//! Generates a pod's status from the runtime state and the previous status (STATE-01 to STATE-05).
 
 use alloc::borrow::{Cow, ToOwned};
 use alloc::string::{String, ToString};
@@ -15,51 +15,51 @@ use crate::status::{Condition, ConditionStatus, ContainerState, ContainerStatus,
 use crate::statuses::Statuses;
 use crate::time::Instant;
 
-/// What a status is made from.
+/// The inputs from which a pod status is generated.
 #[derive(Clone, Copy, Debug)]
 pub struct StatusInput<'a> {
-    /// Who the pod is.
+    /// Identity of the pod.
     pub meta: &'a PodMeta,
-    /// What it is asked to be.
+    /// Desired state of the pod.
     pub spec: &'a PodSpec,
-    /// What the runtime reports.
+    /// State reported by the runtime.
     pub runtime: &'a RuntimeStatus,
-    /// The status so far.
+    /// The previous status.
     pub old: &'a PodStatus,
-    /// Somebody asked for the pod's end.
+    /// Whether deletion of the pod was requested.
     pub deleting: bool,
-    /// The pod can no longer run.
+    /// Whether the pod can no longer run.
     pub terminal: bool,
-    /// Containers that would run, and why they don't.
+    /// Containers that should be running but could not be started.
     pub start_failures: &'a [StartFailure],
-    /// The node ends the pod, as for its deadline or under pressure: phase Failed, with this reason and message.
+    /// Reason and message if the node fails the pod, for example on its deadline or under pressure. Sets phase Failed.
     pub failed_by_node: Option<(&'a Word, &'a str)>,
-    /// When the node took the pod, for a status that does not say so yet.
+    /// The start time to use if the previous status has none.
     pub now: Instant,
 }
 
-/// Why a container's start was held back, or failed.
+/// The reason why a container's start was delayed or failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartFailure {
     /// Name of the container.
     pub container: String,
-    /// Reason of state waiting, as in `CrashLoopBackOff` (STATE-02).
+    /// Reason of the waiting state, such as `CrashLoopBackOff` (STATE-02).
     pub reason: Word,
-    /// For people.
+    /// Human-readable message.
     pub message: String,
 }
 
-/// The status.
+/// Generates the status of a pod.
 ///
-/// A status that is to be published goes through [`crate::status_manager::merge`] afterwards.
+/// Pass the result through [`crate::status_manager::merge`] before publishing it.
 pub fn generate(input: StatusInput<'_>) -> PodStatus {
     let StatusInput { meta, spec, runtime, old, .. } = input;
-    // In a pod that is over nothing restarts any more, whatever exit codes say.
+    // Nothing restarts in a terminal pod, regardless of exit codes.
     let restarting_all = !input.terminal && actions::restart_all_wanted(spec, runtime, old);
     let generator = Generator { input, restarting_all };
     let mut status = PodStatus {
         observed_generation: meta.generation,
-        // A pod that has ended goes on showing where it was.
+        // A terminated pod keeps reporting its IP addresses.
         pod_ips: if runtime.ips.is_empty() { old.pod_ips.clone() } else { runtime.ips.clone() },
         start_time: old.start_time.or(Some(input.now)),
         init_container_statuses: generator.statuses(
@@ -75,15 +75,15 @@ pub fn generate(input: StatusInput<'_>) -> PodStatus {
         ),
         ..PodStatus::default()
     };
-    // As upstream, the probes are asked after the phase is found, so that a sidecar that has just started up does not count
-    // for it yet.
+    // As upstream, probe results are applied after the phase is computed, so a sidecar that has just passed its startup
+    // probe does not affect the phase yet.
     set_phase(&mut status, input);
     set_probed(&mut status, input);
     status.conditions = conditions_of(&status, input);
     status
 }
 
-/// Does an app container of the current sandbox exist?
+/// Returns true if an app container exists in the current sandbox.
 pub fn has_initialized(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
     runtime.sandboxes.first().is_some_and(|sandbox| sandbox.ready)
         && spec.containers.iter().any(|c| runtime.newest(&c.name).is_some())
@@ -98,12 +98,12 @@ fn set_phase(status: &mut PodStatus, input: StatusInput<'_>) {
         terminal: input.terminal,
         initialized: has_initialized(input.spec, input.runtime),
     });
-    // One that was stopped for a failure comes back, even if it said that all was well (RESTART-10).
+    // A container that was stopped for a failure is restarted even if it exited with code 0 (RESTART-10).
     if status.phase.is_terminal() && !input.terminal && comes_back(input) {
         status.phase = Phase::Running;
     }
-    // A terminal phase is never left (PHASE-08). Its reason goes when the containers say another terminal phase, as upstream
-    // has it.
+    // A terminal phase is final (PHASE-08). As upstream, its reason is dropped if the container states imply the other
+    // terminal phase.
     if old.phase.is_terminal() && !status.phase.is_terminal() {
         status.phase = old.phase;
     }
@@ -122,7 +122,7 @@ fn set_phase(status: &mut PodStatus, input: StatusInput<'_>) {
     }
 }
 
-/// Will an app container that was stopped by the node be restarted?
+/// Returns true if an app container that the node stopped will be restarted.
 fn comes_back(input: StatusInput<'_>) -> bool {
     input.spec.containers.iter().any(|container| {
         let stopped = input.runtime.newest(&container.name).filter(|instance| instance.stopped_for.is_some());
@@ -132,7 +132,7 @@ fn comes_back(input: StatusInput<'_>) -> bool {
     })
 }
 
-/// `started` and `ready`, by the verdicts of the probes.
+/// Sets `started` and `ready` from the probe results.
 fn set_probed(status: &mut PodStatus, input: StatusInput<'_>) {
     let PodStatus { init_container_statuses, container_statuses, ephemeral_container_statuses, .. } = status;
     let PodSpec { init_containers, containers, ephemeral_containers, .. } = input.spec;
@@ -160,13 +160,13 @@ fn set_probed(status: &mut PodStatus, input: StatusInput<'_>) {
 fn is_started(spec: &ContainerSpec, status: &ContainerStatus, startup: Option<Verdict>) -> bool {
     match (&status.state, startup) {
         (ContainerState::Running { .. }, Some(verdict)) => verdict == Verdict::Success,
-        // A probe that has published nothing yet, as after a restart of the agent, leaves it as it was.
+        // Keep the previous value while the probe has no result yet, as after an agent restart.
         (ContainerState::Running { .. }, None) => status.started || spec.startup_probe.is_none(),
         (ContainerState::Waiting { .. } | ContainerState::Terminated(_), _) => false,
     }
 }
 
-/// No probe counts as success (PROBE-08).
+/// Returns true if the probe succeeded or the container has no such probe (PROBE-08).
 fn is_well(verdict: Option<Verdict>, has_probe: bool) -> bool {
     verdict.map_or(!has_probe, |verdict| verdict == Verdict::Success)
 }
@@ -205,10 +205,10 @@ fn conditions_of(status: &PodStatus, input: StatusInput<'_>) -> Vec<Condition> {
     all
 }
 
-/// Makes the container statuses of one pod.
+/// Generates the container statuses of one pod.
 struct Generator<'a> {
     input: StatusInput<'a>,
-    /// So says the status so far, or a container that has ended.
+    /// Whether all containers are restarting, according to the previous status or an exited container.
     restarting_all: bool,
 }
 
@@ -218,7 +218,7 @@ impl Generator<'_> {
             .iter()
             .map(|spec| self.status(kind, spec, old.iter().find(|status| status.name == spec.name)))
             .collect();
-        // Init containers have an order that people know them by (INIT-05); the others are sorted as upstream sorts them.
+        // Init containers keep their spec order (INIT-05). The others are sorted by name, as upstream.
         if kind != ContainerKind::Init {
             all.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         }
@@ -255,7 +255,8 @@ impl Generator<'_> {
         };
         let was_running = old.is_some_and(|old| matches!(old.state, ContainerState::Running { .. }));
         let had_ended = old.is_some_and(|old| matches!(old.state, ContainerState::Terminated(_)));
-        // restartCount never falls, and rises when a container is seen to run again or to have been lost (STATE-04).
+        // `restartCount` never decreases. It increases when a container is observed running again or found lost
+        // (STATE-04).
         let one_more = old.map_or(0, |old| old.restart_count.saturating_add(1));
         match instance.state {
             InstanceState::Running => {
@@ -280,7 +281,7 @@ impl Generator<'_> {
         status
     }
 
-    /// Nothing is left of the container but what the status said of it.
+    /// Derives the status of a container without instances from its previous status.
     fn remembered(&self, spec: &ContainerSpec, old: &ContainerStatus) -> ContainerStatus {
         let waiting = ContainerStatus {
             restart_count: old.restart_count,
@@ -294,7 +295,7 @@ impl Generator<'_> {
             ContainerState::Terminated(_) => old.clone(),
             ContainerState::Running { .. } if old.last_state.is_some() => waiting,
             ContainerState::Running { .. } => ContainerStatus {
-                // It will be started again, if the pod lives on.
+                // Count the coming restart, unless the pod is being deleted.
                 restart_count: old.restart_count.saturating_add(u32::from(!self.input.deleting)),
                 last_state: Some(lost(reasons::LOST_WHILE_RUNNING)),
                 ..waiting
@@ -315,7 +316,7 @@ impl Generator<'_> {
         }
     }
 
-    /// A container that would run but can't be started is waiting, and says why (STATE-02).
+    /// Sets the waiting state and its reason for a container that should run but cannot be started (STATE-02).
     fn hold_back(
         &self,
         kind: ContainerKind,
@@ -337,7 +338,7 @@ impl Generator<'_> {
     }
 }
 
-/// The previous termination, as far as the status so far knows it.
+/// Returns the previous termination, if the previous status records one.
 fn last_state(old: &ContainerStatus, instance: &Instance) -> Option<Terminated> {
     match &old.state {
         ContainerState::Terminated(end) if old.container_id != instance.id => Some(end.clone()),
@@ -371,7 +372,7 @@ fn removed_to_restart(status: ContainerStatus) -> ContainerStatus {
     }
 }
 
-/// How a container ended of which nobody knows how it ended.
+/// Returns the terminated state for a container whose exit status is unknown.
 pub(crate) fn lost(message: &str) -> Terminated {
     Terminated {
         exit_code: reasons::EXIT_CODE_UNKNOWN,

@@ -1,8 +1,8 @@
 //! Crash-loop back-off of one container (RESTART-02, RESTART-03, RESTART-05, RESTART-06).
 //!
-//! The first restart is at once. Each restart that follows waits twice as long as the one before, from the moment the
-//! container ended; the delay moves on when the container is let go, not when it ends. Times are monotonic, so no change of
-//! the wall clock touches a delay (RESTART-12).
+//! The first restart is immediate. Each later restart waits twice as long as the previous one, measured from the
+//! container's exit. The delay advances when the container is restarted, not when it exits. Times are monotonic, so
+//! wall-clock changes do not affect a delay (RESTART-12).
 
 use alloc::string::String;
 use core::fmt;
@@ -11,25 +11,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::{Duration, Instant};
 
-/// A container that ended more than this after it was let go begins anew (RESTART-03).
+/// The back-off resets if a container exits more than this long after its last restart (RESTART-03).
 const RESET_AFTER: Duration = Duration::from_secs(600);
 
-/// The delays of a node.
+/// The back-off delays of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackoffConfig {
     /// The first delay.
     pub base: Duration,
-    /// No delay is longer.
+    /// The maximum delay.
     pub max: Duration,
 }
 
 impl BackoffConfig {
-    /// 10 s, 20 s, … 300 s, or less if the node's `maxContainerRestartPeriod` says so (RESTART-05).
+    /// Returns the default delays: 10 s, 20 s, … up to 300 s or the node's `maxContainerRestartPeriod` (RESTART-05).
     pub fn standard(node_max: Option<Duration>) -> Self {
         Self::capped(Duration::from_secs(10), node_max.unwrap_or(Duration::from_secs(300)))
     }
 
-    /// 1 s, 2 s, … 60 s with gate `ReduceDefaultCrashLoopBackOffDecay`; the node's maximum wins over it (RESTART-06).
+    /// Returns the delays of the `ReduceDefaultCrashLoopBackOffDecay` feature gate: 1 s, 2 s, … 60 s. The node's
+    /// maximum takes precedence (RESTART-06).
     pub fn reduced(node_max: Option<Duration>) -> Self {
         Self::capped(Duration::from_secs(1), node_max.unwrap_or(Duration::from_secs(60)))
     }
@@ -45,10 +46,10 @@ impl Default for BackoffConfig {
     }
 }
 
-/// What is on record about the restarts of one container.
+/// The back-off state of one container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
-    /// None until the container was let go for the first time.
+    /// `None` until the first restart.
     last: Option<LetGo>,
 }
 
@@ -56,29 +57,29 @@ pub struct Backoff {
 struct LetGo {
     /// The delay before the next restart.
     delay: Duration,
-    /// When the container was let go.
+    /// Time of the last restart.
     at: Instant,
 }
 
 impl Backoff {
-    /// The delay before the next restart, if the container was ever let go.
+    /// Returns the delay before the next restart, or `None` before the first restart.
     pub fn delay(&self) -> Option<Duration> {
         self.last.map(|last| last.delay)
     }
 
-    /// When a container that ended at `finished_at` may start again; none if it may at once.
+    /// Returns when a container that exited at `finished_at` may restart, or `None` if it may restart immediately.
     pub fn release_at(&self, finished_at: Instant) -> Option<Instant> {
         self.unexpired(finished_at).map(|last| finished_at + last.delay)
     }
 
-    /// The container that ended at `finished_at` is let go now: moves the delay on.
+    /// Records that the container that exited at `finished_at` restarts at `now`, and advances the delay.
     pub fn next(&mut self, finished_at: Instant, now: Instant, config: &BackoffConfig) {
         let delay =
             self.unexpired(finished_at).map_or(config.base, |last| last.delay.saturating_mul(2).min(config.max));
         self.last = Some(LetGo { delay, at: now });
     }
 
-    /// Forgets everything: the container has another definition now.
+    /// Resets the back-off. Called when the container's definition changes.
     pub fn reset(&mut self) {
         self.last = None;
     }
@@ -88,12 +89,13 @@ impl Backoff {
     }
 }
 
-/// Message of `CrashLoopBackOff` (RESTART-04), as in `back-off 1m20s restarting failed container=app pod=web_default(uid)`.
+/// Returns the `CrashLoopBackOff` message (RESTART-04), such as `back-off 1m20s restarting failed container=app
+/// pod=web_default(uid)`.
 pub fn message(delay: Duration, container: &str, pod: &str, namespace: &str, uid: &str) -> String {
     alloc::format!("back-off {} restarting failed container={container} pod={pod}_{namespace}({uid})", Spoken(delay))
 }
 
-/// A duration as upstream prints it: `40s`, `1m20s`, `5m0s`, `1.5s`, `250ms`.
+/// A duration that is displayed in Go's format: `40s`, `1m20s`, `5m0s`, `1.5s`, `250ms`.
 #[derive(Clone, Copy, Debug)]
 pub struct Spoken(pub Duration);
 
@@ -125,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    /// Delays between end and restart of a container that runs so many seconds each time.
+    /// Returns the delays between exit and restart of a container whose runs last `runs` seconds.
     fn delays(config: BackoffConfig, runs: &[u64]) -> Vec<u64> {
         let (mut backoff, mut now) = (Backoff::default(), Instant::ZERO);
         let delay_after = |run: &u64| {
@@ -138,28 +140,28 @@ mod tests {
     }
 
     #[test]
-    fn the_first_restart_is_at_once_and_delays_double_to_the_maximum() {
+    fn first_restart_is_immediate_then_delays_double() {
         assert_eq!(delays(BackoffConfig::default(), &[1; 8]), [0, 10, 20, 40, 80, 160, 300, 300]);
     }
 
     #[test]
-    fn more_than_ten_minutes_of_running_begin_anew() {
+    fn resets_after_ten_minutes_of_running() {
         assert_eq!(delays(BackoffConfig::default(), &[1, 1, 1, 600, 601, 1]), [0, 10, 20, 40, 0, 10]);
     }
 
     #[test]
-    fn the_nodes_maximum_caps_the_first_delay_too() {
+    fn node_maximum_caps_first_delay() {
         assert_eq!(delays(BackoffConfig::standard(Some(Duration::from_secs(5))), &[1; 3]), [0, 5, 5]);
     }
 
     #[test]
-    fn the_reduced_mode_goes_from_a_second_to_a_minute_unless_the_node_says_otherwise() {
+    fn reduced_mode_spans_one_second_to_one_minute() {
         assert_eq!(delays(BackoffConfig::reduced(None), &[1; 9]), [0, 1, 2, 4, 8, 16, 32, 60, 60]);
         assert_eq!(delays(BackoffConfig::reduced(Some(Duration::from_secs(3))), &[1; 4]), [0, 1, 2, 3]);
     }
 
     #[test]
-    fn durations_are_printed_as_upstream_does() {
+    fn durations_use_go_format() {
         let spoken = |millis| Spoken(Duration::from_millis(millis)).to_string();
         assert_eq!(
             [10_000, 80_000, 300_000, 3_600_000, 7_384_050, 1_500, 250, 0].map(spoken),

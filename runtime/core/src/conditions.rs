@@ -1,6 +1,6 @@
 //! The conditions that the node sets on a pod (COND-01, COND-03, COND-04, COND-08).
 //!
-//! They are made without `lastTransitionTime`; [`crate::status_manager::merge`] knows what was before and puts it in.
+//! They are generated without `lastTransitionTime`; [`crate::status_manager::merge`] sets it from the previous status.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -14,22 +14,22 @@ use crate::spec::{ContainerSpec, PodSpec, RestartAction};
 use crate::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus};
 use crate::statuses::Statuses;
 
-/// What conditions depend on.
+/// The inputs from which conditions are generated.
 #[derive(Clone, Copy, Debug)]
 pub struct ConditionInput<'a> {
-    /// What the pod is asked to be.
+    /// Desired state of the pod.
     pub spec: &'a PodSpec,
     /// `metadata.generation`.
     pub generation: i64,
     /// The pod's phase.
     pub phase: Phase,
-    /// How its containers are; none if that isn't known at all.
+    /// The container statuses, or `None` if they are unknown.
     pub statuses: Option<Statuses<'a>>,
-    /// The status so far.
+    /// The previous status.
     pub old: &'a PodStatus,
 }
 
-/// `PodReadyToStartContainers`: there is exactly one ready sandbox, it is the newest, and it has an address.
+/// Generates `PodReadyToStartContainers`: True if exactly one sandbox is ready, is the newest and has an address.
 pub fn ready_to_start_containers(input: ConditionInput<'_>, runtime: &RuntimeStatus) -> Condition {
     let one_ready = runtime.sandboxes.iter().filter(|s| s.ready).count() == 1;
     let usable = runtime.sandboxes.first().is_some_and(|sandbox| {
@@ -39,32 +39,34 @@ pub fn ready_to_start_containers(input: ConditionInput<'_>, runtime: &RuntimeSta
     condition(reasons::POD_READY_TO_START_CONTAINERS, input.generation, Finding::plain(one_ready && usable))
 }
 
-/// `Initialized`: all init containers are done, or an app container has been started already.
+/// Generates `Initialized`: True if all init containers have completed or an app container has already started.
 pub fn initialized(input: ConditionInput<'_>) -> Condition {
     condition(reasons::INITIALIZED, input.generation, initialized_finding(input))
 }
 
-/// `ContainersReady`: all app containers and sidecars are ready.
+/// Generates `ContainersReady`: True if all app containers and sidecars are ready.
 pub fn containers_ready(input: ConditionInput<'_>) -> Condition {
     condition(reasons::CONTAINERS_READY, input.generation, containers_ready_finding(input))
 }
 
-/// `Ready`: ContainersReady, and every readiness gate's condition, found in `present`, is True (COND-04).
+/// Generates `Ready`: True if `ContainersReady` and the condition in `present` of every readiness gate are True
+/// (COND-04).
 pub fn ready(input: ConditionInput<'_>, containers_ready: &Condition, present: &[Condition]) -> Condition {
     let finding = if containers_ready.status == ConditionStatus::True {
         gates_finding(&input.spec.readiness_gates, present)
     } else {
-        // Word for word the same: it says why already.
+        // Reuse the reason and message of `ContainersReady`.
         Finding { holds: false, reason: containers_ready.reason.clone(), message: containers_ready.message.clone() }
     };
     condition(reasons::READY, input.generation, finding)
 }
 
-/// `AllContainersRestarting`: every container is being restarted in place (RESTART-09). It carries no observed generation.
+/// Generates `AllContainersRestarting`: True while all containers are restarting in place (RESTART-09). It has no
+/// observed generation.
 pub fn all_containers_restarting(input: ConditionInput<'_>, runtime: &RuntimeStatus) -> Condition {
     let finding = match terminal_reason(input.phase) {
         Some(reason) => Finding::no(reason, String::new()),
-        // With no instance left there is nothing more to remove.
+        // The condition turns False once all instances are removed.
         None if !actions::cleaned_up(input.spec, runtime)
             && actions::restart_all_wanted(input.spec, runtime, input.old) =>
         {
@@ -79,23 +81,23 @@ pub fn all_containers_restarting(input: ConditionInput<'_>, runtime: &RuntimeSta
     condition(reasons::ALL_CONTAINERS_RESTARTING, 0, finding)
 }
 
-/// May an exit code of some container restart all of them?
+/// Returns true if any container has a `RestartAllContainers` rule.
 pub fn has_restart_all_rule(spec: &PodSpec) -> bool {
     let mut rules = spec.init_containers.iter().chain(&spec.containers).flat_map(|c| &c.restart_policy_rules);
     rules.any(|rule| rule.action == RestartAction::RestartAllContainers)
 }
 
-/// The condition of that type.
+/// Returns the condition of type `kind`.
 pub fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
     conditions.iter().find(|c| c.kind == kind)
 }
 
-/// Is the condition of that type there, and True?
+/// Returns true if the condition of type `kind` exists and is True.
 pub fn is_true(conditions: &[Condition], kind: &str) -> bool {
     find(conditions, kind).is_some_and(|c| c.status == ConditionStatus::True)
 }
 
-/// What `ContainersReady` and `Ready` say in a terminal phase; none in others.
+/// Returns the reason of `ContainersReady` and `Ready` in a terminal phase, or `None` in other phases.
 pub(crate) fn terminal_reason(phase: Phase) -> Option<&'static str> {
     match phase {
         Phase::Succeeded => Some(reasons::POD_COMPLETED),
@@ -104,7 +106,7 @@ pub(crate) fn terminal_reason(phase: Phase) -> Option<&'static str> {
     }
 }
 
-/// What a condition says, apart from whose it is.
+/// The status, reason and message of a condition, without its type.
 struct Finding {
     holds: bool,
     reason: Cow<'static, str>,
@@ -187,12 +189,12 @@ fn gates_finding(gates: &[String], present: &[Condition]) -> Finding {
     }
 }
 
-/// Containers that keep a condition from holding.
+/// Containers that prevent a condition from being True.
 #[derive(Default)]
 struct Shortfall<'a> {
-    /// Nothing is known of them.
+    /// Containers without a status.
     unknown: Vec<&'a str>,
-    /// They aren't as they should be.
+    /// Containers whose status does not satisfy the condition.
     lacking: Vec<&'a str>,
 }
 
@@ -228,6 +230,6 @@ impl<'a> Shortfall<'a> {
 }
 
 fn has_started(container: &ContainerSpec, statuses: Statuses<'_>) -> bool {
-    // One that waits to be started again does not count, as upstream has it.
+    // As upstream, a container that is waiting to be restarted does not count.
     statuses.find(&container.name).is_some_and(|status| !matches!(status.state, ContainerState::Waiting { .. }))
 }

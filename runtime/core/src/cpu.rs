@@ -1,10 +1,10 @@
-//! Who computes next: shares of the processors by request, bounds by limit (RES-02, RES-03, RES-12).
+//! CPU scheduling: proportional shares from requests and quotas from limits (RES-02, RES-03, RES-12).
 //!
-//! As Linux does it for the kubelet's cgroups: pods compete with pods, and a container with the others of its pod, each in
-//! proportion to what it requests. Who has a limit uses so much in a period of 100 ms and then waits for the next one, also if
-//! nobody else wants to compute. Nobody is ever ended for what he uses.
+//! The model is that of Linux with the kubelet's cgroups. Pods compete with pods, and containers with the other
+//! containers of their pod, each in proportion to its request. A pod or container with a limit is throttled once it has
+//! used its quota for the 100 ms period, even if the CPU is otherwise idle. CPU usage never causes termination.
 //!
-//! What was used is told by whoever lets them compute: the time of a thread on gateways, fuel on boards. There is no clock here.
+//! This module has no clock. The caller reports usage: thread time on gateways, fuel on microcontrollers.
 
 mod order;
 mod queue;
@@ -15,28 +15,28 @@ use crate::time::Duration;
 pub use queue::{Member, Pod, RunQueue, Turn, Usage};
 pub use quota::{PERIOD, QuotaStats};
 
-/// A container keeps its turn for so long at most while others wait: long enough that changing turns costs nothing, short enough that
-/// nobody notices that he waits.
+/// Maximum time slice of a container while others are waiting. It is long enough to make the cost of switching
+/// negligible and short enough to keep latency unnoticeable.
 pub const QUANTUM: Duration = Duration::from_millis(1);
 
-/// What a pod or a container has of the processors, in thousandths of one.
+/// The CPU request and limit of a pod or container, in millicores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CpuShare {
-    /// `requests.cpu`. 0 has the least of all, and everything that the others leave.
+    /// `requests.cpu`. Zero gives the minimum weight, which still receives all CPU time that others leave unused.
     pub request: u64,
-    /// `limits.cpu`; none without one.
+    /// `limits.cpu`, if set.
     pub limit: Option<u64>,
 }
 
 impl CpuShare {
-    /// Weight among those that compute at the same time, as the kubelet gives it to a cgroup
+    /// Returns the scheduling weight that the kubelet would give the cgroup
     /// (<https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#how-pods-with-resource-limits-are-run>):
-    /// 1024 for one processor, between 2 and 262,144.
+    /// 1024 per CPU, clamped to between 2 and 262,144.
     pub fn weight(self) -> u64 {
         (self.request.saturating_mul(1024) / 1000).clamp(2, 262_144)
     }
 
-    /// What may be used in each [`PERIOD`]: at least one millisecond, as for a cgroup.
+    /// Returns the CPU time allowed in each [`PERIOD`]: at least one millisecond, as for a cgroup.
     pub fn quota(self) -> Option<Duration> {
         let millis_per_second = self.limit.filter(|limit| *limit > 0)?;
         let used = u128::from(millis_per_second) * PERIOD.as_nanos() / 1000;

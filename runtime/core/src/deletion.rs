@@ -1,48 +1,49 @@
-//! What a request to delete a pod does to the object (TERM-01, TERM-05).
+//! The effect of a delete request on the pod object (TERM-01, TERM-05).
 
 use serde::{Deserialize, Serialize};
 
 use crate::status::Phase;
 use crate::time::{Duration, Instant};
 
-/// A deletion that is under way.
+/// A deletion in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
     /// `deletionGracePeriodSeconds`.
     pub grace_seconds: i64,
-    /// `deletionTimestamp`: when the grace is over.
+    /// `deletionTimestamp`: the end of the grace period.
     pub timestamp: Instant,
 }
 
-/// What is to be done about a request to delete.
+/// The outcome of a delete request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The first request: the object is being deleted from now on. Raises the generation.
+    /// The first request starts the deletion and increments the generation.
     Begin(Deletion),
-    /// A request with less grace: the deletion under way is cut short.
+    /// A request with a shorter grace period shortens the deletion in progress.
     Shorten(Deletion),
-    /// Nothing: the deletion under way is as fast already.
+    /// No change, because the deletion in progress is at least as fast.
     Pending,
-    /// The object goes at once.
+    /// The object is removed immediately.
     RemoveNow,
 }
 
-/// What is known about the pod that is to be deleted.
+/// The state of the pod to be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The deletion under way, if any.
+    /// The deletion in progress, if any.
     pub deletion: Option<Deletion>,
     /// `terminationGracePeriodSeconds` of its spec.
     pub spec_grace_seconds: Option<i64>,
-    /// A node took it.
+    /// Whether the pod is bound to a node.
     pub scheduled: bool,
     /// Its phase.
     pub phase: Phase,
 }
 
-/// Decides about a request to delete, with `requested` seconds of grace if it says so. Grace only ever shrinks.
+/// Decides the outcome of a delete request with an optional grace period of `requested` seconds. The grace period can
+/// only shrink.
 pub fn decide(target: &Target, requested: Option<i64>, now: Instant) -> Verdict {
-    // Less than no grace is a mistake that means "quickly".
+    // A negative grace period is treated as one second.
     let grace_or_one = |seconds: i64| if seconds < 0 { 1 } else { seconds };
     let Some(under_way) = target.deletion else {
         let runs = target.scheduled && !target.phase.is_terminal();
@@ -55,10 +56,10 @@ pub fn decide(target: &Target, requested: Option<i64>, now: Instant) -> Verdict 
     }
     match requested.map(grace_or_one) {
         Some(grace_seconds) if grace_seconds < under_way.grace_seconds => {
-            // Counted from the first request.
+            // The grace period counts from the first request.
             let began = under_way.timestamp.since_epoch().saturating_sub(seconds(under_way.grace_seconds));
             let timestamp = Instant::ZERO + began + seconds(grace_seconds);
-            // What is over already is over now, and only a second is left to whoever counts from now.
+            // If the new deadline has passed, move it to now and leave a grace period of at most one second.
             let grace_seconds = if timestamp < now { grace_seconds.min(1) } else { grace_seconds };
             Verdict::Shorten(Deletion { grace_seconds, timestamp: timestamp.max(now) })
         }
@@ -81,14 +82,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_request_takes_the_pods_own_grace_unless_it_says_otherwise() {
+    fn first_request_defaults_to_spec_grace_period() {
         let begun = |grace_seconds, at| Verdict::Begin(Deletion { grace_seconds, timestamp: Instant::from_secs(at) });
         assert_eq!(decide(&running(None), None, NOW), begun(30, 130));
         assert_eq!(decide(&running(None), Some(5), NOW), begun(5, 105));
     }
 
     #[test]
-    fn a_pod_that_does_not_run_needs_no_grace() {
+    fn non_running_pod_gets_no_grace_period() {
         let ended = Target { phase: Phase::Succeeded, ..running(None) };
         let nowhere = Target { scheduled: false, ..running(None) };
         for target in [ended, nowhere] {
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_request_can_only_shorten() {
+    fn second_request_only_shortens_grace_period() {
         let pending = running(Some(Deletion { grace_seconds: 30, timestamp: Instant::from_secs(120) }));
         assert_eq!(decide(&pending, Some(60), NOW), Verdict::Pending);
         assert_eq!(decide(&pending, Some(30), NOW), Verdict::Pending);
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_to_wait_for_after_a_forced_deletion() {
+    fn request_after_forced_deletion_removes_immediately() {
         let forced = running(Some(Deletion { grace_seconds: 0, timestamp: NOW }));
         assert_eq!(decide(&forced, Some(30), NOW), Verdict::RemoveNow);
     }

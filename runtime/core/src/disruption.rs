@@ -1,24 +1,24 @@
-//! Why somebody else than the pod itself ends it: condition DisruptionTarget (COND-06).
+//! Reasons of the `DisruptionTarget` condition, which marks a pod that is terminated externally (COND-06).
 
 use serde::{Deserialize, Serialize};
 
 /// Reason of the condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Disruption {
-    /// A pod of a higher priority needs the room.
+    /// The pod is preempted by a pod with higher priority.
     PreemptionByScheduler,
-    /// A `NoExecute` taint of the node that it does not tolerate.
+    /// The pod does not tolerate a `NoExecute` taint of the node.
     DeletionByTaintManager,
-    /// Somebody asked for its eviction.
+    /// The pod is evicted through the Eviction API.
     EvictionByEvictionApi,
-    /// Nobody owns it any more.
+    /// The pod is orphaned and is garbage-collected.
     DeletionByPodGc,
-    /// The node needs room, or shuts down.
+    /// The node is reclaiming resources or shutting down.
     TerminationByKubelet,
 }
 
 impl Disruption {
-    /// As written in the API.
+    /// Returns the reason as written in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::PreemptionByScheduler => "PreemptionByScheduler",
@@ -29,7 +29,7 @@ impl Disruption {
         }
     }
 
-    /// For people.
+    /// Returns the human-readable message of the condition.
     pub const fn message(self) -> &'static str {
         match self {
             Self::PreemptionByScheduler => "default-scheduler: preempting to accommodate a higher priority pod",

@@ -1,4 +1,4 @@
-//! Events for people (NODE-02).
+//! Kubernetes events about pods (NODE-02).
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -10,29 +10,29 @@ use crate::pod::Out;
 use crate::status::Word;
 use crate::time::Instant;
 
-/// Something that a person who looks after the pod wants to know.
+/// A Kubernetes event about a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// About which pod.
+    /// The pod that the event is about.
     pub pod: PodUid,
-    /// Container it is about, as in `spec.containers{app}`; empty if about the pod.
+    /// Path of the container, such as `spec.containers{app}`; empty if the event is about the pod.
     pub field_path: String,
     /// Normal or Warning.
     pub kind: EventKind,
-    /// As in `BackOff`, `Killing`.
+    /// Machine-readable reason, such as `BackOff` or `Killing`.
     pub reason: Word,
-    /// For people.
+    /// Human-readable message.
     pub message: String,
-    /// How often it happened in this series, this time included.
+    /// Number of occurrences in this series, including this one.
     pub count: u32,
-    /// When it first happened in this series.
+    /// Time of the first occurrence in this series.
     pub first_seen: Instant,
-    /// When it happened last.
+    /// Time of the latest occurrence.
     pub last_seen: Instant,
 }
 
 impl Event {
-    /// Name of the container that it is about; none if it is about the pod.
+    /// Returns the name of the container that the event is about, or `None` if it is about the pod.
     pub fn container(&self) -> Option<&str> {
         let (_, name) = self.field_path.split_once('{')?;
         name.strip_suffix('}')
@@ -42,14 +42,14 @@ impl Event {
 /// `type` of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
-    /// For information.
+    /// An informational event.
     Normal,
-    /// Something to look at.
+    /// An event that may need attention.
     Warning,
 }
 
 impl EventKind {
-    /// As written in the API.
+    /// Returns the type as written in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Normal => "Normal",
@@ -58,20 +58,21 @@ impl EventKind {
     }
 }
 
-/// Counts equal events of one pod into series.
+/// Aggregates identical events of one pod into series.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Recorder {
-    /// The one seen last is last.
+    /// Ordered from least to most recently seen.
     series: VecDeque<Event>,
 }
 
 impl Recorder {
-    /// The newest of each series.
+    /// Returns the latest event of each series.
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
         self.series.iter()
     }
 
-    /// The event to show: a new one, or an old one with its count risen.
+    /// Records an occurrence and returns the event to publish: a new one, or an existing one with its count
+    /// incremented.
     pub(crate) fn record(
         &mut self,
         pod: &PodUid,

@@ -1,4 +1,4 @@
-//! When the node runs short: by which thresholds, and who has to go (RES-09).
+//! Node-pressure eviction: thresholds and the ranking of pods (RES-09).
 
 mod judge;
 mod storage;
@@ -20,21 +20,21 @@ use crate::quantity::Quantity;
 use crate::spec::PodSpec;
 use crate::time::Instant;
 
-/// What the node runs short of.
+/// A resource that can come under pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Pressure {
     /// Memory.
     Memory,
-    /// Disk: file systems of containers, logs, emptyDir volumes together.
+    /// Disk space, used by container file systems, logs and `emptyDir` volumes together.
     Disk,
-    /// Processes; nobody can request them.
+    /// Process ids, which pods cannot request.
     Pid,
-    /// Files of the disk, however small they are; nobody can request them.
+    /// Inodes, which pods cannot request.
     Inodes,
 }
 
 impl Pressure {
-    /// What is short, as messages name it.
+    /// Returns the resource name used in messages.
     pub const fn resource(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -44,7 +44,7 @@ impl Pressure {
         }
     }
 
-    /// The node's condition.
+    /// Returns the type of the corresponding node condition.
     pub const fn condition(self) -> &'static str {
         match self {
             Self::Memory => "MemoryPressure",
@@ -53,7 +53,7 @@ impl Pressure {
         }
     }
 
-    /// Key of the `NoSchedule` taint that goes with it.
+    /// Returns the key of the corresponding `NoSchedule` taint.
     pub const fn taint(self) -> &'static str {
         match self {
             Self::Memory => "node.kubernetes.io/memory-pressure",
@@ -63,35 +63,35 @@ impl Pressure {
     }
 }
 
-/// A shortage, as it was observed. It is observed again and again as long as it lasts; each time the next pod goes, once the one before
-/// is gone.
+/// An observed resource shortage. The driver reports it repeatedly while it lasts. Each report evicts one more pod,
+/// once the previously evicted pod is gone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shortage {
-    /// What has to be left.
+    /// The amount that must remain available.
     pub threshold: Quantity,
-    /// What is left.
+    /// The amount that is available.
     pub available: Quantity,
-    /// Most grace that a pod gets, in seconds: 0 if there is no time (a hard threshold), none if nobody has to go yet (a soft one in its
-    /// grace period, or something else is given up first).
+    /// Maximum grace period of an evicted pod, in seconds: 0 for a hard threshold. `None` if no pod is to be evicted
+    /// yet, because a soft threshold is within its grace period or other resources are reclaimed first.
     pub grace_seconds: Option<i64>,
-    /// When all this was measured.
+    /// Time of the measurement.
     pub as_of: Instant,
-    /// Who uses how much of it. Every pod that has its place should be in it.
+    /// Usage of the resource per pod. It should include every admitted pod.
     pub usage: Vec<PodUsage>,
 }
 
-/// How much a pod uses of what is short.
+/// A pod's usage of the resource under pressure.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PodUsage {
     /// The pod.
     pub pod: PodUid,
-    /// All of it together, volumes included.
+    /// Total usage, including volumes.
     pub total: Quantity,
-    /// Of it each container, by name.
+    /// Usage per container, by name.
     pub containers: Vec<(String, Quantity)>,
 }
 
-/// Why a pod was evicted, with figures, as upstream says it.
+/// Returns upstream's eviction message, with the threshold and the usage.
 pub fn message(pressure: Pressure, shortage: &Shortage, spec: &PodSpec, usage: Option<&PodUsage>) -> String {
     let resource = pressure.resource();
     let Shortage { threshold, available, .. } = shortage;
@@ -110,28 +110,30 @@ pub fn message(pressure: Pressure, shortage: &Shortage, spec: &PodSpec, usage: O
     message
 }
 
-/// A pod that could go.
+/// A candidate for eviction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Candidate<T> {
-    /// Whatever the caller knows it by.
+    /// The caller's identifier for the pod.
     pub pod: T,
     /// `priority`, 0 if none.
     pub priority: i32,
-    /// How much it uses of what is short; none if nobody knows.
+    /// Usage of the resource under pressure, or `None` if unknown.
     pub usage: Option<Quantity>,
-    /// How much of it the pod requested.
+    /// The pod's request for that resource.
     pub request: Quantity,
 }
 
-/// Puts those that have to go first to the front; equals stay in their order.
+/// Sorts candidates into eviction order. The sort is stable.
 ///
-/// Pods that nobody has figures about go first: the pressure may be theirs. Then who uses more than was requested, then the
+/// Pods without usage metrics come first, because they may be causing the pressure. The remaining criteria are, in
+/// order: usage exceeds the request, lower priority, and larger usage above the request. Process ids have no request to
+/// exceed.
 /// less important, then who uses most above the request. For processes there is no request to exceed.
 pub fn rank<T>(candidates: &mut [Candidate<T>], pressure: Pressure) {
     candidates.sort_by(|a, b| compare(a, b, pressure));
 }
 
-/// The same, in groups of equals.
+/// Ranks candidates like `rank`, and groups those of equal rank.
 pub fn rank_in_groups<T>(mut candidates: Vec<Candidate<T>>, pressure: Pressure) -> Vec<Vec<Candidate<T>>> {
     rank(&mut candidates, pressure);
     let mut groups: Vec<Vec<Candidate<T>>> = Vec::new();
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn overuse_comes_before_priority_and_priority_before_amount() {
+    fn ranks_by_overuse_then_priority_then_amount() {
         let mut pods = [
             candidate("modest", -5, Some(10), 20),
             candidate("important", 100, Some(90), 10),

@@ -3,14 +3,15 @@
 use alloc::string::String;
 use core::fmt;
 
-/// Bytes that the words and variables of a process may have together: what Linux gives them.
+/// Maximum total size of a process's arguments and environment, in bytes. It matches the Linux limit.
 pub const MOST_BYTES: usize = 2 << 20;
 
-/// How much of [`MOST_BYTES`] is left. Each variable may name the one before it twice, and sixty of them would fill any memory.
+/// The remaining part of [`MOST_BYTES`]. A limit is needed because each variable can reference the previous one twice,
+/// so sixty variables would exhaust any memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room(usize);
 
-/// There is no room for a text.
+/// The error returned when expanded text exceeds the byte budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLong;
 
@@ -21,21 +22,21 @@ impl Default for Room {
 }
 
 impl Room {
-    /// Takes so many bytes of it.
+    /// Deducts `bytes` from the budget.
     ///
     /// # Errors
-    /// There are not as many left.
+    /// Fails if fewer than `bytes` remain.
     pub fn take(&mut self, bytes: usize) -> Result<(), TooLong> {
         self.0 = self.0.checked_sub(bytes).ok_or(TooLong)?;
         Ok(())
     }
 }
 
-/// Replaces every `$(NAME)` that `lookup` knows. `$$` stands for one `$`; a reference to an unknown name, or one without its
-/// closing bracket, stays as it is. What is put in is not expanded again.
+/// Replaces every `$(NAME)` that `lookup` resolves. `$$` is an escaped `$`. Unknown and unclosed references are left
+/// unchanged. Substituted values are not expanded again.
 ///
 /// # Errors
-/// The result has no room; what it has is taken of that.
+/// Fails if the result exceeds the byte budget. The length of the result is deducted from the budget.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, room: &mut Room) -> Result<String, TooLong> {
     let mut expanded = String::new();
     let mut push = |part: &str| -> Result<(), TooLong> {
@@ -44,7 +45,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, room: &m
         Ok(())
     };
     let mut rest = text;
-    // From here on nothing is closed. To look for it behind each `$(` would take time by the square of the text's length.
+    // No reference is closed after this position. Searching for `)` after every `$(` would take quadratic time.
     let last_bracket = text.rfind(')').unwrap_or(0);
     let is_closed = |inner: &&str| text.len() - inner.len() <= last_bracket;
     while let Some(dollar) = rest.find('$') {
@@ -72,10 +73,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, room: &m
 
 impl fmt::Display for TooLong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the process gets more than {MOST_BYTES} bytes of words or variables; shorten values that $(NAME) puts in"
-        )
+        write!(f, "arguments and environment exceed {MOST_BYTES} bytes; shorten the values of $(NAME) references")
     }
 }
 
@@ -105,19 +103,19 @@ mod tests {
     }
 
     #[test]
-    fn a_doubled_dollar_is_one_dollar() {
+    fn double_dollar_is_an_escape() {
         assert_eq!(expanded("$$(A) $$$(A)"), "$(A) $x");
     }
 
     #[test]
-    fn a_reference_that_is_never_closed_stays_however_many_there_are() {
+    fn many_unclosed_references_are_unchanged() {
         let open = "$(".repeat(500_000);
         assert_eq!(expanded(&open), open);
         assert_eq!(expanded(&alloc::format!("$(A){open}")), alloc::format!("x{open}"));
     }
 
     #[test]
-    fn what_grows_beyond_all_bounds_is_refused() {
+    fn exponential_expansion_is_rejected() {
         let mut room = Room::default();
         let mut value = String::from("x");
         let doubled = (0..60).try_for_each(|_| {

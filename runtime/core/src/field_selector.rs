@@ -7,7 +7,7 @@ use core::fmt;
 
 use crate::selector::SelectorError;
 
-/// Terms that fields must meet, all of them.
+/// A field selector: a list of terms that must all match.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSelector(Vec<Term>);
 
@@ -19,21 +19,21 @@ struct Term {
 }
 
 impl FieldSelector {
-    /// Reads the form that is used in queries. In values, `,`, `=` and `\` are written with a `\` before them.
+    /// Parses the query-string form. In values, `,`, `=` and `\` are escaped with `\`.
     ///
     /// # Errors
-    /// If a term has no operator, or a value is not escaped as it must be.
+    /// Fails if a term has no operator or a value is not escaped correctly.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let terms = split_terms(text).into_iter().filter(|term| !term.is_empty());
         terms.map(Term::parse).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Does an object meet it? `field` gives the value of a field, empty if there is none.
+    /// Returns true if an object matches. `field` returns the value of a field, or an empty string if it is absent.
     pub fn matches<'a>(&self, field: impl Fn(&str) -> &'a str) -> bool {
         self.0.iter().all(|term| (field(&term.field) == term.value) != term.differs)
     }
 
-    /// The fields it asks about.
+    /// Returns the fields that the selector refers to.
     pub fn fields(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|term| term.field.as_str())
     }

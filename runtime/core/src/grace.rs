@@ -1,19 +1,20 @@
-//! How long something may take to stop (TERM-05, PROBE-04).
+//! Termination grace periods (TERM-05, PROBE-04).
 
 use crate::runtime::StopReason;
 use crate::spec::{ContainerSpec, PodSpec, ProbeKind};
 
-/// `terminationGracePeriodSeconds` where none is given.
+/// Default of `terminationGracePeriodSeconds`.
 pub const DEFAULT_GRACE_SECONDS: i64 = 30;
-/// A container is never given less, so that a stop isn't a kill by accident.
+/// Minimum grace period of a container, so that a stop does not turn into an immediate kill.
 pub const MINIMUM_CONTAINER_GRACE_SECONDS: i64 = 2;
-/// A pod is never given less.
+/// Minimum grace period of a pod.
 const MINIMUM_POD_GRACE_SECONDS: i64 = 1;
 
-/// Seconds a container has to stop, before its preStop hook takes its share.
+/// Returns a container's grace period in seconds, including the time for its `preStop` hook.
 ///
-/// A deletion's grace holds for every container. Otherwise a container that its liveness or startup probe stops may have a
-/// grace of that probe's own, if the pod has a grace at all. An override (eviction and the like) wins over both.
+/// A deletion's grace period applies to every container. Otherwise a container stopped by its liveness or startup probe
+/// uses that probe's grace period, if both the probe and the pod specify one. An override (such as an eviction's) takes
+/// precedence over both.
 pub fn container_grace_seconds(
     pod: &PodSpec,
     container: &ContainerSpec,
@@ -33,23 +34,25 @@ pub fn container_grace_seconds(
     override_seconds.or(deletion_grace_seconds).or_else(own).unwrap_or(MINIMUM_CONTAINER_GRACE_SECONDS)
 }
 
-/// Seconds from the stop signal to KILL: what hooks and waiting left of the grace, but never too little to stop at all.
+/// Returns the seconds between the stop signal and KILL: the grace period left after hooks and waiting, but at least
+/// the minimum.
 pub fn stop_timeout_seconds(grace_left: i64) -> i64 {
     grace_left.max(MINIMUM_CONTAINER_GRACE_SECONDS)
 }
 
-/// The grace of a terminating pod.
+/// The grace period of a terminating pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PodGrace {
-    /// Seconds from now on.
+    /// Length of the grace period, in seconds from now.
     pub seconds: i64,
-    /// A grace was in force and this is another one.
+    /// Whether this replaces a different grace period that was in effect.
     pub shortened: bool,
 }
 
-/// The grace of a pod that terminates, given what is in force and who asks for less. It only ever shrinks.
+/// Returns the grace period of a terminating pod from the current one and any shorter ones requested. It can only
+/// shrink.
 pub fn pod_grace(current: Option<i64>, deletion: Option<i64>, requested: Option<i64>, spec: Option<i64>) -> PodGrace {
-    // Zero means "none in force", here as in upstream's own record.
+    // As upstream, zero means that no grace period is in effect.
     let in_force = current.unwrap_or(0);
     let (mut seconds, mut asked_for) = (in_force, in_force != 0);
     for asked in [deletion, requested].into_iter().flatten() {
@@ -86,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probes_own_grace_holds_only_for_its_kill() {
+    fn probe_grace_applies_only_to_its_own_kill() {
         let (pod, container) = (pod(Some(30)), container(Some(5)));
         let grace = |reason| container_grace_seconds(&pod, &container, None, reason, None);
         assert_eq!(grace(Some(StopReason::LivenessProbe)), 5);
@@ -95,14 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_wins_over_the_probe_and_an_override_over_both() {
+    fn override_beats_deletion_which_beats_probe() {
         let (pod, container, why) = (pod(Some(30)), container(Some(5)), Some(StopReason::LivenessProbe));
         assert_eq!(container_grace_seconds(&pod, &container, Some(60), why, None), 60);
         assert_eq!(container_grace_seconds(&pod, &container, Some(60), why, Some(7)), 7);
     }
 
     #[test]
-    fn a_pods_grace_never_grows() {
+    fn pod_grace_never_grows() {
         let first = pod_grace(None, Some(30), None, Some(60));
         assert_eq!(first, PodGrace { seconds: 30, shortened: false });
         assert_eq!(pod_grace(Some(30), Some(45), None, Some(60)), PodGrace { seconds: 30, shortened: false });

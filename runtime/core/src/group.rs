@@ -1,22 +1,22 @@
-//! Pods that are placed together or not at all (META-11).
+//! Pod groups for gang scheduling (META-11).
 
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-/// Which kind of group.
+/// The kind of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum GroupKind {
-    /// PodGroup: of pods.
+    /// A `PodGroup`, whose members are pods.
     Pods,
-    /// CompositePodGroup: of groups.
+    /// A `CompositePodGroup`, whose members are groups.
     Groups,
 }
 
 /// The name of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupName {
-    /// Which kind.
+    /// The kind of the group.
     pub kind: GroupKind,
     /// `metadata.namespace`.
     pub namespace: String,
@@ -24,12 +24,13 @@ pub struct GroupName {
     pub name: String,
 }
 
-/// A PodGroup or CompositePodGroup.
+/// A `PodGroup` or `CompositePodGroup`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its name.
+    /// The name of the group.
     pub name: GroupName,
-    /// Policy `gang`: so many members (`minCount` pods, `minGroupCount` groups) at once, or none. None for policy `basic`.
+    /// For the `gang` policy, the minimum number of members that must be scheduled together (`minCount` pods or
+    /// `minGroupCount` groups). `None` for the `basic` policy.
     pub gang: Option<usize>,
     /// `parentCompositePodGroupName`.
     pub parent: Option<String>,

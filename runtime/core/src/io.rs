@@ -1,7 +1,7 @@
-//! Facts that come in and orders that go out.
+//! The inputs that the core receives and the actions that it returns.
 //!
-//! Every order about an instance carries the attempt number of that instance and the answering fact repeats it. A fact with
-//! another attempt number than the current one is stale and changes nothing.
+//! Every action for an instance carries the instance's attempt number, and the input that answers it repeats the
+//! number. An input with any other attempt number is stale and is ignored.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -17,7 +17,7 @@ use crate::record::{Interruption, PodRecord};
 use crate::spec::{PodMeta, PodSpec, ProbeKind, Resources};
 use crate::status::Word;
 
-/// A pod of the node, by `metadata.uid`.
+/// The `metadata.uid` of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct PodUid(pub alloc::sync::Arc<str>);
 
@@ -40,207 +40,210 @@ pub struct InstanceRef {
     pub pod: PodUid,
     /// Name of the container.
     pub container: alloc::sync::Arc<str>,
-    /// 0 for the first instance of this container in this pod, one more for each that followed.
+    /// Zero for the first instance of this container in this pod, incremented for each later one.
     pub attempt: u32,
 }
 
-/// Something that happened.
+/// An event that the driver reports to the core.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// A pod was created or its spec changed. Must be valid; a known `meta.uid` is an update. One that names other containers (but
-    /// for more ephemeral ones), or the pod otherwise, changes nothing.
+    /// A pod was created or its spec changed. The pod must be valid, and a known `meta.uid` means an update. An update
+    /// that renames the pod or changes the container names (except to add ephemeral containers) is ignored.
     Applied {
-        /// Who.
+        /// Identity of the pod.
         meta: PodMeta,
-        /// What.
+        /// Desired state of the pod.
         spec: Box<PodSpec>,
     },
-    /// The node takes a pod again that was on record. A pod that it knows already stays as it is.
+    /// Restores a pod from its record. Ignored if the pod is already known.
     ///
-    /// Records are handed in before any other fact, those of pods that were accepted first before the others
-    /// ([`PodRecord::accepted`]), at times that go on from [`PodRecord::saved_at`]. Who had a place on the node has it again without
-    /// being asked; who waits for one is looked at once [`Input::NodeChanged`] says what the node has.
+    /// The driver submits records before any other input, in the order of [`PodRecord::accepted`], with times that
+    /// continue from [`PodRecord::saved_at`]. Admitted pods stay admitted without another check. Pending pods are
+    /// evaluated once [`Input::NodeChanged`] reports the node's resources.
     Restored {
-        /// What was persisted.
+        /// The persisted record.
         record: Box<PodRecord>,
-        /// What happened to the instances since.
+        /// The kind of interruption since the record was saved.
         after: Interruption,
     },
-    /// Somebody asked for the pod's end (TERM-01, TERM-05).
+    /// Deletion of the pod was requested (TERM-01, TERM-05).
     DeleteRequested {
         /// The pod.
         pod: PodUid,
-        /// Grace asked for, in seconds; none means the pod's own. 0 is a forced deletion (TERM-06).
+        /// Requested grace period in seconds, or `None` for the pod's own. 0 is a forced deletion (TERM-06).
         grace_seconds: Option<i64>,
     },
-    /// The pod's address, volumes and devices are there.
+    /// The pod's address, volumes and peripherals are set up.
     SandboxReady {
         /// The pod.
         pod: PodUid,
-        /// Of the order.
+        /// The attempt number from the action.
         attempt: u32,
         /// `podIPs`.
         ips: Vec<String>,
     },
-    /// They could not be made; the core tries again.
+    /// The sandbox could not be set up. The core retries.
     SandboxFailed {
         /// The pod.
         pod: PodUid,
-        /// Of the order.
+        /// The attempt number from the action.
         attempt: u32,
-        /// Event reason, as in `FailedCreatePodSandBox` or `FailedMount`.
+        /// Event reason, such as `FailedCreatePodSandBox` or `FailedMount`.
         reason: Word,
-        /// For people.
+        /// Human-readable message.
         message: String,
     },
-    /// What the pod refers to is another now: what could not be made or configured is tried at once, not only when its time has come.
+    /// An object that the pod references has changed. Failed sandbox setup or container configuration is retried
+    /// immediately.
     TryAgain {
         /// The pod.
         pod: PodUid,
     },
-    /// The image is not on the node, or may be newer elsewhere: it is being fetched from now on. The answer to [`Action::PullImage`] follows.
+    /// A pull has started, because the image is absent or may be outdated. The response to [`Action::PullImage`]
+    /// follows.
     ImagePulling {
-        /// For which instance.
+        /// The instance that needs the image.
         instance: InstanceRef,
     },
-    /// Answer to [`Action::PullImage`].
+    /// Response to [`Action::PullImage`]: the image is available.
     ImageReady {
-        /// For which instance.
+        /// The instance that needs the image.
         instance: InstanceRef,
         /// Digest of the image (`imageID`).
         image_id: String,
-        /// Bytes of it, zero if nobody knows, if it had to be fetched; none if it was on the node already.
+        /// Size of the pulled image in bytes (zero if unknown), or `None` if the image was already present.
         pulled: Option<u64>,
     },
-    /// Answer to [`Action::PullImage`].
+    /// Response to [`Action::PullImage`]: the image is unavailable.
     ImageFailed {
-        /// For which instance.
+        /// The instance that needs the image.
         instance: InstanceRef,
         /// `ErrImagePull`, `InvalidImageName`, `ErrImageNeverPull` or `ImageInspectError`.
         reason: Word,
-        /// For people.
+        /// Human-readable message.
         message: String,
     },
-    /// Answer to [`Action::Start`]: the guest's first instruction is about to run.
+    /// Response to [`Action::Start`]: the guest's first instruction is about to run.
     Started {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
         /// `containerID`.
         id: String,
     },
-    /// Answer to [`Action::Start`]: it could not be started.
+    /// Response to [`Action::Start`]: the instance could not be started.
     StartFailed {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
         /// `CreateContainerConfigError`, `CreateContainerError` or `RunContainerError`.
         reason: Word,
-        /// For people.
+        /// Human-readable message.
         message: String,
     },
-    /// A started instance ended, by itself or after [`Action::Signal`] or [`Action::Kill`].
+    /// A started instance exited, by itself or after [`Action::Signal`] or [`Action::Kill`].
     Exited {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// How.
+        /// How the instance exited.
         outcome: Outcome,
-        /// Termination message, already cut to size (STATE-06).
+        /// Termination message, already truncated (STATE-06).
         message: String,
     },
-    /// Answer to [`Action::RunProbe`].
+    /// Response to [`Action::RunProbe`].
     ProbeResult {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Which probe.
+        /// The kind of probe.
         kind: ProbeKind,
-        /// Of the order.
+        /// The run number from the action.
         run: u32,
-        /// What it said.
+        /// The result of the probe.
         result: ProbeOutcome,
-        /// Its output, for the event.
+        /// The probe's output, for the event.
         message: String,
     },
-    /// Answer to [`Action::RunHook`].
+    /// Response to [`Action::RunHook`].
     HookDone {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Which hook.
+        /// The hook that ran.
         hook: Hook,
-        /// What went wrong, if anything.
+        /// The error message if the hook failed.
         result: Result<(), String>,
     },
-    /// Something that people should know about an instance, and that changes nothing: recorded as an event of type Warning.
+    /// A warning about an instance. It is recorded as a Warning event and has no other effect.
     Remark {
-        /// About which.
+        /// The instance.
         instance: InstanceRef,
-        /// Of the event.
+        /// Event reason.
         reason: Word,
-        /// For people.
+        /// Human-readable message.
         message: String,
     },
-    /// A client set a condition that isn't built in (COND-05).
+    /// A client set a custom condition (COND-05).
     ConditionSet {
         /// The pod.
         pod: PodUid,
         /// The condition; its transition time is ignored.
         condition: crate::status::Condition,
     },
-    /// Answer to [`Action::Teardown`]: nothing is left of the pod.
+    /// Response to [`Action::Teardown`]: all resources of the pod are removed.
     TornDown {
         /// The pod.
         pod: PodUid,
-        /// Of the order.
+        /// The attempt number from the action.
         attempt: u32,
     },
-    /// Answer to [`Action::UpdateResources`]: the instance has them.
+    /// Response to [`Action::UpdateResources`]: the resources were applied.
     ResourcesUpdated {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Of the order.
+        /// The revision from the action.
         revision: u32,
     },
-    /// Answer to [`Action::UpdateResources`]: it can't have them now; the core tries again.
+    /// Response to [`Action::UpdateResources`]: the resources could not be applied. The core retries.
     ResourcesFailed {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Of the order.
+        /// The revision from the action.
         revision: u32,
-        /// For people.
+        /// Human-readable message.
         message: String,
     },
-    /// Somebody ends the pod for a reason that isn't its own: deletion with its own grace, or the one given (DISR-04, COND-06).
+    /// The pod is deleted because of a disruption (DISR-04, COND-06).
     Evict {
         /// The pod.
         pod: PodUid,
-        /// Who.
+        /// The cause of the disruption.
         disruption: Disruption,
-        /// Grace asked for, in seconds; none means the pod's own.
+        /// Requested grace period in seconds, or `None` for the pod's own.
         grace_seconds: Option<i64>,
     },
-    /// The pod used more of something than it may, as of a volume: it is evicted, which is no disruption (RES-06).
+    /// The pod exceeded a limit, such as a volume's size limit. It is evicted, which does not count as a disruption
+    /// (RES-06).
     LimitExceeded {
         /// The pod.
         pod: PodUid,
-        /// For people, with figures.
+        /// Human-readable message, with the amounts.
         message: String,
     },
-    /// What the node has and is changed.
+    /// The node's resources or scheduling attributes changed.
     NodeChanged {
-        /// From now on.
+        /// The new state.
         state: Box<NodeState>,
     },
-    /// The node was looked at: it is short of something, or no longer (RES-09).
+    /// A resource is under pressure, or its pressure has ended (RES-09).
     Pressure {
-        /// Of what.
+        /// The resource.
         resource: Pressure,
-        /// How short; none once the shortage is over.
+        /// The observed shortage, or `None` once the pressure has ended.
         shortage: Option<Box<Shortage>>,
     },
-    /// The node shuts down: pods stop by priority, critical ones last (TERM-10).
+    /// The node is shutting down. Pods stop in order of priority, critical pods last (TERM-10).
     Shutdown {
         /// `shutdownGracePeriod`. Above zero, pods fail with reason `Terminated` within this time. With zero, only their containers
         /// stop, within [`MAX_SUSPEND_DURATION`](crate::node::MAX_SUSPEND_DURATION), and the pods resume from their records.
         grace: Duration,
-        /// `shutdownGracePeriodCriticalPods`: the part of it that critical pods have for themselves.
+        /// `shutdownGracePeriodCriticalPods`: the part of `grace` that is reserved for critical pods.
         critical: Duration,
     },
     /// A group of pods or of groups was created or changed (META-11).
@@ -248,15 +251,15 @@ pub enum Input {
         /// The group.
         group: Group,
     },
-    /// A group was deleted. Who has its place keeps it.
+    /// A group was deleted. Its admitted pods stay admitted.
     GroupRemoved {
-        /// Its name.
+        /// The name of the group.
         name: GroupName,
     },
 }
 
 impl Input {
-    /// The pod it is about, by uid; none if it is about the node.
+    /// Returns the uid of the pod that the input is about, or `None` if it is about the node.
     pub fn pod(&self) -> Option<PodUid> {
         let pod = match self {
             Self::NodeChanged { .. }
@@ -290,19 +293,19 @@ impl Input {
     }
 }
 
-/// How an instance ended (STATE-07).
+/// How an instance exited (STATE-07).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Outcome {
-    /// By itself, with an exit code.
+    /// The guest exited with this code.
     Code(i32),
-    /// It trapped.
+    /// The guest trapped.
     Trap(Trap),
-    /// By a signal that it had no handler for, or by KILL; the number of the signal.
+    /// The guest was terminated by this signal number: KILL, or a signal for which it had no handler.
     Signal(i32),
 }
 
 impl Outcome {
-    /// Exit code, as a shell would see it.
+    /// Returns the exit code as a POSIX shell would report it.
     pub const fn exit_code(self) -> i32 {
         match self {
             Self::Code(code) => code,
@@ -315,7 +318,7 @@ impl Outcome {
         }
     }
 
-    /// `reason` of the terminated state (STATE-03).
+    /// Returns the `reason` of the terminated state (STATE-03).
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Trap(Trap::OutOfMemory) => "OOMKilled",
@@ -324,7 +327,7 @@ impl Outcome {
         }
     }
 
-    /// The signal that ended it, 0 if none did.
+    /// Returns the terminating signal, or 0 if there was none.
     pub const fn signal(self) -> i32 {
         match self {
             Self::Signal(signal) => signal,
@@ -342,24 +345,24 @@ pub enum Trap {
     Arithmetic,
     /// Memory, table or stack fault: 139.
     Fault,
-    /// Its memory limit was crossed: 137, OOMKilled.
+    /// The memory limit was exceeded: 137, `OOMKilled`.
     OutOfMemory,
-    /// Its fuel budget is used up: 152.
+    /// The fuel budget is exhausted: 152.
     OutOfFuel,
 }
 
-/// What a probe said.
+/// The result of one probe run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum ProbeOutcome {
-    /// Well.
+    /// The probe succeeded.
     Success,
-    /// Well, with a remark (event `ProbeWarning`).
+    /// The probe succeeded with a warning (event `ProbeWarning`).
     Warning,
-    /// Not well.
+    /// The probe failed.
     Failure,
-    /// Counts as a failure.
+    /// The result is unknown, which counts as a failure.
     Unknown,
-    /// The probe could not be carried out; tried up to three times, then the result is thrown away.
+    /// The probe could not be run. It is tried up to three times, then the result is discarded.
     Error,
 }
 
@@ -372,78 +375,80 @@ pub enum Hook {
     PreStop,
 }
 
-/// Something to carry out.
+/// An operation for the driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Make the pod's address, volumes and devices → [`Input::SandboxReady`] or [`Input::SandboxFailed`].
+    /// Set up the pod's address, volumes and peripherals. Respond with [`Input::SandboxReady`] or
+    /// [`Input::SandboxFailed`].
     SetUp {
         /// The pod.
         pod: PodUid,
-        /// To be repeated in the answer.
+        /// The attempt number to repeat in the response.
         attempt: u32,
     },
-    /// Make sure of the image → [`Input::ImageReady`] or [`Input::ImageFailed`].
+    /// Ensure that the image is present. Respond with [`Input::ImageReady`] or [`Input::ImageFailed`].
     PullImage {
-        /// For which instance.
+        /// The instance that needs the image.
         instance: InstanceRef,
     },
-    /// Create and start the instance → [`Input::Started`] (then [`Input::Exited`]) or [`Input::StartFailed`].
+    /// Create and start the instance. Respond with [`Input::Started`] (later [`Input::Exited`]) or
+    /// [`Input::StartFailed`].
     Start {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
     },
-    /// Deliver the stop signal; a guest without a handler ends by it.
+    /// Deliver the stop signal. It terminates a guest that has no handler.
     Signal {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Name, as in `SIGTERM`.
+        /// Name of the signal, such as `SIGTERM`.
         signal: Word,
     },
-    /// End the instance now, whatever it does; also one whose start is not answered yet.
+    /// Kill the instance immediately, even if its start has not been confirmed yet.
     Kill {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
     },
-    /// Probe once → [`Input::ProbeResult`].
+    /// Run a probe once. Respond with [`Input::ProbeResult`].
     RunProbe {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Which probe.
+        /// The kind of probe.
         kind: ProbeKind,
-        /// To be repeated in the answer.
+        /// The run number to repeat in the response.
         run: u32,
-        /// After this it has failed.
+        /// Timeout after which the probe counts as failed.
         timeout: Duration,
     },
-    /// Run a hook that isn't `sleep` → [`Input::HookDone`].
+    /// Run a hook other than `sleep`. Respond with [`Input::HookDone`].
     RunHook {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Which hook.
+        /// The hook to run.
         hook: Hook,
     },
-    /// A hook's answer is no longer waited for: end it.
+    /// Cancel a running hook whose result is no longer needed.
     CancelHook {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// Which hook.
+        /// The hook to cancel.
         hook: Hook,
     },
-    /// Give a running instance other resources, without a restart → [`Input::ResourcesUpdated`] or [`Input::ResourcesFailed`]
-    /// (RES-11). What an instance starts with is what [`crate::Node::allocated`] says.
+    /// Resize a running instance without a restart (RES-11). Respond with [`Input::ResourcesUpdated`] or
+    /// [`Input::ResourcesFailed`]. An instance starts with the resources that [`crate::Node::allocated`] returns.
     UpdateResources {
-        /// Which instance.
+        /// The instance.
         instance: InstanceRef,
-        /// To be repeated in the answer.
+        /// The revision to repeat in the response.
         revision: u32,
-        /// From now on.
+        /// The new resources.
         resources: Resources,
     },
-    /// Remove what is left of the pod: volumes, address, logs → [`Input::TornDown`].
+    /// Remove the pod's remaining volumes, address and logs. Respond with [`Input::TornDown`].
     Teardown {
         /// The pod.
         pod: PodUid,
-        /// To be repeated in the answer.
+        /// The attempt number to repeat in the response.
         attempt: u32,
     },
     /// The pod's status changed; read it with `Node::status`.
@@ -451,42 +456,42 @@ pub enum Action {
         /// The pod.
         pod: PodUid,
     },
-    /// The pod object is to disappear: deleted and nothing of it is left.
+    /// Remove the pod object: its deletion is complete.
     Gone {
         /// The pod.
         pod: PodUid,
     },
-    /// What has to survive of the pod changed: persist `Node::record`, once for any number of these orders.
+    /// The pod's persistent state changed: persist `Node::record`. One write covers any number of these actions.
     Persist {
         /// The pod.
         pod: PodUid,
-        /// How soon.
+        /// How soon the record must be written.
         urgency: Urgency,
     },
-    /// Nothing is left of the pod: drop what was persisted of it.
+    /// The pod is fully removed: delete its persisted record.
     Forget {
         /// The pod.
         pod: PodUid,
     },
-    /// Show this event to people (NODE-02).
+    /// Publish this event (NODE-02).
     Record {
         /// The event.
         event: Event,
     },
 }
 
-/// How soon a pod's record has to be on the disk. The sooner comes first.
+/// How soon a pod's record must be written to disk. The more urgent variant sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// What must not be done twice or forgotten: restarts, ends, completed init containers, what was ordered from outside.
+    /// State that must not be lost or acted on twice: restarts, exits, completed init containers and external requests.
     Soon,
-    /// What may be lost, since it is found out again: whether the pod is ready, and since when. It may change with every probe, and a
-    /// device's flash wears with every write.
+    /// State that can be rediscovered if lost: readiness and its transition time. It can change with every probe, and
+    /// every write wears the flash.
     Calm,
 }
 
 impl Action {
-    /// The pod it is about.
+    /// Returns the pod that the action is about.
     pub fn pod(&self) -> &PodUid {
         match self {
             Self::SetUp { pod, .. }

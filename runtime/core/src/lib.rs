@@ -1,19 +1,20 @@
 //! The pod lifecycle engine of Husk.
 //!
-//! This crate decides everything about a pod's life and does nothing itself: no clock, no I/O, no thread, no async.
-//! A shell (the Linux agent, a microcontroller's firmware, the simulator) hands in facts and time and carries out orders:
+//! This crate makes all pod lifecycle decisions and has no side effects: no clock, I/O, threads or async. A driver (the
+//! Linux agent, microcontroller firmware or the simulator) supplies inputs and the current time, and performs the
+//! actions:
 //!
-//! * [`Node::handle`] takes an [`Input`]: something that happened.
-//! * [`Node::poll_action`] gives the next [`Action`] to carry out, until there is none.
-//! * [`Node::next_wake`] says when [`Node::advance`] has work to do, if nothing happens before.
+//! * [`Node::handle`] receives an [`Input`], which describes an event.
+//! * [`Node::poll_action`] returns the next [`Action`] to perform, until none is left.
+//! * [`Node::next_wake`] returns when to call [`Node::advance`] if no input arrives first.
 //!
-//! Decisions are pure functions of state and are public, so that they can be asked the same questions as upstream's own
-//! (see the modules [`actions`], [`phase`], [`conditions`], [`restart`], [`backoff`], [`prober`]).
+//! Decisions are public pure functions of state, so that they can be tested with the same cases as their upstream
+//! counterparts (see the modules [`actions`], [`phase`], [`conditions`], [`restart`], [`backoff`], [`prober`]).
 
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
-// For what tests inside and outside of the crate share.
+// Lets unit tests share helper modules with the integration tests.
 #[cfg(test)]
 extern crate self as husk_core;
 

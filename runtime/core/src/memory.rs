@@ -1,23 +1,23 @@
-//! Memory quality of service: when growth is slowed, and what is kept for whom (RES-10).
+//! Memory quality of service: throttling and reservations (RES-10).
 
 use crate::qos::QosClass;
 use crate::time::Duration;
 
-/// `memoryThrottlingFactor` where none is configured.
+/// Default of `memoryThrottlingFactor`.
 pub const DEFAULT_THROTTLING_FACTOR: f64 = 0.9;
 
-/// A container that holds more than `above` grows slowly (`memory.high`).
+/// Memory throttling of a container (`memory.high`): growth is delayed while usage exceeds `above`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Throttle {
-    /// Bytes.
+    /// Throttling threshold in bytes.
     pub above: u64,
-    /// Bytes that it can't hold more than: its limit, or what the node can give away.
+    /// Maximum usage in bytes: the container's limit, or the node's allocatable memory.
     pub limit: u64,
 }
 
-/// What slows a container's growth: it begins at request + factor × (limit − request), down to a whole page. Where there is no limit,
-/// as for BestEffort, what the node can give away takes its place. None if nothing is to be slowed: the class is Guaranteed, or the
-/// result would not be above the request.
+/// Returns a container's throttle. The threshold is request + factor × (limit − request), rounded down to a whole page.
+/// Without a limit, as for `BestEffort`, the node's allocatable memory is used. Returns `None` if the class is
+/// `Guaranteed` or the threshold would not be above the request.
 pub fn throttle(
     class: QosClass,
     request: u64,
@@ -36,20 +36,22 @@ pub fn throttle(
     (above > request).then_some(Throttle { above, limit })
 }
 
-/// The longest that a growth waits, as with Linux' `memory.high`.
+/// Maximum delay of one growth, as with Linux's `memory.high`.
 const LONGEST: Duration = Duration::from_secs(2);
-/// A growth by less waits for less: many small ones are as slow as one that is big.
+/// Growth size that incurs the full delay. Smaller ones are delayed in proportion, so many small ones cost as much as a
+/// large one.
 const WHOLE_GROWTH: u64 = 1 << 20;
 
 impl Throttle {
-    /// How long a container waits that has grown by so much and holds so much now: with the square of how near its limit is, so that who
-    /// is a little over hardly notices, and who goes on is held up before the limit ends him.
+    /// Returns the delay for a container that has grown by `grown` bytes to `used` bytes. It increases quadratically
+    /// between the threshold and the limit, so a small excess costs little and sustained growth is slowed before the
+    /// container is killed at its limit.
     pub fn delay(self, used: u64, grown: u64) -> Duration {
         let over = used.saturating_sub(self.above);
         let span = self.limit.saturating_sub(self.above).max(1);
         let thousandths = |part: u64, whole: u64| u128::from(part.min(whole)) * 1000 / u128::from(whole);
         let share = thousandths(over, span).pow(2) * thousandths(grown, WHOLE_GROWTH);
-        // Of 10^9: the cube of thousandths.
+        // `share` is a fraction of 10^9: the product of three values in thousandths.
         let nanos = LONGEST.as_nanos() * share / 1_000_000_000;
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
@@ -58,37 +60,37 @@ impl Throttle {
 /// `memoryReservationPolicy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReservationPolicy {
-    /// Nothing is kept.
+    /// No memory is reserved.
     #[default]
     None,
-    /// By class: kept in any case for Guaranteed, as far as possible for Burstable.
+    /// Reserves by quality-of-service class: a hard reservation for `Guaranteed`, a soft one for `Burstable`.
     TieredReservation,
 }
 
-/// Memory that is kept for a container.
+/// Memory that is reserved for a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reservation {
-    /// Is never taken from it.
+    /// Bytes that are never reclaimed from the container.
     pub hard: u64,
-    /// Is taken from it last.
+    /// Bytes that are reclaimed from the container last.
     pub soft: u64,
 }
 
 impl Reservation {
-    /// As much less, at most all of it.
+    /// Subtracts a reservation, saturating at zero.
     #[must_use]
     pub const fn without(self, less: Self) -> Self {
         Self { hard: self.hard.saturating_sub(less.hard), soft: self.soft.saturating_sub(less.soft) }
     }
 
-    /// As much more.
+    /// Adds a reservation.
     #[must_use]
     pub const fn and(self, more: Self) -> Self {
         Self { hard: self.hard.saturating_add(more.hard), soft: self.soft.saturating_add(more.soft) }
     }
 }
 
-/// What is kept for a container that requests so much.
+/// Returns the reservation for a container that requests `request` bytes.
 pub const fn reservation(policy: ReservationPolicy, class: QosClass, request: u64) -> Reservation {
     match (policy, class) {
         (ReservationPolicy::TieredReservation, QosClass::Guaranteed) => Reservation { hard: request, soft: 0 },

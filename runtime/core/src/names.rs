@@ -1,12 +1,12 @@
-//! The forms that names can have (POD-03).
+//! Validation of name formats (POD-03).
 
-/// A DNS label: lower-case letters, digits and `-`, at most 63, no `-` at an end.
+/// Returns true for a DNS label: 1 to 63 lower-case letters, digits and `-`, not starting or ending with `-`.
 pub fn is_dns_label(text: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=63).contains(&text.len()) && text.bytes().all(is_inner) && !text.starts_with('-') && !text.ends_with('-')
 }
 
-/// A DNS subdomain: labels (of any length) with dots between them, at most 253.
+/// Returns true for a DNS subdomain: dot-separated labels of any length, at most 253 characters in total.
 pub fn is_dns_subdomain(text: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let is_part =
@@ -14,7 +14,7 @@ pub fn is_dns_subdomain(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_part)
 }
 
-/// The key of a label or annotation: `name` or `prefix/name`.
+/// Returns true for a valid label or annotation key: `name` or `prefix/name`.
 pub fn is_qualified_name(text: &str) -> bool {
     match text.split_once('/') {
         Some((prefix, name)) => is_dns_subdomain(prefix) && is_name_part(name),
@@ -22,12 +22,12 @@ pub fn is_qualified_name(text: &str) -> bool {
     }
 }
 
-/// The value of a label: a name part, or nothing.
+/// Returns true for a valid label value: a name part or the empty string.
 pub fn is_label_value(text: &str) -> bool {
     text.is_empty() || is_name_part(text)
 }
 
-/// Letters, digits, `-`, `_` and `.`, at most 63, a letter or digit at both ends.
+/// Returns true for at most 63 letters, digits, `-`, `_` and `.`, starting and ending with a letter or digit.
 fn is_name_part(text: &str) -> bool {
     let ends_well = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
     text.len() <= 63

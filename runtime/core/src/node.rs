@@ -1,6 +1,6 @@
-//! The node: pods by uid, and who has to be looked at when.
+//! The node: its pods by uid, and their timers.
 //!
-//! What a pod may do beside its own life is decided in the modules below: who has a place, who has to go.
+//! Decisions that involve several pods, such as admission, preemption and eviction, are in the submodules.
 
 mod collect;
 mod groups;
@@ -34,7 +34,7 @@ use crate::spec::{PodMeta, PodSpec, ProbeKind, ResourceList, Resources};
 use crate::status::PodStatus;
 use crate::time::Instant;
 
-/// What holds for every pod of a node.
+/// Settings that apply to every pod of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
     /// Name of the node, for events.
@@ -43,17 +43,18 @@ pub struct NodeConfig {
     pub crash_loop: BackoffConfig,
     /// Delays of the image pull back-off.
     pub image_pull: BackoffConfig,
-    /// `terminated-pod-gc-threshold`: terminal pods beyond that number are deleted, the oldest first; 0 for never (TERM-09).
+    /// `terminated-pod-gc-threshold`: terminal pods beyond this number are deleted, oldest first; 0 disables this
+    /// (TERM-09).
     pub terminated_pod_gc_threshold: usize,
-    /// When the node began, with all its pods at once: what begins to be probed within a probe's period of that doesn't do so
-    /// all at the same time, but somewhere in that period (PROBE-14).
+    /// Time at which the node started all its pods together. Probes that start within one probe period of it are spread
+    /// over that period, so that they do not all run at once (PROBE-14).
     pub spread_probes_after: Option<Instant>,
-    /// How many series of events a pod remembers; the one that was seen the longest ago is forgotten first.
+    /// Maximum number of event series kept per pod. The least recently seen one is dropped first.
     pub event_series: usize,
 }
 
 impl Default for NodeConfig {
-    /// Upstream's defaults: 10 s to 300 s, for restarts and for images.
+    /// Returns upstream's defaults: a back-off of 10 s to 300 s for restarts and image pulls.
     fn default() -> Self {
         Self {
             node_name: String::from("husk"),
@@ -68,52 +69,52 @@ impl Default for NodeConfig {
 
 /// The lifecycle engine of one node.
 ///
-/// Four kinds of method: facts come in by [`handle`](Self::handle), time passes by [`advance`](Self::advance), orders go out
-/// by [`poll_action`](Self::poll_action), and the rest only looks. After every `handle` or `advance` poll until there is no
-/// action left, then wait for a fact or for [`next_wake`](Self::next_wake), whichever is first. Time that is handed in must
-/// not run backwards; if it does, it is taken to stand still.
+/// [`handle`](Self::handle) receives inputs, [`advance`](Self::advance) advances time,
+/// [`poll_action`](Self::poll_action) returns actions, and the other methods are queries. After every `handle` or
+/// `advance`, poll until no action is left, then wait for an input or for [`next_wake`](Self::next_wake), whichever
+/// comes first. Time must not go backwards; if it does, it is treated as standing still.
 #[derive(Debug, Default)]
 pub struct Node {
     config: NodeConfig,
     now: Instant,
     pods: Pods,
-    /// Pods of one namespace and name, oldest first: only the first may run, the others wait for its end.
+    /// Pods by namespace and name, oldest first. Only the first may run; the others wait until it is gone.
     names: BTreeMap<(String, String), Vec<PodUid>>,
-    /// Who has to be looked at when: a pod that has no timer is not here and costs nothing.
+    /// Pod timers by due time. A pod without a timer has no entry and costs nothing.
     wakes: BTreeSet<(Instant, PodUid)>,
-    /// How many pods were taken so far.
+    /// Number of pods accepted so far.
     accepted: u64,
     actions: VecDeque<Action>,
-    /// Pods of which nothing is left but a [`Action::Gone`] that was not polled yet.
+    /// Removed pods whose [`Action::Gone`] has not been polled yet.
     parting: BTreeMap<PodUid, Box<Pod>>,
-    /// What the node has and is.
+    /// The node's resources and scheduling attributes.
     state: NodeState,
     seats: Seats,
     groups: Groups,
-    /// Resizes that are tried again when there is room.
+    /// Deferred resizes, which are retried when resources are freed.
     deferred: BTreeSet<DeferredPlace>,
-    /// What the node is short of.
+    /// The resources under pressure.
     short_of: BTreeSet<Pressure>,
-    /// Who went last for that.
+    /// The pod most recently evicted for node pressure.
     victim: Option<PodUid>,
-    /// When the last of those who went for that was gone.
+    /// Time at which an evicted pod last released its resources.
     freed_at: Instant,
     shutdown: Option<Shutdown>,
     collection: Collection,
 }
 
 impl Node {
-    /// A node without pods.
+    /// Creates a node without pods.
     pub fn new(config: NodeConfig) -> Self {
         Self { config, ..Self::default() }
     }
 
-    /// Many pods are about to begin together: [`NodeConfig::spread_probes_after`] is now.
+    /// Sets [`NodeConfig::spread_probes_after`] to `now`. Call this when many pods are about to start together.
     pub fn spread_probes(&mut self, now: Instant) {
         self.config.spread_probes_after = Some(now);
     }
 
-    /// Takes a fact. Facts about unknown pods or about instances that are not current change nothing.
+    /// Handles an input. Inputs for unknown pods or stale instances are ignored.
     pub fn handle(&mut self, now: Instant, input: Input) {
         let now = self.clock(now);
         match input {
@@ -136,7 +137,7 @@ impl Node {
         self.use_room(now);
     }
 
-    /// Lets time pass: does what was due until now.
+    /// Advances time to `now` and processes all timers that are due.
     pub fn advance(&mut self, now: Instant) {
         let now = self.clock(now);
         while let Some((due, _)) = self.wakes.first()
@@ -152,7 +153,7 @@ impl Node {
         self.use_room(now);
     }
 
-    /// The next order, oldest first.
+    /// Returns the next action, oldest first.
     pub fn poll_action(&mut self) -> Option<Action> {
         let action = self.actions.pop_front()?;
         if let Action::Gone { pod } = &action {
@@ -164,60 +165,65 @@ impl Node {
         Some(action)
     }
 
-    /// When [`advance`](Self::advance) has work to do, if nothing happens before. None: never.
+    /// Returns when [`advance`](Self::advance) next has work to do if no input arrives first, or `None` if no timer is
+    /// set.
     pub fn next_wake(&self) -> Option<Instant> {
         let pod = self.wakes.first().map(|(due, _)| *due);
         let shutdown = self.shutdown.as_ref().and_then(|shutdown| shutdown.next_wake(&self.seats));
         pod.into_iter().chain(shutdown).min()
     }
 
-    /// Status of a pod that exists or is ending; until its [`Action::Gone`] is polled, so that its last status can be read.
+    /// Returns the status of a pod. The final status stays available until the pod's [`Action::Gone`] is polled.
     pub fn status(&self, pod: &PodUid) -> Option<&PodStatus> {
         self.visible(pod).map(|pod| &pod.status)
     }
 
-    /// Spec of a pod.
+    /// Returns the spec of a pod.
     pub fn spec(&self, pod: &PodUid) -> Option<&PodSpec> {
         self.visible(pod).map(|pod| &pod.spec)
     }
 
-    /// Who a pod is.
+    /// Returns the metadata of a pod.
     pub fn meta(&self, pod: &PodUid) -> Option<&PodMeta> {
         self.visible(pod).map(|pod| &pod.meta)
     }
 
-    /// `deletionTimestamp` and `deletionGracePeriodSeconds`, if the pod is being deleted (TERM-01).
+    /// Returns `deletionTimestamp` and `deletionGracePeriodSeconds` if the pod is being deleted (TERM-01).
     pub fn deletion(&self, pod: &PodUid) -> Option<Deletion> {
         self.visible(pod).and_then(|pod| pod.deletion)
     }
 
-    /// What has to survive of a pod (see [`crate::record`]); also of one whose object is gone and of which something is left.
+    /// Returns the persistent state of a pod (see [`crate::record`]), even if its object is gone and only cleanup
+    /// remains.
     pub fn record(&self, pod: &PodUid) -> Option<PodRecord> {
         Some(PodRecord::new(self.now, self.pods.get(pod)?))
     }
 
-    /// Writes the [bytes](PodRecord::to_bytes) of that without a heap, and says how many they are; none if they don't fit.
+    /// Writes the [encoded record](PodRecord::to_bytes) without allocating. Returns its length, or `None` if it does
+    /// not fit.
     pub fn write_record(&self, pod: &PodUid, room: &mut [u8]) -> Option<usize> {
         PodRecord::write(self.now, self.pods.get(pod)?, room)
     }
 
-    /// All pods that exist.
+    /// Returns the uids of all existing pods.
     pub fn pods(&self) -> impl Iterator<Item = &PodUid> {
         let all = self.pods.iter().chain(self.parting.values().map(|pod| &**pod));
         all.filter(|pod| !pod.hidden).map(|pod| &pod.uid)
     }
 
-    /// Last published verdict of a probe of the current instance; none if there is no probe or it published nothing.
+    /// Returns the last published result of a probe of the current instance, or `None` if there is no probe or no
+    /// result yet.
     pub fn probe_verdict(&self, pod: &PodUid, container: &str, kind: ProbeKind) -> Option<bool> {
         self.visible(pod)?.probe_verdict(container, kind)
     }
 
-    /// When a container that waits (for its back-off, for another try) is tried again.
+    /// Returns when a container that is waiting for its back-off or a retry is next tried.
     pub fn retry_at(&self, pod: &PodUid, container: &str) -> Option<Instant> {
         self.visible(pod)?.retry_at(container)
     }
 
-    /// Whether anybody still waits for the answer to an [`Action::PullImage`]: who fetches for nobody may stop.
+    /// Returns true if the response to an [`Action::PullImage`] is still needed. If not, the driver may cancel the
+    /// pull.
     pub fn awaits_image(&self, instance: &InstanceRef) -> bool {
         self.visible(&instance.pod).is_some_and(|pod| pod.awaits_image(&instance.container, instance.attempt))
     }
@@ -228,27 +234,27 @@ impl Node {
         self.pods.get(&instance.pod).is_some_and(|pod| pod.runs_at_most_once(&instance.container))
     }
 
-    /// What an instance of a container gets: what it starts with, and what a resize gives it (RES-11).
+    /// Returns the resources allocated to a container: those that an instance starts with or is resized to (RES-11).
     pub fn allocated(&self, pod: &PodUid, container: &str) -> Option<&Resources> {
         self.visible(pod)?.allocated(container)
     }
 
-    /// What pods have of the node altogether, by the requests that were granted; `pods` is their number.
+    /// Returns the sum of the granted requests of all admitted pods. The `pods` entry is their number.
     pub fn used(&self) -> &ResourceList {
         self.seats.used()
     }
 
-    /// Who was the last that had to go because the node is short of something (RES-09).
+    /// Returns the pod most recently evicted for node pressure (RES-09).
     pub fn last_evicted(&self) -> Option<&PodUid> {
         self.victim.as_ref()
     }
 
-    /// Somebody ends, for whatever reason, and what he has is not free yet.
+    /// Returns true if any pod is terminating and has not released its resources yet.
     pub fn somebody_leaves(&self) -> bool {
         self.seats.that_leave().next().is_some()
     }
 
-    /// The node shuts down and every pod that had to end has ended, or its time is over (TERM-10).
+    /// Returns true once a shutdown is complete: all affected pods have stopped or their time has expired (TERM-10).
     pub fn is_shut_down(&self) -> bool {
         self.shutdown.as_ref().is_some_and(Shutdown::is_over)
     }
@@ -284,7 +290,7 @@ impl Node {
         self.settle(now, &uid);
     }
 
-    /// What the node has and is changed: who waits may have a chance, who is there may have to leave.
+    /// Applies a new node state, which may admit pending pods and evict admitted ones.
     fn change(&mut self, now: Instant, state: NodeState) {
         let taints_changed = state.taints != self.state.taints;
         self.state = state;
@@ -299,14 +305,15 @@ impl Node {
         }
     }
 
-    /// Does something to a pod and brings it up to date.
+    /// Calls `act` on a pod, then syncs the pod.
     fn with_pod(&mut self, now: Instant, uid: &PodUid, act: impl FnOnce(&mut Pod, &mut Out<'_>)) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         act(pod, &mut Out { now, config: &self.config, actions: &mut self.actions });
         self.settle(now, uid);
     }
 
-    /// Does something to a pod's probes. They nearly always say what they said before: then it is only a matter of the timer.
+    /// Calls `act` on a pod's probes, and syncs the pod only if it returns true. Probe results rarely change, so
+    /// usually only the timer is updated.
     fn tend(&mut self, now: Instant, uid: &PodUid, act: impl FnOnce(&mut Pod, &mut Out<'_>) -> bool) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         if act(pod, &mut Out { now, config: &self.config, actions: &mut self.actions }) {
@@ -316,7 +323,7 @@ impl Node {
         }
     }
 
-    /// Takes a pod again.
+    /// Restores a pod from its record.
     fn restore(&mut self, now: Instant, record: PodRecord, after: Interruption) {
         let mut pod = Box::new(record.into_pod());
         let uid = pod.uid.clone();
@@ -345,7 +352,7 @@ impl Node {
         self.seats.wait_for_records();
     }
 
-    /// Brings a pod up to date and its timer with it.
+    /// Syncs a pod and updates its timer.
     fn settle(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         pod.sync(&mut Out { now, config: &self.config, actions: &mut self.actions });
@@ -371,7 +378,7 @@ impl Node {
         self.rearm(now, uid);
     }
 
-    /// Brings a pod's timer in line with what it waits for.
+    /// Sets a pod's timer to its next deadline.
     fn rearm(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         let after = pod.next_wake(now);
@@ -387,7 +394,7 @@ impl Node {
         }
     }
 
-    /// Brings what the node knows of a pod in line with the pod.
+    /// Updates the node's accounting and indexes from a pod's state.
     fn keep_books(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
         let deferred = pod.deferred_place();
@@ -412,7 +419,7 @@ impl Node {
         self.collect(now);
     }
 
-    /// A pod is no more.
+    /// Removes a pod from the node's accounting and indexes.
     fn leave(&mut self, uid: &PodUid) {
         self.note_relief(self.now, uid);
         let Some(pod) = self.pods.get_mut(uid) else { return };
@@ -427,7 +434,7 @@ impl Node {
         }
     }
 
-    /// A pod with the same name as one that ended may begin now.
+    /// Unblocks the next pod that has the same name as the removed pod `ended`.
     fn release_name(&mut self, now: Instant, key: &(String, String), ended: &PodUid) {
         let Some(namesakes) = self.names.get_mut(key) else { return };
         namesakes.retain(|uid| uid != ended);

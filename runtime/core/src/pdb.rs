@@ -1,4 +1,4 @@
-//! Disruption budgets: how many pods may be evicted now? (DISR-01, DISR-02)
+//! Pod disruption budgets: the number of pods that may be evicted (DISR-01, DISR-02).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -9,19 +9,19 @@ use core::fmt;
 use crate::status::Word;
 use crate::time::{Duration, Instant};
 
-/// An eviction that didn't delete its pod within this time is forgotten.
+/// An eviction that has not deleted its pod within this time is disregarded.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A number of pods, or a share of those there should be.
+/// A number of pods, or a percentage of the expected pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// So many.
+    /// An absolute number.
     Count(i32),
-    /// So many of a hundred, rounded up.
+    /// A percentage, rounded up.
     Percent(u32),
 }
 
-/// What is to be kept.
+/// The availability that a budget requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Budget {
     /// `minAvailable`.
@@ -33,15 +33,15 @@ pub enum Budget {
 /// A pod that the budget selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BudgetedPod {
-    /// Its name.
+    /// Name of the pod.
     pub name: String,
-    /// Its controller, if it has one.
+    /// The pod's controller, if it has one.
     pub owner: Option<String>,
-    /// Its condition Ready is True.
+    /// Whether the pod's Ready condition is True.
     pub ready: bool,
-    /// It is being deleted.
+    /// Whether the pod is being deleted.
     pub deleting: bool,
-    /// When an eviction of it was let through, if one was.
+    /// Time at which an eviction of the pod was approved, if any.
     pub evicted_at: Option<Instant>,
 }
 
@@ -56,24 +56,24 @@ pub struct BudgetStatus {
     pub current_healthy: i32,
     /// `disruptionsAllowed`.
     pub disruptions_allowed: i32,
-    /// `disruptedPods`: evicted, but still there.
+    /// `disruptedPods`: pods that were evicted but still exist.
     pub disrupted_pods: BTreeMap<String, Instant>,
 }
 
-/// Why a budget can't be computed; nothing may be evicted then.
+/// The reason why a budget cannot be computed. No pod may be evicted in that case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BudgetError {
-    /// Neither a number nor a percentage.
+    /// The value is neither a number nor a percentage.
     NotAShare(String),
-    /// The controllers of these pods are not known, so nobody can say how many pods there should be.
+    /// These controllers are unknown, so the expected number of pods cannot be determined.
     NoController(Vec<String>),
 }
 
 impl Share {
-    /// Reads `30%` or `3`.
+    /// Parses a value such as `30%` or `3`.
     ///
     /// # Errors
-    /// If it is neither.
+    /// Fails if the text is neither a number nor a percentage.
     pub fn parse(text: &str) -> Result<Self, BudgetError> {
         let share = match text.strip_suffix('%') {
             Some(percent) => percent.parse().map(Self::Percent),
@@ -93,13 +93,13 @@ impl Share {
     }
 }
 
-/// The status of a budget over the pods it selects. `scale` says how many pods a controller wants.
+/// Computes the status of a budget from the pods it selects. `scale` returns a controller's desired number of replicas.
 ///
-/// A number of `minAvailable` counts the pods that are there. Everything else counts what the controllers want, so pods
-/// without a controller are not expected, although they do count as healthy.
+/// With an absolute `minAvailable`, the expected pods are the existing ones. Otherwise they are the controllers'
+/// desired replicas, so pods without a controller are not expected, although they do count as healthy.
 ///
 /// # Errors
-/// If a controller is not known and has to be.
+/// Fails if the scale of a controller is needed and the controller is unknown.
 pub fn budget_status(
     budget: Budget,
     pods: &[BudgetedPod],
@@ -120,7 +120,7 @@ pub fn budget_status(
     let since_eviction = |pod: &BudgetedPod| pod.evicted_at.map(|at| now.saturating_since(at));
     let being_evicted =
         |pod: &&BudgetedPod| !pod.deleting && since_eviction(pod).is_some_and(|since| since <= EVICTION_TIMEOUT);
-    // At the very end of the time it is known as evicted, and counts again.
+    // Exactly at the timeout, the pod is still listed as disrupted but counts as healthy again.
     let counts = |pod: &BudgetedPod| since_eviction(pod).is_none_or(|since| since >= EVICTION_TIMEOUT);
     let healthy = pods.iter().filter(|pod| pod.ready && !pod.deleting && counts(pod)).count();
     let current_healthy = i32::try_from(healthy).unwrap_or(i32::MAX);
@@ -134,7 +134,7 @@ pub fn budget_status(
     })
 }
 
-/// Reason of condition `DisruptionAllowed`, which is True for the first of them only.
+/// Returns the reason of the `DisruptionAllowed` condition, which is True only for `SufficientPods`.
 pub fn condition_reason(status: &Result<BudgetStatus, BudgetError>) -> Word {
     Word::Borrowed(match status {
         Ok(status) if status.disruptions_allowed > 0 => "SufficientPods",
@@ -187,18 +187,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_the_budget_may_go() {
+    fn pods_above_budget_may_be_evicted() {
         assert_eq!(allowed(Budget::MinAvailable(Share::Count(2)), &pods(3)), 1);
         assert_eq!(allowed(Budget::MinAvailable(Share::Count(2)), &pods(2)), 0);
         assert_eq!(allowed(Budget::MaxUnavailable(Share::Percent(34)), &pods(3)), 2, "rounded up");
     }
 
     #[test]
-    fn an_evicted_pod_does_not_count_for_two_minutes() {
+    fn evicted_pod_is_unhealthy_for_two_minutes() {
         let mut pods = pods(3);
         pods[0].evicted_at = Some(Instant::from_secs(900));
         assert_eq!(allowed(Budget::MinAvailable(Share::Count(2)), &pods), 0);
-        // After exactly that time it counts, though it is still listed.
+        // Exactly at the timeout the pod counts again, although it is still listed.
         pods[0].evicted_at = Some(Instant::from_secs(880));
         let status = budget_status(Budget::MinAvailable(Share::Count(2)), &pods, |_| Some(3), NOW).unwrap();
         assert_eq!((status.disruptions_allowed, status.disrupted_pods.len()), (1, 1));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_controller_forbids_everything() {
+    fn unknown_controller_blocks_all_evictions() {
         let status = budget_status(Budget::MaxUnavailable(Share::Count(1)), &pods(3), |_| None, NOW);
         assert_eq!(status, Err(BudgetError::NoController(alloc::vec!["rs".into()])));
         assert_eq!(condition_reason(&status), "SyncFailed");

@@ -1,4 +1,4 @@
-//! The pod's phase, from the statuses of its containers (PHASE-01 to PHASE-07).
+//! Computes a pod's phase from its container statuses (PHASE-01 to PHASE-07).
 
 use crate::reasons;
 use crate::restart;
@@ -6,22 +6,23 @@ use crate::spec::{ContainerSpec, PodSpec, RestartPolicy};
 use crate::status::{ContainerState, Phase, Terminated};
 use crate::statuses::Statuses;
 
-/// What a phase depends on.
+/// The inputs from which the phase is computed.
 #[derive(Clone, Copy, Debug)]
 pub struct PhaseInput<'a> {
-    /// What the pod is asked to be.
+    /// Desired state of the pod.
     pub spec: &'a PodSpec,
-    /// How its containers are.
+    /// The container statuses.
     pub statuses: Statuses<'a>,
-    /// It comes from a file on the node.
+    /// Whether this is a static pod.
     pub is_static: bool,
-    /// It can no longer run: it ends, or has ended.
+    /// Whether the pod can no longer run, because it is terminating or has terminated.
     pub terminal: bool,
-    /// An app container of the current sandbox exists. Restarting sidecars don't take such a pod back to Pending.
+    /// Whether an app container exists in the current sandbox. If so, restarting sidecars do not return the pod to
+    /// Pending.
     pub initialized: bool,
 }
 
-/// The phase.
+/// Computes the phase of a pod.
 pub fn phase(input: PhaseInput<'_>) -> Phase {
     let init = Init::count(input);
     let containers = Containers::count(input);
@@ -37,7 +38,7 @@ pub fn phase(input: PhaseInput<'_>) -> Phase {
         Containers { unknown: true, .. } => Phase::Pending,
         Containers { running: true, .. } => Phase::Running,
         Containers { stopped: false, .. } => Phase::Pending,
-        // Who still may restart does not matter any more: nobody will restart it.
+        // Nothing restarts in a terminal pod, so restart policies do not matter.
         Containers { failed, .. } if input.terminal && !input.is_static => ended(failed),
         Containers { restartable: true, .. } => Phase::Running,
         Containers { failed, .. } => ended(failed),
@@ -48,12 +49,12 @@ fn ended(failed: bool) -> Phase {
     if failed { Phase::Failed } else { Phase::Succeeded }
 }
 
-/// Sums up the regular init containers.
+/// Summary of the regular init containers.
 #[derive(Default)]
 struct Init {
-    /// Some has not ended yet, not even once.
+    /// At least one has never exited.
     pending: bool,
-    /// Some failed and will not be tried again.
+    /// At least one failed and will not be retried.
     failed: bool,
 }
 
@@ -72,22 +73,22 @@ impl Init {
     }
 }
 
-/// Sums up the sidecars and app containers.
+/// Summary of the sidecars and app containers.
 #[derive(Default)]
 struct Containers {
-    /// Nothing is known of some.
+    /// At least one has no status.
     unknown: bool,
-    /// Some waits for its first start.
+    /// At least one is waiting for its first start.
     waiting: bool,
-    /// Some runs.
+    /// At least one is running.
     running: bool,
-    /// Some sidecar has not started up yet.
+    /// At least one sidecar has not started yet.
     sidecars_starting: bool,
-    /// Some app container has ended.
+    /// At least one app container has exited.
     stopped: bool,
-    /// Some app container has ended otherwise than with 0, or waits after having ended.
+    /// At least one app container exited with a non-zero code or is waiting after an exit.
     failed: bool,
-    /// Some app container that has ended may run again.
+    /// At least one exited app container may be restarted.
     restartable: bool,
 }
 
@@ -105,7 +106,7 @@ impl Containers {
                     all.running = true;
                     all.sidecars_starting |= !started;
                 }
-                // PHASE-07: one that has ended decides nothing.
+                // PHASE-07: an exited sidecar does not affect the phase.
                 Stage::Ended(_) | Stage::WaitingAgain(_) => {}
             }
         }
@@ -126,7 +127,7 @@ impl Containers {
     }
 }
 
-/// Where a container is in its life, as far as the phase is concerned.
+/// The lifecycle stage of a container, as far as it affects the phase.
 #[derive(Clone, Copy)]
 enum Stage<'a> {
     Unknown,
@@ -148,7 +149,8 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// A container that was removed because all containers restart runs again whatever its policy.
+/// Returns true if the container may run again. One removed by `RestartAllContainers` always does, regardless of its
+/// policy.
 fn may_restart(container: &ContainerSpec, pod: RestartPolicy, last: &Terminated) -> bool {
     last.reason == reasons::RESTARTING_ALL_CONTAINERS
         || restart::should_restart_after_exit(container, pod, last.exit_code)

@@ -1,4 +1,4 @@
-//! Does a pod suit the node and the pods on it? (META-10)
+//! Checks a pod's scheduling constraints against the node and the pods on it (META-10).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -8,23 +8,23 @@ use serde::{Deserialize, Serialize};
 use crate::scheduling::{self, NodeDemand, Taint, Toleration};
 use crate::selector::{Labels, Selector};
 
-/// Label that stands for the name of a namespace.
+/// The label that holds the name of a namespace.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 
-/// What a pod wants of its place.
+/// The scheduling constraints of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// `nodeSelector` and the required node affinity.
     pub demand: NodeDemand,
     /// `tolerations`.
     pub tolerations: Vec<Toleration>,
-    /// Required terms of `podAffinity`: it wants to be where such pods are.
+    /// Required terms of `podAffinity`: the pod must be co-located with matching pods.
     pub affinity: Vec<PodTerm>,
-    /// Required terms of `podAntiAffinity`: it does not want to be where such pods are.
+    /// Required terms of `podAntiAffinity`: the pod must not be co-located with matching pods.
     pub anti_affinity: Vec<PodTerm>,
     /// `topologySpreadConstraints` that must hold.
     pub spread: Vec<SpreadConstraint>,
-    /// `schedulingGates`: it isn't placed as long as there are any.
+    /// `schedulingGates`: the pod is not scheduled while it has any.
     pub gates: Vec<String>,
     /// `schedulingGroup.podGroupName` (META-11).
     pub group: Option<String>,
@@ -32,16 +32,16 @@ pub struct Placement {
     pub never_preempts: bool,
 }
 
-/// Other pods, and how near.
+/// A pod affinity or anti-affinity term.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodTerm {
     /// `topologyKey`: label of the node.
     pub topology_key: String,
     /// `labelSelector`.
     pub selector: Selector,
-    /// `namespaces`; the pod's own if this and the selector are missing.
+    /// `namespaces`. If this and the namespace selector are both absent, the pod's own namespace applies.
     pub namespaces: Vec<String>,
-    /// `namespaceSelector`, as far as it goes by name.
+    /// `namespaceSelector`, which is matched against the namespace's name label only.
     pub namespace_selector: Option<Selector>,
 }
 
@@ -58,31 +58,31 @@ pub struct SpreadConstraint {
     pub min_domains: u32,
 }
 
-/// The node, as far as pods care.
+/// The node attributes that affect scheduling.
 #[derive(Clone, Copy, Debug)]
 pub struct Site<'a> {
-    /// Its name.
+    /// Name of the node.
     pub name: &'a str,
-    /// Its labels.
+    /// Labels of the node.
     pub labels: &'a Labels,
-    /// Its taints.
+    /// Taints of the node.
     pub taints: &'a [Taint],
     /// `spec.unschedulable`.
     pub cordoned: bool,
 }
 
-/// A pod, as far as other pods care.
+/// The attributes of a pod that affect the scheduling of other pods.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer<'a> {
     /// `metadata.namespace`.
     pub namespace: &'a str,
     /// `metadata.labels`.
     pub labels: &'a Labels,
-    /// What it wants of its place.
+    /// The pod's scheduling constraints.
     pub placement: &'a Placement,
 }
 
-/// Why the node itself is the wrong place, as the scheduler says it.
+/// Returns the scheduler's reason if the node itself does not satisfy the pod's constraints.
 pub fn node_obstacle(placement: &Placement, site: Site<'_>) -> Option<String> {
     if site.cordoned && !tolerates_cordon(placement) {
         return Some("node(s) were unschedulable".to_string());
@@ -104,7 +104,7 @@ fn tolerates_cordon(placement: &Placement) -> bool {
     placement.tolerations.iter().any(|toleration| toleration.tolerates(&taint))
 }
 
-/// Why the pods on the node make it the wrong place. `peers` are all pods that have their place on it.
+/// Returns the scheduler's reason if affinity or spread constraints are violated. `peers` are all admitted pods.
 pub fn peer_obstacle<'a>(
     pod: Peer<'_>,
     site: Site<'_>,
@@ -120,7 +120,7 @@ pub fn peer_obstacle<'a>(
     }
     for term in &pod.placement.affinity {
         let company = peers.clone().any(|peer| term.matches(pod.namespace, peer));
-        // The first of pods that want to be together has to begin somewhere.
+        // The first pod of a set with affinity to itself may be scheduled without a matching peer.
         let may_begin = || pod.placement.affinity.iter().all(|term| term.matches(pod.namespace, pod));
         if !has(&term.topology_key) || !(company || may_begin()) {
             return Some("node(s) didn't match pod affinity rules");
@@ -135,7 +135,7 @@ pub fn peer_obstacle<'a>(
 }
 
 impl PodTerm {
-    /// Is that a pod this term is about, as a term of a pod in that namespace?
+    /// Returns true if this term, belonging to a pod in `own_namespace`, selects `peer`.
     fn matches(&self, own_namespace: &str, peer: Peer<'_>) -> bool {
         let listed = self.namespaces.iter().any(|namespace| namespace == peer.namespace);
         let selected = self.namespace_selector.as_ref().is_some_and(|selector| {
@@ -148,7 +148,8 @@ impl PodTerm {
 }
 
 impl SpreadConstraint {
-    /// With one node there is one domain, the fullest and the emptiest at once; only `minDomains` asks for more.
+    /// Returns the reason if the constraint is violated. A single node is a single domain, so other pods add skew only
+    /// if `minDomains` is above 1.
     fn obstacle<'a>(
         &self,
         pod: Peer<'_>,

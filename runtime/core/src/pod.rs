@@ -1,6 +1,6 @@
-//! One pod: what is known of it and what it waits for.
+//! The state machine of one pod.
 //!
-//! Facts change the state ([`Pod::observe`]); [`Pod::sync`] then decides anew, from the whole state, what has to be done.
+//! Inputs update the state ([`Pod::observe`]). [`Pod::sync`] then computes the required actions from the whole state.
 
 mod disruption;
 mod ending;
@@ -44,7 +44,7 @@ use crate::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec, ProbeKind, Res
 use crate::status::{PodStatus, Word};
 use crate::time::Instant;
 
-/// What a pod may use while it looks at itself: the time, the node's settings and a place for orders.
+/// The context of a pod sync: the current time, the node's configuration and the action queue.
 pub(crate) struct Out<'a> {
     pub(crate) now: Instant,
     pub(crate) config: &'a NodeConfig,
@@ -65,32 +65,32 @@ pub(crate) struct Pod {
     pub(crate) spec: PodSpec,
     pub(crate) status: PodStatus,
     pub(crate) deletion: Option<Deletion>,
-    /// The object has disappeared (forced deletion); what is left of it is being cleaned up.
+    /// Whether the pod object has been removed. After a forced deletion, cleanup may still be in progress.
     pub(crate) gone: bool,
-    /// People have been told that it has disappeared.
+    /// Whether the removal has been reported to the driver.
     pub(crate) hidden: bool,
-    /// Another pod of this name has to end first.
+    /// Whether an older pod with the same name must be removed first.
     pub(crate) blocked: bool,
-    /// How many pods the node had taken before this one.
+    /// Number of pods that the node accepted before this one.
     pub(crate) accepted: u64,
-    /// The timer of this pod, as the node has it in its index.
+    /// The pod's timer, as entered in the node's index.
     pub(crate) wake: Option<Instant>,
-    /// What it has of the node, as the node counted it.
+    /// The resources that the node has charged to this pod.
     #[serde(skip)]
     pub(crate) charged: Option<ResourceList>,
-    /// Its resize among those that are tried again, as the node has it in its index.
+    /// The pod's entry in the node's index of deferred resizes.
     #[serde(skip)]
     pub(crate) deferred: Option<DeferredPlace>,
-    /// It is in the node's queue for a place.
+    /// Whether the pod is in the node's queue of pending pods.
     #[serde(skip)]
     pub(crate) queued: bool,
-    /// Its containers are stopped for a shutdown of the node. Not persisted: a restored pod starts them again.
+    /// Whether the containers are stopped for a node shutdown. Not persisted, so a restored pod starts them again.
     #[serde(skip)]
     suspended: bool,
-    /// Who has to end before it gets the room that is being made for it; none if none is being made.
+    /// The pods that must terminate before this one fits, or `None` if no preemption is in progress for it.
     pub(crate) nomination: Option<BTreeSet<PodUid>>,
     seat: Seat,
-    /// When it has to leave, for a taint of the node that it tolerates only for a time.
+    /// Time at which the pod is evicted for a taint that it tolerates only temporarily.
     taint_deadline: Option<Instant>,
     resize: Resize,
     generation: Generation,
@@ -98,26 +98,26 @@ pub(crate) struct Pod {
     runtime: RuntimeStatus,
     sandbox: SandboxState,
     ending: Option<Ending>,
-    /// RestartAllContainers is under way (RESTART-09).
+    /// Whether `RestartAllContainers` is in progress (RESTART-09).
     restart_all: bool,
     recorder: Recorder,
-    /// Digest of what was last ordered to be persisted; none if it has to be in any case.
+    /// Digest of the state at the last persist action, or `None` to force one.
     #[serde(skip)]
     persisted: Option<persisting::Digest>,
 }
 
-/// The pod's address, volumes and devices.
+/// The state of the pod's sandbox: its address, volumes and peripherals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum SandboxState {
     /// Not set up. `retry_at` is set if it was set up or tried before, and is the earliest time of the next attempt.
     None { retry_at: Option<Instant> },
-    /// Ordered.
+    /// Setup was requested.
     SettingUp { attempt: u32 },
-    /// There.
+    /// Setup is complete.
     Ready { attempt: u32 },
     /// Being removed.
     TearingDown { attempt: u32 },
-    /// Removed for good.
+    /// Removed permanently.
     TornDown,
 }
 
@@ -157,7 +157,7 @@ impl Pod {
         pod
     }
 
-    /// The spec changed: definitions that differ make their instances out of date (POD-08).
+    /// Applies a changed spec. Instances whose container definition differs are marked as outdated (POD-08).
     pub(crate) fn update(&mut self, meta: PodMeta, spec: PodSpec, out: &mut Out<'_>) {
         if !self.may_become(&meta, &spec) {
             return;
@@ -179,7 +179,7 @@ impl Pod {
             match slot.state {
                 SlotState::Idle => slot.forget_failures(),
                 SlotState::Pulling { .. } | SlotState::Fetching { .. } => {
-                    // It may be another image now: what the answer says doesn't matter any more.
+                    // The image may have changed, so the result of the pull is stale.
                     slot.state = SlotState::Idle;
                     slot.forget_failures();
                 }
@@ -192,7 +192,7 @@ impl Pod {
         }
     }
 
-    /// A pod keeps its name and its containers; only ephemeral ones are added (POD-08). Anything else is another pod.
+    /// Returns true if the update keeps the pod's name and containers. Only ephemeral containers may be added (POD-08).
     fn may_become(&self, meta: &PodMeta, spec: &PodSpec) -> bool {
         (&self.meta.namespace, &self.meta.name) == (&meta.namespace, &meta.name)
             && same_names(&self.spec.init_containers, &spec.init_containers)
@@ -203,7 +203,7 @@ impl Pod {
                 .is_some_and(|known| same_names(&self.spec.ephemeral_containers, known))
     }
 
-    /// Nothing is left to be done, the object is gone.
+    /// Returns true if the pod object is removed and cleanup is complete.
     pub(crate) fn is_finished(&self) -> bool {
         self.gone && self.sandbox == SandboxState::TornDown
     }
@@ -231,7 +231,7 @@ impl Pod {
         self.slots.iter().any(|slot| *slot.name == *container && slot.awaits_image(attempt))
     }
 
-    /// Every container of the spec has a slot; the lists only ever grow (ephemeral containers).
+    /// Adds a slot for every container that has none. The container lists only grow, through ephemeral containers.
     fn add_slots(&mut self) {
         let known = self.slots.len();
         let new: Vec<_> = self.spec.all_containers().skip(known).map(|(kind, c)| (kind, c.name.clone())).collect();
@@ -267,12 +267,12 @@ impl Pod {
         InstanceRef { pod: self.uid.clone(), container: self.slots[slot].name.clone(), attempt }
     }
 
-    /// No container runs or may be about to.
+    /// Returns true if no container is running or starting.
     fn all_down(&self) -> bool {
         self.slots.iter().all(|slot| matches!(slot.state, SlotState::Idle))
     }
 
-    /// The newest of each series of events.
+    /// Returns the latest event of each series.
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
         self.recorder.events()
     }

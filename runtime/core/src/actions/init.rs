@@ -8,26 +8,26 @@ use crate::restart;
 use crate::runtime::{Instance, InstanceState, StopReason, Verdict};
 use crate::spec::{ContainerKind, ContainerSpec};
 
-/// What a look at one init container says about those after it.
+/// The effect of one init container's state on the containers after it.
 enum Step {
-    /// Nothing to be said.
+    /// The next container cannot start yet.
     Stay,
-    /// It is done (or started, if a sidecar): the next one's turn.
+    /// The container has completed (or started, for a sidecar), so the next one can start.
     Next,
-    /// The pod can't go on.
+    /// The pod has failed.
     Fail,
 }
 
-/// Computes what the init containers need. Returns true if app containers may run.
+/// Computes the actions for init containers. Returns true if app containers may run.
 ///
-/// Walks backwards, because instances of completed init containers may be gone: what counts is the last one that is known.
+/// Iterates backwards from the last container, because instances of completed init containers may have been removed.
 pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
     let containers = &view.spec.init_containers;
     if containers.is_empty() {
         return true;
     }
     let mut initialized = any_regular_container_active(view.spec, view.runtime);
-    // True once a later container is known to have had its turn: then only sidecars are looked after.
+    // True once a later container is known to have been started. Only sidecars need handling after that.
     let mut passed = initialized;
     let mut start = alloc::vec::Vec::new();
     for (index, container) in containers.iter().enumerate().rev() {
@@ -61,7 +61,7 @@ pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
     initialized
 }
 
-/// Has any app container got an instance at all?
+/// Returns true if any app container has an instance.
 pub(super) fn any_regular_container_created(view: PodView<'_>) -> bool {
     view.spec.containers.iter().any(|c| view.runtime.newest(&c.name).is_some())
 }
@@ -77,7 +77,7 @@ fn look_at(
     let policy = view.spec.restart_policy;
     match (instance.state, container.is_sidecar()) {
         (InstanceState::Created, _) | (InstanceState::Exited, true) => {
-            // Created but not started: the runtime failed half-way. A sidecar that ended always comes back.
+            // Created but not started means that the runtime failed partway. An exited sidecar is always restarted.
             start.push(index);
             Step::Stay
         }

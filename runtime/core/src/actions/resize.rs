@@ -1,4 +1,4 @@
-//! Resources that change in place (RES-11).
+//! In-place resource resize (RES-11).
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -12,21 +12,21 @@ use crate::spec::{ContainerKind, ContainerSpec, ResizeRestartPolicy, ResourceLis
 /// Resources last applied, per container.
 pub type Actuated = BTreeMap<String, Resources>;
 
-/// Per resource the containers to update, those that shrink first.
+/// The containers to update for each resource, with decreases first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResizeUpdates {
-    /// CPU, in order.
+    /// Containers whose CPU changes, in order.
     pub cpu: Vec<String>,
-    /// Memory, in order.
+    /// Containers whose memory changes, in order.
     pub memory: Vec<String>,
-    /// The pod's own limits have to be updated as well.
+    /// Whether the pod-level limits must be updated too.
     pub pod: bool,
 }
 
 const CPU: &str = "cpu";
 const MEMORY: &str = "memory";
 
-/// Notes the updates of a running container. Returns false if it has to be stopped and started for it.
+/// Records the resource updates of a running container. Returns false if the resize requires a restart.
 pub(super) fn keep(
     view: PodView<'_>,
     kind: ContainerKind,
@@ -53,7 +53,7 @@ pub(super) fn keep(
     true
 }
 
-/// Wanted against current amounts of one resource, in base units.
+/// Desired and current amounts of one resource, in base units.
 struct Change {
     limit: (i64, i64),
     request: (i64, i64),
@@ -76,7 +76,7 @@ impl Change {
         self.limit.0 != self.limit.1 || self.request.0 != self.request.1
     }
 
-    /// Decreases come before increases, so that the sum never rises on the way.
+    /// Adds the container to `updates`. Decreases come before increases, so that the sum never overshoots.
     fn note(&self, name: &str, updates: &mut Vec<String>) {
         let (wanted, current) = if self.limit.0 != self.limit.1 { self.limit } else { self.request };
         match wanted.cmp(&current) {

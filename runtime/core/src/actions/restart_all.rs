@@ -1,4 +1,4 @@
-//! The action RestartAllContainers (RESTART-09).
+//! The `RestartAllContainers` action (RESTART-09).
 
 use alloc::vec::Vec;
 
@@ -10,8 +10,8 @@ use crate::status::{Condition, ConditionStatus, ContainerState, PodStatus};
 
 const ALL_CONTAINERS_RESTARTING: &str = "AllContainersRestarting";
 
-/// Are all containers to be restarted? Either a restart is under way, as the status known so far says, or a container ended
-/// in a way that asks for it, as the runtime or the status has it.
+/// Returns true if all containers are to be restarted: either the status shows a restart in progress, or the runtime or
+/// the status reports an exit code that matches a `RestartAllContainers` rule.
 pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bool {
     let under_way = |condition: &Condition| {
         condition.kind == ALL_CONTAINERS_RESTARTING && condition.status == ConditionStatus::True
@@ -32,7 +32,7 @@ pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bo
         || restarted_containers(spec).any(known_to_ask)
 }
 
-/// The container whose end asks for a restart of all, with its exit code.
+/// Returns the container whose exit triggers a restart of all containers, and its exit code.
 pub(crate) fn asking<'a>(spec: &'a PodSpec, runtime: &RuntimeStatus) -> Option<(&'a ContainerSpec, i32)> {
     restarted_containers(spec).find_map(|container| {
         let newest = runtime.newest(&container.name)?;
@@ -41,13 +41,13 @@ pub(crate) fn asking<'a>(spec: &'a PodSpec, runtime: &RuntimeStatus) -> Option<(
     })
 }
 
-/// Is no instance left of the containers that restart together?
+/// Returns true if no init or app container has an instance left.
 pub fn cleaned_up(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
     restarted_containers(spec).all(|c| runtime.newest(&c.name).is_none())
 }
 
-/// Instances to remove: app containers first, then init containers; ephemeral ones stay. Those whose end asked for it go
-/// last, so that the reason is not lost if the node stops half-way.
+/// Returns the instances to remove: app containers first, then init containers. Ephemeral containers are kept.
+/// Instances that triggered the restart come last, so that the trigger is not lost if the node stops partway.
 pub(super) fn reset_list(view: PodView<'_>) -> Vec<ContainerToReset> {
     let containers = view.spec.containers.iter().chain(&view.spec.init_containers);
     let instances = containers.flat_map(|container| {

@@ -1,18 +1,19 @@
-//! In which order those who compete come next.
+//! Orders runnable pods or containers by virtual runtime.
 
 use alloc::collections::BTreeSet;
 
 use super::QUANTUM;
 use crate::time::Duration;
 
-/// Time that was used, by weight: who has used the least comes next. In nanoseconds of weight 1024.
+/// CPU time used, scaled by weight, in nanoseconds at weight 1024. The entity with the lowest value runs next.
 type VirtualTime = u128;
 
-/// Who was away for a moment goes on where he was, for what he left to others meanwhile is what their turns are too long by. Who was away
-/// for longer, or could not use his share because he computes one thing only, has so much of a claim and no more.
+/// Maximum virtual time by which an entity can lag behind the clock. An entity that sleeps briefly keeps its position,
+/// which compensates for the others overrunning their share meanwhile. One that sleeps longer, or cannot use its share
+/// because it is single-threaded, keeps only this much credit.
 const CREDIT: VirtualTime = 20_000_000;
 
-/// One of those who compete.
+/// A pod or container that competes for the CPU.
 #[derive(Clone, Debug)]
 pub(super) struct Competitor {
     weight: u64,
@@ -25,7 +26,7 @@ impl Competitor {
         Self { weight, used: 0, is_ready: false }
     }
 
-    /// How long a turn may be: [`QUANTUM`] at most, and not so long that those who are away for a moment lose their claim by it.
+    /// Returns the time slice: at most [`QUANTUM`], and short enough that briefly sleeping entities keep their credit.
     pub(super) fn quantum(&self) -> Duration {
         let nanos = CREDIT * VirtualTime::from(self.weight) / 1024;
         QUANTUM.min(Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
@@ -35,22 +36,22 @@ impl Competitor {
         used.as_nanos() * 1024 / VirtualTime::from(self.weight)
     }
 
-    /// Not more than a burst, whatever the weight.
+    /// Returns the credit, which is limited to one short burst of CPU time regardless of weight.
     fn credit(&self) -> VirtualTime {
         CREDIT * 1024 / VirtualTime::from(self.weight.max(1024))
     }
 
-    /// Another weight from now on.
+    /// Sets the weight.
     pub(super) fn change(&mut self, weight: u64) {
         self.weight = weight;
     }
 }
 
-/// Those who wait for a turn at one level.
+/// The runnable entities at one level of the hierarchy.
 #[derive(Clone, Debug)]
 pub(super) struct Order<K> {
     ready: BTreeSet<(VirtualTime, K)>,
-    /// How far those are who had the last turns. It never goes back.
+    /// Virtual time of the most recently scheduled entities. It never decreases.
     clock: VirtualTime,
 }
 
@@ -61,7 +62,7 @@ impl<K> Default for Order<K> {
 }
 
 impl<K: Copy + Ord> Order<K> {
-    /// It wants a turn.
+    /// Marks the entity as runnable.
     pub(super) fn add(&mut self, key: K, competitor: &mut Competitor) {
         if !competitor.is_ready {
             competitor.is_ready = true;
@@ -70,7 +71,7 @@ impl<K: Copy + Ord> Order<K> {
         }
     }
 
-    /// It doesn't want any, or may not have any.
+    /// Marks the entity as not runnable, because it is idle or throttled.
     pub(super) fn remove(&mut self, key: K, competitor: &mut Competitor) {
         if competitor.is_ready {
             competitor.is_ready = false;
@@ -78,7 +79,7 @@ impl<K: Copy + Ord> Order<K> {
         }
     }
 
-    /// Whose turn it is. It stays in the order.
+    /// Returns the entity that runs next, without removing it.
     pub(super) fn first(&mut self) -> Option<K> {
         let (used, key) = self.ready.first().copied()?;
         self.clock = self.clock.max(used);
@@ -89,13 +90,14 @@ impl<K: Copy + Ord> Order<K> {
         self.ready.is_empty()
     }
 
-    /// Does somebody want a turn who would have had this one, had he wanted it when it began? `so_far` is what was used of it.
+    /// Returns true if a runnable entity had less virtual time than `competitor` at the start of the current time
+    /// slice. `so_far` is the CPU time used in that slice.
     pub(super) fn has_better(&self, competitor: &Competitor, so_far: Duration) -> bool {
         let began = competitor.used.saturating_sub(competitor.in_virtual_time(so_far));
         self.ready.first().is_some_and(|(used, _)| *used < began)
     }
 
-    /// It has used so much.
+    /// Charges `used` CPU time to the entity.
     pub(super) fn spend(&mut self, key: K, competitor: &mut Competitor, used: Duration) {
         let was_ready = competitor.is_ready;
         self.remove(key, competitor);
@@ -103,7 +105,7 @@ impl<K: Copy + Ord> Order<K> {
         if was_ready {
             self.add(key, competitor);
         } else if self.ready.is_empty() {
-            // Nobody wanted what it used: nobody has more of a claim than it has for that.
+            // The CPU was uncontended, so the other entities gain no credit from this usage.
             self.clock = self.clock.max(competitor.used);
         }
     }

@@ -1,4 +1,4 @@
-//! Who waits for a turn, and who gets it.
+//! The two-level run queue of pods and containers.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,33 +19,34 @@ pub struct Member {
     number: u64,
 }
 
-/// Who computes now.
+/// A task that was selected to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turn<T> {
-    /// Of which container.
+    /// The container of the task.
     pub member: Member,
-    /// What was said of him when he began to wait.
+    /// The value with which the task was enqueued.
     pub task: T,
 }
 
-/// What a pod or container has used since it is there.
+/// Cumulative CPU usage of a pod or container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Processor time (`usage_usec`).
+    /// CPU time (`usage_usec`).
     pub cpu: Duration,
-    /// What became of its limit; nothing if it has none.
+    /// Throttling statistics; zero without a limit.
     pub quota: QuotaStats,
 }
 
-/// Those who want to compute. `T` is how to let one do so.
+/// A queue of tasks that wait for the CPU. `T` is the caller's handle for resuming a task.
 #[derive(Clone, Debug)]
 pub struct RunQueue<T> {
-    /// In boxes, as containers are: a leaf of a tree has room for eleven, which is much of a microcontroller.
+    /// Boxed, like the containers, because a B-tree leaf reserves space for eleven values, which is costly on a
+    /// microcontroller.
     pods: BTreeMap<u64, Box<Group<T>>>,
     order: Order<u64>,
-    /// Those who have used up what they may, and until when: a pod, or a container of it.
+    /// Throttled pods and containers, as release time, pod and optional container.
     throttled: BTreeSet<(Instant, u64, Option<u64>)>,
-    /// Numbers that were given: none is given twice.
+    /// The last id that was assigned. Ids are never reused.
     numbers: u64,
 }
 
@@ -68,14 +69,14 @@ struct Container<T> {
     waiting: VecDeque<T>,
 }
 
-/// What both levels have.
+/// Scheduling state common to pods and containers.
 #[derive(Clone, Debug)]
 struct Account {
     competitor: Competitor,
     quota: Option<Quota>,
     is_throttled: bool,
     used: Duration,
-    /// What became of limits that it had before.
+    /// Statistics of previous limits.
     before: QuotaStats,
 }
 
@@ -101,7 +102,7 @@ impl Account {
         }
     }
 
-    /// Returns until when it may not go on, if it has used up what it may just now.
+    /// Charges `used` CPU time. Returns the release time if this exhausted the quota.
     fn spend(&mut self, now: Instant, used: Duration) -> Option<Instant> {
         self.used += used;
         let quota = self.quota.as_mut()?;
@@ -113,7 +114,7 @@ impl Account {
         Some(quota.refills_at())
     }
 
-    /// Somebody has to wait if it may not go on.
+    /// Records that a task is waiting, if the account is throttled.
     fn wait_if_throttled(&mut self, now: Instant) {
         if self.is_throttled
             && let Some(quota) = &mut self.quota
@@ -122,7 +123,7 @@ impl Account {
         }
     }
 
-    /// Lets it go on if it may. Returns until when it may not.
+    /// Unthrottles the account if it has quota again. Otherwise returns the next release time.
     fn release(&mut self, now: Instant) -> Option<Instant> {
         let quota = self.quota.as_mut().filter(|_| self.is_throttled);
         let until = quota.and_then(|quota| quota.is_used_up(now).then(|| quota.refills_at()));
@@ -136,7 +137,7 @@ impl Account {
 }
 
 impl<T> RunQueue<T> {
-    /// A pod, with what all its containers may use together.
+    /// Adds a pod. `share` applies to all its containers together.
     pub fn add_pod(&mut self, now: Instant, share: CpuShare) -> Pod {
         let pod = self.number();
         let group = Group { account: Account::new(now, share), order: Order::default(), members: BTreeMap::new() };
@@ -144,7 +145,7 @@ impl<T> RunQueue<T> {
         Pod(pod)
     }
 
-    /// A container of a pod. None if the pod isn't there.
+    /// Adds a container to a pod. Returns `None` if the pod does not exist.
     pub fn add(&mut self, now: Instant, pod: Pod, share: CpuShare) -> Option<Member> {
         let number = self.number();
         let container = Container { account: Account::new(now, share), waiting: VecDeque::new() };
@@ -152,14 +153,14 @@ impl<T> RunQueue<T> {
         Some(Member { pod: pod.0, number })
     }
 
-    /// The pod is gone, and those with it who wait in its containers.
+    /// Removes a pod and drops the tasks that wait in its containers.
     pub fn remove_pod(&mut self, pod: Pod) {
         if let Some(mut group) = self.pods.remove(&pod.0) {
             self.order.remove(pod.0, &mut group.account.competitor);
         }
     }
 
-    /// The container is gone, and those with it who wait.
+    /// Removes a container and drops its waiting tasks.
     pub fn remove(&mut self, member: Member) {
         let Some(group) = self.pods.get_mut(&member.pod) else { return };
         if let Some(mut container) = group.members.remove(&member.number) {
@@ -170,7 +171,7 @@ impl<T> RunQueue<T> {
         }
     }
 
-    /// A pod has something else from now on (RES-11).
+    /// Changes the request and limit of a pod (RES-11).
     pub fn change_pod(&mut self, now: Instant, pod: Pod, share: CpuShare) {
         if let Some(group) = self.pods.get_mut(&pod.0) {
             group.account.change(now, share);
@@ -178,7 +179,7 @@ impl<T> RunQueue<T> {
         }
     }
 
-    /// A container has something else from now on (RES-11).
+    /// Changes the request and limit of a container (RES-11).
     pub fn change(&mut self, now: Instant, member: Member, share: CpuShare) {
         if let Some(container) = self.container(member) {
             container.account.change(now, share);
@@ -186,7 +187,7 @@ impl<T> RunQueue<T> {
         }
     }
 
-    /// Somebody wants to compute. False if his container isn't there: he has no turn, ever.
+    /// Enqueues a task. Returns false if its container does not exist, in which case the task is never scheduled.
     pub fn wait(&mut self, now: Instant, member: Member, task: T) -> bool {
         self.release(now);
         let Some(group) = self.pods.get_mut(&member.pod) else { return false };
@@ -198,8 +199,8 @@ impl<T> RunQueue<T> {
         true
     }
 
-    /// Whose turn it is: who has used the least of what it may. He computes until he has nothing to do, or [may not go
-    /// on](Self::may_go_on).
+    /// Dequeues the task whose pod and container have used the least of their share. The task runs until it is idle or
+    /// [must yield](Self::may_go_on).
     pub fn next(&mut self, now: Instant) -> Option<Turn<T>> {
         self.release(now);
         let pod = self.order.first()?;
@@ -216,7 +217,7 @@ impl<T> RunQueue<T> {
         Some(Turn { member: Member { pod, number }, task })
     }
 
-    /// He has computed for so long.
+    /// Charges `used` CPU time to a container and its pod.
     pub fn spend(&mut self, now: Instant, member: Member, used: Duration) {
         let Member { pod, number } = member;
         let Some(group) = self.pods.get_mut(&pod) else { return };
@@ -241,7 +242,8 @@ impl<T> RunQueue<T> {
         }
     }
 
-    /// May he go on without waiting for another turn? `so_far` is what he has used in this one.
+    /// Returns true if the running task may continue without yielding. `so_far` is the CPU time used in this time
+    /// slice.
     pub fn may_go_on(&mut self, now: Instant, member: Member, so_far: Duration) -> bool {
         self.release(now);
         let Some(group) = self.pods.get(&member.pod) else { return false };
@@ -255,23 +257,23 @@ impl<T> RunQueue<T> {
         !has_better && (!is_over || self.order.is_empty())
     }
 
-    /// When somebody who has used up what he may can go on: [`next`](Self::next) may have a turn then.
+    /// Returns when a throttled pod or container is next released. [`next`](Self::next) may return a task at that time.
     pub fn next_wake(&self) -> Option<Instant> {
         self.throttled.first().map(|(at, ..)| *at)
     }
 
-    /// What a pod has used. None if it isn't there.
+    /// Returns the usage of a pod, or `None` if it does not exist.
     pub fn usage_of_pod(&self, pod: Pod) -> Option<Usage> {
         self.pods.get(&pod.0).map(|group| group.account.usage())
     }
 
-    /// What a container has used. None if it isn't there.
+    /// Returns the usage of a container, or `None` if it does not exist.
     pub fn usage(&self, member: Member) -> Option<Usage> {
         let group = self.pods.get(&member.pod)?;
         group.members.get(&member.number).map(|container| container.account.usage())
     }
 
-    /// A new period may have begun for some.
+    /// Releases the throttled pods and containers whose quota has been refilled.
     fn release(&mut self, now: Instant) {
         while let Some((at, pod, number)) = self.throttled.first().copied().filter(|(at, ..)| *at <= now) {
             self.throttled.remove(&(at, pod, number));
@@ -289,7 +291,7 @@ impl<T> RunQueue<T> {
         }
     }
 
-    /// Puts a container where it belongs, if somebody waits in it and it may go on.
+    /// Makes a container runnable if it has a waiting task and is not throttled.
     fn line_up(&mut self, pod: u64, number: u64) {
         let Some(group) = self.pods.get_mut(&pod) else { return };
         let Some(container) = group.members.get_mut(&number) else { return };

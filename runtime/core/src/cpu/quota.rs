@@ -1,20 +1,20 @@
-//! So much in each period.
+//! CPU bandwidth control: a quota of CPU time per period.
 
 use crate::time::{Duration, Instant};
 
-/// Length of a period, as the kubelet's `cpuCFSQuotaPeriod` has it by default.
+/// Length of a period: the default of the kubelet's `cpuCFSQuotaPeriod`.
 pub const PERIOD: Duration = Duration::from_millis(100);
 
 const PERIOD_NANOS: u64 = 100_000_000;
 
-/// What became of a limit, as a cgroup's `cpu.stat` has it.
+/// Throttling statistics, as in a cgroup's `cpu.stat`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QuotaStats {
-    /// Periods in which anything was used (`nr_periods`).
+    /// Number of periods with any CPU usage (`nr_periods`).
     pub periods: u64,
-    /// Those of them in which it was used up while somebody wanted more (`nr_throttled`).
+    /// Number of periods in which a task waited because the quota was exhausted (`nr_throttled`).
     pub throttled_periods: u64,
-    /// How long somebody waited because it was used up (`throttled_usec`).
+    /// Total time that tasks waited because the quota was exhausted (`throttled_usec`).
     pub throttled: Duration,
 }
 
@@ -30,18 +30,18 @@ impl core::ops::Add for QuotaStats {
     }
 }
 
-/// A bound of a pod or a container.
+/// The CPU quota of a pod or container.
 #[derive(Clone, Debug)]
 pub(super) struct Quota {
-    /// Nanoseconds in a period.
+    /// Quota per period, in nanoseconds.
     per_period: i64,
-    /// Of this one. Less than nothing if more was used than there was: turns end a little late, and that is made up for.
+    /// Quota left in the current period. Negative if a time slice overran; the debt carries over to later periods.
     left: i64,
-    /// Which period that is.
+    /// Index of the current period.
     period: u64,
-    /// Something was used of it.
+    /// Whether the current period has been counted in `stats.periods`.
     is_counted: bool,
-    /// Somebody waits for the next one, since then.
+    /// Time since which a task has been waiting for a refill.
     waits_since: Option<Instant>,
     stats: QuotaStats,
 }
@@ -59,7 +59,7 @@ impl Quota {
         }
     }
 
-    /// Another bound from now on. What was used of this period stays used.
+    /// Changes the quota. CPU time already used in this period still counts.
     pub(super) fn change(&mut self, now: Instant, per_period: Duration) {
         self.refill(now);
         let used = self.per_period.saturating_sub(self.left);
@@ -74,7 +74,7 @@ impl Quota {
         self.is_counted = true;
     }
 
-    /// Nothing is left for now.
+    /// Returns true if the quota is exhausted.
     pub(super) fn is_used_up(&mut self, now: Instant) -> bool {
         self.refill(now);
         let is_used_up = self.left <= 0;
@@ -84,7 +84,7 @@ impl Quota {
         is_used_up
     }
 
-    /// Somebody wants what there isn't.
+    /// Records that a task is waiting for a refill.
     pub(super) fn wait(&mut self, now: Instant) {
         if self.waits_since.is_none() {
             self.waits_since = Some(now);
@@ -92,7 +92,7 @@ impl Quota {
         }
     }
 
-    /// When there is something again.
+    /// Returns when quota is available again.
     pub(super) fn refills_at(&self) -> Instant {
         let missing = self.left.saturating_neg().max(0).cast_unsigned();
         let periods = missing / self.per_period.cast_unsigned() + 1;
@@ -111,7 +111,7 @@ impl Quota {
         }
         self.period = now;
         self.is_counted = false;
-        // Who owes more than a period has lets periods pass.
+        // A debt of more than one period's quota takes whole periods to repay.
         let owed = self.left.saturating_neg().max(0) / self.per_period;
         let in_debt = owed.cast_unsigned().min(passed);
         self.stats.periods += in_debt;

@@ -1,4 +1,4 @@
-//! Holds what is left against what has to be, in the order in which a node is looked at.
+//! Evaluates successive observations of the node against the eviction thresholds.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -10,25 +10,26 @@ use crate::io::Input;
 use crate::quantity::{Notation, Quantity};
 use crate::time::Instant;
 
-/// How much there is, and how much of it is left: bytes, or files.
+/// The capacity and available amount of a resource, in bytes or inodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// Is left.
+    /// Available amount.
     pub available: u64,
-    /// There is.
+    /// Total amount.
     pub capacity: u64,
 }
 
-/// What was seen of each signal that was looked at; none where that can't be found out, which is no shortage.
+/// The observation of each sampled signal. `None` means that it could not be measured, which does not count as
+/// pressure.
 pub type Look = BTreeMap<Signal, Option<Left>>;
 
-/// Holds what is left against what has to be.
+/// Evaluates observations against the eviction thresholds and tracks pressure conditions.
 #[derive(Clone, Debug)]
 pub struct Judge {
     config: EvictionConfig,
-    /// Since when thresholds are met. A hard and a soft one of the same signal are two.
+    /// Time since which each threshold has been met. Hard and soft thresholds of one signal are tracked separately.
     met: BTreeMap<(Signal, Kind), Instant>,
-    /// Of what the node is short, and when that was seen last.
+    /// The resources under pressure, and when each pressure was last observed.
     short: BTreeMap<Pressure, Instant>,
 }
 
@@ -38,31 +39,31 @@ enum Kind {
     Soft,
 }
 
-/// What there is to say of one kind of shortage.
+/// The result of the evaluation for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Less is left than has to be.
+    /// A threshold is met.
     Short {
-        /// Of what.
+        /// The signal whose threshold is met.
         signal: Signal,
-        /// What has to be left.
+        /// The amount that must remain available.
         threshold: u64,
-        /// What is left.
+        /// The amount that is available.
         available: u64,
-        /// Most grace of the pod that has to go for it, in seconds; none if nobody has to go yet.
+        /// Maximum grace period of the pod to evict, in seconds, or `None` if no pod is to be evicted yet.
         grace_seconds: Option<i64>,
     },
-    /// It is over.
+    /// The pressure has ended.
     Over(Pressure),
 }
 
 impl Judge {
-    /// One that has seen nothing yet.
+    /// Creates a manager without any observations.
     pub fn new(config: EvictionConfig) -> Self {
         Self { config, met: BTreeMap::new(), short: BTreeMap::new() }
     }
 
-    /// Judges by other thresholds from now on. What is known of those that stay is not forgotten.
+    /// Replaces the configuration. Thresholds that remain keep their state.
     pub fn configure(&mut self, config: EvictionConfig) {
         self.config = config;
         let is_known = |(signal, kind): &(Signal, Kind)| {
@@ -71,12 +72,12 @@ impl Judge {
         self.met.retain(|key, _| is_known(key));
     }
 
-    /// Of what the node is short, or was a while ago (`evictionPressureTransitionPeriod`).
+    /// Returns the resources that are under pressure or were within `evictionPressureTransitionPeriod`.
     pub fn shortages(&self) -> impl Iterator<Item = Pressure> {
         self.short.keys().copied()
     }
 
-    /// Judges what was seen now. What wasn't looked at is as it was.
+    /// Evaluates a set of observations. Signals that were not sampled keep their state.
     pub fn judge(&mut self, now: Instant, look: &Look) -> Vec<Verdict> {
         let mut found: BTreeMap<Pressure, Verdict> = BTreeMap::new();
         let looked_at = self.config.thresholds.iter().filter(|known| look.contains_key(&known.signal));
@@ -130,7 +131,8 @@ impl Kind {
 }
 
 impl Threshold {
-    /// What has to be left and what is, if that is too little. One that was met stays so until the minimum is reclaimed.
+    /// Returns the threshold and the available amount if the threshold is met. It stays met until the minimum reclaim
+    /// is reached.
     fn is_met(&self, left: Left, was_met: bool) -> Option<(u64, u64)> {
         let least = self.least.of(left.capacity);
         let enough = if was_met { least.saturating_add(self.reclaim.of(left.capacity)) } else { least };
@@ -139,7 +141,7 @@ impl Threshold {
 }
 
 impl Verdict {
-    /// The sooner comes first: who has no grace, who has some, who needn't go yet.
+    /// Returns a sort key with the most urgent first: no grace period, some grace period, no eviction yet.
     fn urgency(&self) -> (bool, i64) {
         match self {
             Self::Short { grace_seconds, .. } => (grace_seconds.is_none(), grace_seconds.unwrap_or(0)),
@@ -147,12 +149,12 @@ impl Verdict {
         }
     }
 
-    /// Somebody has to go.
+    /// Returns true if a pod must be evicted.
     pub fn is_urgent(&self) -> bool {
         matches!(self, Self::Short { grace_seconds: Some(_), .. })
     }
 
-    /// What it is about.
+    /// Returns the resource that the verdict is about.
     pub const fn pressure(&self) -> Pressure {
         match self {
             Self::Short { signal, .. } => signal.pressure(),
@@ -160,7 +162,8 @@ impl Verdict {
         }
     }
 
-    /// As the node is told it: with what pods used of it, all of it as of then. Without that nobody goes.
+    /// Converts the verdict to an input for the node, with the pods' usage measured at `as_of`. Without `usage` no pod
+    /// is evicted.
     pub fn input(&self, as_of: Instant, usage: Option<Vec<PodUsage>>) -> Input {
         let shortage = match *self {
             Self::Short { signal, threshold, available, grace_seconds } => Some(Box::new(Shortage {
@@ -177,7 +180,7 @@ impl Verdict {
 }
 
 impl Signal {
-    /// Bytes in units as people write them, files as a number.
+    /// Converts an amount to a quantity: binary notation for bytes, decimal for inodes.
     fn quantity(self, amount: u64) -> Quantity {
         let notation = if self.pressure() == Pressure::Inodes { Notation::Decimal } else { Notation::Binary };
         Quantity::new(i64::try_from(amount).unwrap_or(i64::MAX), notation)
@@ -189,9 +192,9 @@ impl fmt::Display for Verdict {
         match self {
             Self::Short { signal, threshold, available, .. } => {
                 let [threshold, available] = [*threshold, *available].map(|amount| signal.quantity(amount));
-                write!(f, "{} is {available}, and {threshold} have to be left", signal.as_str())
+                write!(f, "{} is {available}, threshold is {threshold}", signal.as_str())
             }
-            Self::Over(pressure) => write!(f, "there is enough {} again", pressure.resource()),
+            Self::Over(pressure) => write!(f, "{} pressure has ended", pressure.resource()),
         }
     }
 }
@@ -234,41 +237,41 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn a_hard_threshold_holds_at_once_and_a_soft_one_after_its_grace_period() {
+    fn hard_threshold_is_immediate_soft_waits_for_grace() {
         let mut judge = judge(vec![hard(MEMORY, 100), soft(MEMORY, 200, 30)]);
         assert_eq!(judge.judge(at(0), &left(200)), []);
-        assert_eq!(judge.judge(at(1), &left(199)), short(200, 199, None), "the node is short, and nobody goes yet");
+        assert_eq!(judge.judge(at(1), &left(199)), short(200, 199, None), "pressure, but no eviction yet");
         assert_eq!(judge.shortages().collect::<Vec<_>>(), [Pressure::Memory]);
         assert_eq!(judge.judge(at(30), &left(150)), short(200, 150, None));
         assert_eq!(judge.judge(at(31), &left(150)), short(200, 150, Some(60)));
-        // From the beginning once there was enough.
+        // The grace period restarts after a recovery.
         assert_eq!(judge.judge(at(32), &left(200)), []);
         assert_eq!(judge.judge(at(33), &left(199)), short(200, 199, None));
-        assert_eq!(judge.judge(at(40), &left(99)), short(100, 99, Some(0)), "the hard one is the worse");
+        assert_eq!(judge.judge(at(40), &left(99)), short(100, 99, Some(0)), "the hard threshold takes precedence");
     }
 
     // spec: RES-09
     #[test]
-    fn a_soft_threshold_has_its_own_time_beside_a_hard_one_of_the_same_signal() {
-        // The hard one is the higher: that the soft one is met is seen only later.
+    fn soft_and_hard_thresholds_are_tracked_separately() {
+        // The hard threshold is higher, so the soft one is met later.
         let mut judge = judge(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
         assert_eq!(judge.judge(at(0), &left(250)), short(300, 250, Some(0)));
         judge.judge(at(29), &left(150));
         judge.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..judge.config.clone() });
-        assert_eq!(judge.judge(at(30), &left(150)), short(200, 150, None), "since 29");
+        assert_eq!(judge.judge(at(30), &left(150)), short(200, 150, None), "met since 29");
         assert_eq!(judge.judge(at(59), &left(150)), short(200, 150, Some(60)));
-        // And the hard one is not over because the soft one is.
+        // The hard threshold stays met when the soft one no longer is.
         let mut judge = self::judge(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
         judge.judge(at(0), &left(150));
         assert_eq!(judge.judge(at(1), &left(250)), short(300, 250, Some(0)));
-        assert_eq!(judge.judge(at(31), &left(150)), short(300, 150, Some(0)), "begun anew");
+        assert_eq!(judge.judge(at(31), &left(150)), short(300, 150, Some(0)), "the soft threshold's timer restarted");
         judge.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..judge.config.clone() });
         assert_eq!(judge.judge(at(32), &left(150)), short(200, 150, None));
     }
 
     // spec: RES-09
     #[test]
-    fn the_node_is_short_for_a_while_after_it_was() {
+    fn pressure_persists_for_transition_period() {
         let mut judge = judge(vec![hard(MEMORY, 100)]);
         assert_eq!(judge.judge(at(0), &left(99)), short(100, 99, Some(0)));
         assert_eq!(judge.judge(at(5), &left(100)), []);
@@ -278,12 +281,12 @@ mod tests {
         assert_eq!(judge.judge(at(16), &left(500)), [Verdict::Over(Pressure::Memory)]);
         assert_eq!(judge.shortages().count(), 0);
         assert_eq!(judge.judge(at(17), &left(500)), []);
-        assert_eq!(judge.judge(at(18), &[(MEMORY, None)].into()), [], "what isn't known is no shortage");
+        assert_eq!(judge.judge(at(18), &[(MEMORY, None)].into()), [], "an unknown value is not pressure");
     }
 
     // spec: RES-09
     #[test]
-    fn a_shortage_whose_threshold_is_gone_is_over_as_well() {
+    fn pressure_ends_when_threshold_is_removed() {
         let mut judge = judge(vec![hard(MEMORY, 100)]);
         judge.judge(at(0), &left(99));
         judge.configure(EvictionConfig { thresholds: vec![], ..judge.config.clone() });
@@ -293,9 +296,9 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn it_is_enough_again_once_the_minimum_is_reclaimed() {
+    fn threshold_clears_after_minimum_reclaim() {
         let mut judge = judge(vec![Threshold { reclaim: Amount::Of(50), ..hard(MEMORY, 100) }]);
-        assert_eq!(judge.judge(at(0), &left(120)), [], "it wasn't too little before");
+        assert_eq!(judge.judge(at(0), &left(120)), [], "the threshold was not met before");
         assert_eq!(judge.judge(at(1), &left(99)), short(100, 99, Some(0)));
         assert_eq!(judge.judge(at(2), &left(149)), short(100, 149, Some(0)));
         assert_eq!(judge.judge(at(3), &left(150)), []);
@@ -304,7 +307,7 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn a_disk_is_short_of_bytes_or_of_files() {
+    fn disk_pressure_covers_bytes_and_inodes() {
         let mut judge = judge(vec![
             hard(Signal::NodefsAvailable, 100),
             hard(Signal::ImagefsAvailable, 150),
@@ -318,10 +321,10 @@ mod tests {
         };
         let said = |verdicts: Vec<Verdict>| verdicts.iter().map(ToString::to_string).collect::<Vec<String>>();
         assert_eq!(judge.judge(at(0), &look(150, 5)), []);
-        assert_eq!(said(judge.judge(at(1), &look(99, 5))), ["nodefs.available is 99, and 100 have to be left"]);
-        assert_eq!(said(judge.judge(at(2), &look(149, 5))), ["imagefs.available is 149, and 150 have to be left"]);
-        assert_eq!(said(judge.judge(at(3), &look(150, 4))), ["nodefs.inodesFree is 4, and 5 have to be left"]);
-        assert_eq!(judge.judge(at(4), &left(0)), [], "that says nothing of the disk");
+        assert_eq!(said(judge.judge(at(1), &look(99, 5))), ["nodefs.available is 99, threshold is 100"]);
+        assert_eq!(said(judge.judge(at(2), &look(149, 5))), ["imagefs.available is 149, threshold is 150"]);
+        assert_eq!(said(judge.judge(at(3), &look(150, 4))), ["nodefs.inodesFree is 4, threshold is 5"]);
+        assert_eq!(judge.judge(at(4), &left(0)), [], "no disk signal was sampled");
         assert_eq!(judge.shortages().collect::<Vec<_>>(), [Pressure::Disk, Pressure::Inodes]);
     }
 }

@@ -1,4 +1,4 @@
-//! What pods may have on the disk: `limits.ephemeral-storage` (RES-06).
+//! Local ephemeral storage limits: `limits.ephemeral-storage` (RES-06).
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -10,17 +10,18 @@ use crate::spec::{PodSpec, ResourceList};
 
 const STORAGE: &str = "ephemeral-storage";
 
-/// How much a pod and each of its containers may have on the disk.
+/// The ephemeral storage limits of a pod and its containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageLimits {
-    /// Root directories of containers and volumes together.
+    /// Limit for the containers' root directories and the volumes together.
     pod: Quantity,
-    /// The root directory of each that is limited.
+    /// Limit for the root directory of each container that has one.
     containers: BTreeMap<String, Quantity>,
 }
 
 impl StorageLimits {
-    /// None if nobody is limited. As upstream, the pod's is the sum of what its containers are limited to, whether all of them are or not.
+    /// Returns the limits of a pod, or `None` if it has none. As upstream, the pod's limit is the sum of its
+    /// containers' limits, even if some containers have none.
     pub fn of(spec: &PodSpec) -> Option<Self> {
         let limit = |list: &ResourceList| list.get(STORAGE).filter(|limit| **limit > Quantity::ZERO).cloned();
         let containers = spec
@@ -29,7 +30,8 @@ impl StorageLimits {
         Some(Self { pod: limit(&pod_limits(spec))?, containers: containers.collect() })
     }
 
-    /// What is to be said if they have more, in upstream's words: bytes of the pod, and of its containers' root directories.
+    /// Returns upstream's eviction message if a limit is exceeded. The arguments are the bytes used by the pod and by
+    /// each container's root directory.
     pub fn exceeded<'a>(&self, pod: u64, containers: impl IntoIterator<Item = (&'a str, u64)>) -> Option<String> {
         let is_over = |used: u64, limit: &Quantity| i128::from(used) > i128::from(limit.value());
         if is_over(pod, &self.pod) {
@@ -54,7 +56,7 @@ mod tests {
 
     // spec: RES-06
     #[test]
-    fn pods_have_what_their_containers_may_have_together() {
+    fn pod_limit_is_sum_of_container_limits() {
         let limits = |amounts: &[&str]| {
             let container = |(n, amount): (usize, &&str)| {
                 let limit = Quantity::parse(amount).expect("a quantity");
@@ -77,6 +79,6 @@ mod tests {
         let message = "Container c0 exceeded its local ephemeral storage limit \"1Mi\". ";
         assert_eq!(exceeded(2000, [1025, 10]).as_deref(), Some(message));
         let one = limits(&["1Mi", "0"]).expect("limits");
-        assert!(one.exceeded(1025 << 10, [("c1", 1025 << 10)]).is_some(), "the pod has no more than what is limited");
+        assert!(one.exceeded(1025 << 10, [("c1", 1025 << 10)]).is_some(), "unlimited containers add nothing");
     }
 }

@@ -1,4 +1,4 @@
-//! What is looked at, and what has to be left of it: the kubelet's signals and thresholds
+//! The kubelet's eviction signals and thresholds
 //! (<https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>).
 
 use alloc::format;
@@ -11,27 +11,27 @@ use super::Pressure;
 use crate::quantity::Quantity;
 use crate::time::Duration;
 
-/// Less memory than this, or than so many hundredths of it where that is less, is too little for the node itself.
+/// The default hard memory threshold is this many bytes or the percentage below, whichever is less.
 const LEAST_MEMORY: u64 = 100 << 20;
 const LEAST_PERCENT: f64 = 5.0;
 
-/// What may run short, by the name that a KubeletConfiguration has for it.
+/// An eviction signal, as named in a `KubeletConfiguration`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Signal {
-    /// `memory.available`: bytes of memory that somebody could have.
+    /// `memory.available`: bytes of available memory.
     MemoryAvailable,
-    /// `nodefs.available`: bytes that are free on the disk of volumes and root directories.
+    /// `nodefs.available`: free bytes on the file system that holds volumes and container root directories.
     NodefsAvailable,
-    /// `nodefs.inodesFree`: files that could be made there.
+    /// `nodefs.inodesFree`: free inodes on the node file system.
     NodefsInodesFree,
-    /// `imagefs.available`: bytes that are free on the disk of images.
+    /// `imagefs.available`: free bytes on the file system that holds images.
     ImagefsAvailable,
-    /// `imagefs.inodesFree`: files that could be made there.
+    /// `imagefs.inodesFree`: free inodes on the image file system.
     ImagefsInodesFree,
 }
 
 impl Signal {
-    /// All there are.
+    /// All signals.
     pub const ALL: [Self; 5] = [
         Self::MemoryAvailable,
         Self::NodefsAvailable,
@@ -40,12 +40,12 @@ impl Signal {
         Self::ImagefsInodesFree,
     ];
 
-    /// The signal of that name.
+    /// Returns the signal with the given name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|signal| signal.as_str() == name)
     }
 
-    /// Its name.
+    /// Returns the name of the signal.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::MemoryAvailable => "memory.available",
@@ -56,7 +56,7 @@ impl Signal {
         }
     }
 
-    /// What the node is short of when too little is left.
+    /// Returns the resource that is under pressure when a threshold of this signal is met.
     pub const fn pressure(self) -> Pressure {
         match self {
             Self::MemoryAvailable => Pressure::Memory,
@@ -66,19 +66,19 @@ impl Signal {
     }
 }
 
-/// How much of something.
+/// An absolute or relative amount of a resource.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Amount {
-    /// So much: bytes, or files.
+    /// An absolute number of bytes or inodes.
     Of(u64),
-    /// So many hundredths of all there is.
+    /// A percentage of the capacity.
     Percent(f64),
-    /// So many hundredths, and no more than so much.
+    /// A percentage of the capacity, capped at an absolute amount.
     PercentUpTo(f64, u64),
 }
 
 impl Amount {
-    /// How much that is of a capacity.
+    /// Returns the absolute amount for the given capacity.
     pub fn of(self, capacity: u64) -> u64 {
         let part = |percent: f64| (capacity as f64 * percent / 100.0) as u64;
         match self {
@@ -88,7 +88,7 @@ impl Amount {
         }
     }
 
-    /// As upstream has it, `0%` and `100%` say that something isn't looked at.
+    /// Returns true for `0%` and `100%`, which disable a threshold, as upstream.
     pub fn is_no_threshold(self) -> bool {
         matches!(self, Self::Percent(percent) if percent <= 0.0 || percent >= 100.0)
     }
@@ -97,7 +97,7 @@ impl Amount {
 impl FromStr for Amount {
     type Err = String;
 
-    /// A quantity, as in `100Mi`, or a part, as in `10%`.
+    /// Parses a quantity such as `100Mi` or a percentage such as `10%`.
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some(percent) = text.strip_suffix('%') {
             let percent = percent.parse().ok().filter(|percent: &f64| (0.0..=100.0).contains(percent));
@@ -108,33 +108,35 @@ impl FromStr for Amount {
     }
 }
 
-/// What has to be left of one thing.
+/// An eviction threshold for one signal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Threshold {
-    /// Of what.
+    /// The signal.
     pub signal: Signal,
-    /// How much.
+    /// The amount that must remain available.
     pub least: Amount,
-    /// How long less may be left before pods go (`evictionSoftGracePeriod`); none for a hard threshold, for which they go at once.
+    /// How long the threshold must be met before pods are evicted (`evictionSoftGracePeriod`). `None` for a hard
+    /// threshold, which evicts immediately.
     pub grace_period: Option<Duration>,
-    /// So much more than that has to be left before it is enough again (`evictionMinimumReclaim`).
+    /// Additional amount that must become available before the threshold is cleared (`evictionMinimumReclaim`).
     pub reclaim: Amount,
 }
 
-/// When pods go because the node runs short.
+/// Configuration of node-pressure eviction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EvictionConfig {
-    /// `evictionHard` and `evictionSoft`: one of each kind for a signal.
+    /// `evictionHard` and `evictionSoft`: at most one of each kind per signal.
     pub thresholds: Vec<Threshold>,
-    /// `evictionMaxPodGracePeriod`, in seconds: the most grace that a pod has that goes for a soft threshold.
+    /// `evictionMaxPodGracePeriod`, in seconds: the maximum grace period of a pod evicted for a soft threshold.
     pub max_pod_grace_seconds: i64,
-    /// `evictionPressureTransitionPeriod`: the node is said to be short for so long after it was.
+    /// `evictionPressureTransitionPeriod`: how long a pressure condition persists after the pressure was last observed.
     pub transition: Duration,
 }
 
 impl Default for EvictionConfig {
-    /// Pods go for memory alone. A disk may be full of what isn't theirs, and then their end would help nobody; what they write themselves
-    /// has its own limits (`sizeLimit`), and a pod that was evicted doesn't come back by itself on a device without controllers.
+    /// Evicts for memory only. A disk may be filled by data that pods do not own, in which case evicting them reclaims
+    /// nothing. What pods write has its own limits (`sizeLimit`), and a node without controllers does not recreate an
+    /// evicted pod.
     fn default() -> Self {
         Self {
             thresholds: vec![Threshold {
@@ -150,7 +152,7 @@ impl Default for EvictionConfig {
 }
 
 impl EvictionConfig {
-    /// How much of a capacity is no pod's because it has to be left in any case: the hard threshold.
+    /// Returns the part of `capacity` that is not allocatable to pods: the hard threshold.
     pub fn reserved(&self, signal: Signal, capacity: u64) -> u64 {
         let hard = self.thresholds.iter().filter(|known| known.signal == signal && known.grace_period.is_none());
         hard.map(|threshold| threshold.least.of(capacity)).max().unwrap_or(0)
@@ -163,7 +165,7 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn the_default_is_less_for_small_machines_and_of_memory_alone() {
+    fn default_covers_memory_only_and_scales_down() {
         let of = |capacity| EvictionConfig::default().reserved(Signal::MemoryAvailable, capacity);
         assert_eq!(of(256 << 20), (256 << 20) / 20);
         assert_eq!(of(16 << 30), 100 << 20);
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_quantities_or_parts() {
+    fn amounts_are_quantities_or_percentages() {
         let read = |text: &str| text.parse::<Amount>();
         assert_eq!(read("100Mi"), Ok(Amount::Of(100 << 20)));
         assert_eq!(read("12.5%").map(|amount| amount.of(1000)), Ok(125));

@@ -1,4 +1,4 @@
-//! Terminal pods that nobody deletes (TERM-09).
+//! Garbage collection of terminal pods (TERM-09).
 
 use alloc::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::pod::Pod;
 use crate::reasons;
 use crate::time::Instant;
 
-/// Terminal pods, those first that are to go first: evicted ones, then by age.
+/// Terminal pods in deletion order: evicted pods first, then by age.
 #[derive(Debug, Default)]
 pub(super) struct Collection {
     terminal: BTreeSet<(bool, u64, PodUid)>,
@@ -33,7 +33,7 @@ fn place(pod: &Pod) -> (bool, u64, PodUid) {
 }
 
 impl Node {
-    /// Deletes those beyond the threshold.
+    /// Deletes the terminal pods that exceed the threshold.
     pub(super) fn collect(&mut self, now: Instant) {
         let threshold = self.config.terminated_pod_gc_threshold;
         while threshold != 0

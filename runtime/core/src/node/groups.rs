@@ -1,4 +1,4 @@
-//! Pods that get their places together or not at all (META-11).
+//! Gang scheduling: pods that are admitted together or not at all (META-11).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -15,13 +15,13 @@ use crate::reasons;
 use crate::spec::ResourceList;
 use crate::time::Instant;
 
-/// The groups, and who belongs to them whether they exist or not.
+/// The known groups, and the members of each group, whether or not it exists.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     known: BTreeMap<GroupName, Group>,
-    /// Pods by the name of their PodGroup.
+    /// Pods by the name of their `PodGroup`.
     members: BTreeMap<GroupName, BTreeSet<(u64, PodUid)>>,
-    /// PodGroups by the name of the CompositePodGroup above them.
+    /// Child groups by the name of their parent `CompositePodGroup`.
     children: BTreeMap<GroupName, BTreeSet<GroupName>>,
 }
 
@@ -61,10 +61,10 @@ impl Groups {
         self.members.get(name).into_iter().flatten().map(|(_, uid)| uid)
     }
 
-    /// The first group that is missing above a pod.
+    /// Returns the first missing group in the chain from `name` up to its root.
     fn missing(&self, name: &GroupName) -> Option<GroupName> {
         let mut name = name.clone();
-        // Deeper hierarchies can only be circles.
+        // A chain longer than the number of groups is a cycle.
         for _ in 0..self.known.len() {
             let Some(group) = self.known.get(&name) else { return Some(name) };
             match parent_of(group) {
@@ -86,15 +86,15 @@ fn parent_of(group: &Group) -> Option<GroupName> {
     Some(GroupName { kind: GroupKind::Groups, namespace: group.name.namespace.clone(), name })
 }
 
-/// What would become of the waiting members of a group.
+/// The tentative admission result for the pending members of a group.
 struct Plan {
-    /// Who would get a place.
+    /// Pods that would be admitted.
     seated: Vec<PodUid>,
-    /// Who would not, and why.
+    /// Pods that would not be admitted, with the reason.
     left: Vec<(PodUid, Obstacle)>,
-    /// The group would have as many as it needs.
+    /// Whether the group would reach its minimum size.
     enough: bool,
-    /// So many it would have, and needs.
+    /// The number of admitted members that the group would have, and the number it needs.
     count: (usize, usize),
 }
 
@@ -104,7 +104,7 @@ impl Node {
         self.seats.make_room();
     }
 
-    /// Gives the waiting pods of a pod's group their places, if enough of them can have one.
+    /// Admits the pending pods of a pod's group, if enough of them fit.
     pub(super) fn try_seat_group_of(&mut self, now: Instant, uid: &PodUid) {
         let Some(name) = self.pods.get(uid).and_then(group_of) else { return };
         if let Some(missing) = self.groups.missing(&name) {
@@ -140,7 +140,8 @@ impl Node {
         }
     }
 
-    /// Who of a group could have a place, given what others of the same plan have taken.
+    /// Plans which members of a group can be admitted, given the resources and pods that the same plan already
+    /// includes.
     fn plan(&self, name: &GroupName, taken: &mut ResourceList, company: &mut Vec<PodUid>) -> Plan {
         let gang = self.groups.known.get(name).and_then(|group| group.gang);
         let (taken_before, company_before) = (taken.clone(), company.len());
@@ -161,7 +162,7 @@ impl Node {
                 }
             }
         }
-        // Under policy basic everybody is on his own.
+        // Under the `basic` policy each pod is admitted independently.
         let need = gang.unwrap_or(1);
         let count = (have + seated.len(), need);
         let enough = count.0 >= need;
@@ -184,7 +185,7 @@ impl Node {
         }
         for (uid, obstacle) in plan.left {
             match obstacle {
-                // No room is made for a part of a group.
+                // There is no preemption for part of a group.
                 Obstacle::NoRoom(lacking) => {
                     let reasons: Vec<String> = lacking.iter().map(admission::Insufficient::reason).collect();
                     self.wait(now, &uid, reasons::UNSCHEDULABLE, admission::unschedulable(reasons));

@@ -8,11 +8,11 @@ use crate::pod::Pod;
 
 /// The pods of a node, by uid.
 ///
-/// Each is on its own on the heap: a tree's leaves are half empty.
+/// Each pod is boxed, because B-tree leaves are often half empty.
 #[derive(Debug, Default)]
 pub(super) struct Pods {
     all: BTreeMap<PodUid, Box<Pod>>,
-    /// How often a pod was taken out to be looked at.
+    /// Number of pod accesses.
     #[cfg(test)]
     looks: core::cell::Cell<u64>,
 }
@@ -40,7 +40,7 @@ impl Pods {
         self.all.remove(uid)
     }
 
-    /// All of them: for what is about the whole node, and not for what happens to one pod.
+    /// Iterates over all pods. Use this only for node-wide operations, not for events about one pod.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pod> + Clone {
         self.all.values().map(|pod| {
             self.count();
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_looks_at_the_pod_that_it_is_about_and_no_other() {
+    fn event_accesses_only_its_own_pod() {
         let [few, many] = [3, 1000].map(|idle| {
             let mut fleet = Fleet::new(idle);
             EVENTS.map(|event| {
@@ -81,12 +81,12 @@ mod tests {
         });
         assert_eq!(few, many);
         for (name, looks) in few {
-            // Each order and each answer is a look or a few: nobody else's pods.
+            // Each action and each response costs a few accesses, none of them to other pods.
             assert!(looks <= 60, "{name}: {looks}");
         }
     }
 
-    /// A node with a place for each that runs, and so many who wait for one.
+    /// Returns a node whose pod capacity is fully used, with `waiting` pending pods.
     fn full(waiting: usize) -> Fleet {
         let mut fleet = Fleet::new(100);
         has_places(&mut fleet, 101);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_waits_is_looked_at_only_when_there_may_be_room() {
+    fn pending_pod_is_retried_only_when_capacity_changes() {
         let [without, with] = [0, 1].map(|waiting| {
             let mut fleet = full(waiting);
             assert_eq!(running(&fleet), 101);
@@ -116,13 +116,13 @@ mod tests {
                 (event.happen)(&mut fleet);
                 (event.name, looks(&fleet.node) - before)
             });
-            assert_eq!(running(&fleet), 101, "it still waits");
+            assert_eq!(running(&fleet), 101, "the pod is still pending");
             let before = looks(&fleet.node);
             has_places(&mut fleet, 102);
             (events, looks(&fleet.node) - before, running(&fleet))
         });
         assert_eq!(without.0, with.0);
-        assert!(without.1 < with.1, "{} looks, {} with one that waits", without.1, with.1);
+        assert!(without.1 < with.1, "{} accesses, {} with a pending pod", without.1, with.1);
         assert_eq!((without.2, with.2), (101, 102));
     }
 }

@@ -1,4 +1,4 @@
-//! Less important pods make room for a more important one (RES-08).
+//! Preemption of lower-priority pods (RES-08).
 
 use alloc::collections::BTreeSet;
 use alloc::string::ToString;
@@ -14,7 +14,7 @@ use crate::spec::ResourceList;
 use crate::time::Instant;
 
 impl Node {
-    /// Makes less important pods end if that makes room. Returns true if room is on its way.
+    /// Preempts lower-priority pods if that lets the pod fit. Returns true if enough resources are being freed.
     pub(super) fn make_room_for(&mut self, now: Instant, uid: &PodUid) -> bool {
         let leaves = |uid: &PodUid| self.pods.get(uid).is_some_and(Pod::holds_resources);
         let Some(pod) = self.pods.get(uid) else { return false };
@@ -34,8 +34,8 @@ impl Node {
         coming
     }
 
-    /// The fewest that have to go: as if all less important ones went, and then as many as possible stayed, the most important
-    /// first.
+    /// Selects a minimal set of victims: assumes that all lower-priority pods are removed, then keeps as many as fit,
+    /// highest priority first.
     fn victims(&self, pod: &Pod) -> Option<Victims> {
         if pod.spec.placement.never_preempts {
             return None;
@@ -80,8 +80,8 @@ impl Node {
 }
 
 struct Victims {
-    /// Who has to be told.
+    /// Pods to preempt.
     chosen: Vec<PodUid>,
-    /// Who has to end, those that end already included.
+    /// All pods that must terminate, including those that are already terminating.
     leaving: BTreeSet<PodUid>,
 }

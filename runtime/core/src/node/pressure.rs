@@ -1,4 +1,4 @@
-//! The node runs short: somebody has to go (RES-09).
+//! Eviction of pods under node pressure (RES-09).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,8 +15,8 @@ use crate::status::Word;
 use crate::time::Instant;
 
 impl Node {
-    /// The node was looked at. One pod goes at a time, and the next one only by what was measured after the one before had set free all
-    /// that it had.
+    /// Handles a pressure report. Pods are evicted one at a time, and the next one only on a measurement taken after
+    /// the previous one released all its resources.
     pub(super) fn feel_pressure(&mut self, now: Instant, pressure: Pressure, shortage: Option<&Shortage>) {
         let Some(shortage) = shortage else {
             if self.short_of.remove(&pressure) {
@@ -46,8 +46,8 @@ impl Node {
         });
     }
 
-    /// Somebody ends already, for want of something or because a client wants it so, and isn't gone yet: nobody else has to go before
-    /// him. If there is less time now than there was, that is his as well.
+    /// Returns true if a pod that is already terminating, by eviction or deletion, will relieve the pressure, so no
+    /// other pod is evicted yet. Also caps the grace period of terminating pods at `grace_seconds`.
     fn somebody_goes(&mut self, now: Instant, pressure: Pressure, grace_seconds: i64) -> bool {
         let may_go = |uid: &&PodUid| self.pods.get(uid).is_some_and(|pod| !pod.spec.is_critical(&pod.meta));
         let going: Vec<PodUid> = self.seats.that_leave().filter(may_go).cloned().collect();
@@ -57,19 +57,21 @@ impl Node {
         going.iter().any(|uid| self.pods.get(uid).is_some_and(|pod| pod.will_set_free(now, pressure)))
     }
 
-    /// Somebody was lost with the agent and has not begun again: what he uses isn't known, and those who have begun aren't to go for it.
+    /// Returns true if a pod was interrupted by an agent restart and has not restarted yet. Its usage is unknown, and
+    /// pods that have restarted must not be evicted in its place.
     fn somebody_comes_back(&self, now: Instant) -> bool {
         self.pods.iter().any(|pod| pod.comes_back(now))
     }
 
-    /// Notes that a pod has gone for want of something.
+    /// Records the time at which an evicted pod released its resources.
     pub(super) fn note_relief(&mut self, now: Instant, uid: &PodUid) {
         if self.pods.get(uid).is_some_and(|pod| pod.ended_by_node() == Some(reasons::EVICTED)) {
             self.freed_at = now;
         }
     }
 
-    /// The first in order. Who holds nothing of what is short stays: his end would set nothing free.
+    /// Returns the pod to evict first. A pod that uses none of the resource is skipped, because evicting it would
+    /// reclaim nothing.
     fn first_to_go(&self, pressure: Pressure, shortage: &Shortage) -> Option<PodUid> {
         let usages: BTreeMap<&PodUid, &PodUsage> = shortage.usage.iter().map(|usage| (&usage.pod, usage)).collect();
         let may_go = |pod: &&Pod| pod.is_seated() && !pod.is_ending() && !pod.spec.is_critical(&pod.meta);

@@ -1,4 +1,4 @@
-//! May a running pod have other resources? (RES-11)
+//! Admission of in-place resizes (RES-11).
 
 use alloc::format;
 use alloc::string::String;
@@ -13,7 +13,7 @@ use crate::spec::ResourceList;
 use crate::time::Instant;
 
 impl Node {
-    /// Decides on the resize that a pod asks for, if it does.
+    /// Grants, defers or rejects a pod's requested resize, if it has one.
     pub(super) fn try_resize(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get(uid) else { return };
         let Some(wanted) = pod.resize_wanted() else { return };
@@ -28,7 +28,7 @@ impl Node {
         }
     }
 
-    /// Tries the deferred ones again, in their order.
+    /// Retries the deferred resizes in order.
     pub(super) fn retry_resizes(&mut self, now: Instant) {
         let deferred: Vec<PodUid> = self.deferred.iter().map(|place| place.pod.clone()).collect();
         for uid in deferred {

@@ -1,4 +1,4 @@
-//! Who has a place on the node, who waits for one, and what is given away (RES-08, META-10).
+//! Admission: the admitted pods, the queue of pending pods, and the allocated resources (RES-08, META-10).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -21,37 +21,37 @@ use crate::scheduling::Taint;
 use crate::spec::ResourceList;
 use crate::time::Instant;
 
-/// Sums and indexes, so that no decision has to look at pods that it isn't about.
+/// Resource totals and pod indexes, so that no decision has to scan unrelated pods.
 #[derive(Debug, Default)]
 pub(super) struct Seats {
-    /// Sum of what is given away.
+    /// Sum of the allocated resources.
     used: ResourceList,
-    /// Who waits for a place, the most important first.
+    /// Pending pods, highest priority first.
     queue: BTreeSet<(Reverse<i32>, u64, PodUid)>,
-    /// Of those the ones that want to be near others.
+    /// Pending pods that have pod affinity.
     seeking: BTreeSet<PodUid>,
-    /// Seated pods that keep others away.
+    /// Admitted pods that have pod anti-affinity.
     guarded: BTreeSet<PodUid>,
-    /// Who has a place, by priority.
+    /// Admitted pods, by priority.
     seated: BTreeSet<(i32, PodUid)>,
-    /// Of those the ones that end.
+    /// Admitted pods that are terminating.
     leaving: BTreeSet<PodUid>,
-    /// For whom room is being made: priority, and what is kept.
+    /// Pods for which a preemption is in progress, with their priority and reserved resources.
     nominated: BTreeMap<PodUid, (i32, ResourceList)>,
-    /// There may be room for somebody who waits.
+    /// Whether pending pods and deferred resizes should be retried.
     room: bool,
 }
 
-/// Why a pod can't have a place now.
+/// The reason why a pod cannot be admitted now.
 #[derive(Debug)]
 pub(super) enum Obstacle {
-    /// Never: status reason and message.
+    /// The pod is rejected permanently, with this status reason and message.
     Refused(String, String),
-    /// It has scheduling gates.
+    /// The pod has scheduling gates.
     Gated,
-    /// The node or the pods on it don't suit.
+    /// The node or the pods on it do not satisfy the pod's constraints.
     Unsuitable(String),
-    /// There is not enough of something.
+    /// Some resources are insufficient.
     NoRoom(Vec<Insufficient>),
 }
 
@@ -60,22 +60,22 @@ impl Seats {
         &self.used
     }
 
-    /// Nobody gets a place before all who had one have it again.
+    /// Suppresses the retry of pending pods, so that all previously admitted pods are restored first.
     pub(super) fn wait_for_records(&mut self) {
         self.room = false;
     }
 
-    /// Who waits should be looked at again.
+    /// Requests a retry of the pending pods.
     pub(super) fn make_room(&mut self) {
         self.room = true;
     }
 
-    /// The pods on the node, or their labels, changed: who wants company should be looked at again.
+    /// Requests a retry if any pending pod has pod affinity. Called when the admitted pods or their labels change.
     pub(super) fn company_changed(&mut self) {
         self.room |= !self.seeking.is_empty();
     }
 
-    /// Brings sums and indexes in line with a pod.
+    /// Updates the totals and indexes from a pod's state.
     pub(super) fn keep(&mut self, pod: &mut Pod) {
         let queued = pod.is_waiting() && !pod.is_ending();
         if queued != pod.queued {
@@ -114,7 +114,7 @@ impl Seats {
         }
     }
 
-    /// A seated pod has more or less from now on.
+    /// Updates the totals after an admitted pod's requests changed.
     pub(super) fn recharge(&mut self, pod: &mut Pod) {
         let Some(before) = pod.charged.take() else { return };
         admission::release(&mut self.used, &before);
@@ -142,18 +142,19 @@ impl Seats {
         }
     }
 
-    /// Who ends, and who is less important than that.
+    /// Returns the terminating pods, then the admitted pods with a priority below `priority`.
     pub(super) fn that_may_go(&self, priority: i32) -> impl Iterator<Item = &PodUid> {
         let less_important = self.seated.iter().take_while(move |(theirs, _)| *theirs < priority).map(|(_, uid)| uid);
         self.leaving.iter().chain(less_important.filter(|uid| !self.leaving.contains(*uid)))
     }
 
-    /// Who has a place and ends.
+    /// Returns the admitted pods that are terminating.
     pub(super) fn that_leave(&self) -> impl Iterator<Item = &PodUid> {
         self.leaving.iter()
     }
 
-    /// Has anybody a place whose priority is from here on, and below that, and doesn't end anyway?
+    /// Returns true if any admitted pod that is not terminating has a priority of at least `from` and less than
+    /// `below`.
     pub(super) fn any_stays(&self, from: i32, below: Option<i32>) -> bool {
         let seated = self.seated.range((from, PodUid::from(""))..);
         seated
@@ -161,13 +162,13 @@ impl Seats {
             .any(|(_, uid)| !self.leaving.contains(uid))
     }
 
-    /// A pod is no more.
+    /// Removes a pod from the totals and indexes.
     pub(super) fn remove(&mut self, pod: &mut Pod) {
         self.dequeue(pod);
         self.release(pod);
     }
 
-    /// What is given away, or kept for those that are at least as important and for whom room is being made.
+    /// Returns the allocated resources plus those reserved for other nominated pods of equal or higher priority.
     pub(super) fn used_or_kept(&self, pod: &Pod) -> ResourceList {
         let mut used = self.used.clone();
         for (uid, (priority, charge)) in &self.nominated {
@@ -183,19 +184,19 @@ fn place_in_queue(pod: &Pod) -> (Reverse<i32>, u64, PodUid) {
     (Reverse(pod.spec.priority()), pod.accepted, pod.uid.clone())
 }
 
-/// What a pod takes of the node.
+/// Returns the resources that a pod occupies on the node.
 pub(super) fn charge_of(pod: &Pod) -> ResourceList {
     with_itself(resources::pod_requests(&pod.spec))
 }
 
-/// Requests, and the pod itself.
+/// Adds one unit of the `pods` resource to `requests`.
 pub(super) fn with_itself(mut requests: ResourceList) -> ResourceList {
     requests.insert("pods".to_string(), Quantity::new(1, Notation::Decimal));
     requests
 }
 
 impl Node {
-    /// Gives a waiting pod its place, if it can have one, or says why not.
+    /// Admits a pending pod if it fits, and otherwise records the reason.
     pub(super) fn try_seat(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get(uid).filter(|pod| pod.is_waiting() && !pod.is_ending()) else { return };
         if pod.spec.placement.group.is_some() && pod.spec.placement.gates.is_empty() {
@@ -207,7 +208,7 @@ impl Node {
         }
     }
 
-    /// Looks at all that wait, as long as there may be room for them: resizes first, then pods.
+    /// Retries deferred resizes and then pending pods, for as long as a retry is requested.
     pub(super) fn use_room(&mut self, now: Instant) {
         while core::mem::take(&mut self.seats.room) {
             self.retry_resizes(now);
@@ -226,11 +227,11 @@ impl Node {
         });
     }
 
-    /// It can't have a place: it waits, makes others go, or is refused.
+    /// Handles a pod that cannot be admitted: it stays pending, preempts other pods, or is rejected.
     pub(super) fn keep_waiting(&mut self, now: Instant, uid: &PodUid, obstacle: Obstacle) {
         let Some(pod) = self.pods.get(uid) else { return };
         if pod.nomination.is_some() && !matches!(obstacle, Obstacle::NoRoom(_)) {
-            // It isn't room that it lacks any more: what was kept for it is for others.
+            // The pod is blocked by something other than resources, so release its reservation.
             self.with_pod(now, uid, |pod, _| pod.nomination = None);
         }
         let Some(pod) = self.pods.get(uid) else { return };
@@ -244,7 +245,7 @@ impl Node {
             Obstacle::NoRoom(lacking) => {
                 let coming = (!is_static || critical) && self.make_room_for(now, uid);
                 match lacking.first() {
-                    // One from a file on the node is the node's own affair, and there is nobody to wait for it.
+                    // A static pod bypasses the scheduler, so it is rejected instead of queued.
                     Some(first) if is_static && !coming => {
                         let (reason, message) = (first.status_reason(), first.message());
                         self.with_pod(now, uid, |pod, out| pod.refuse(reason, message, out));
@@ -262,7 +263,8 @@ impl Node {
         self.with_pod(now, uid, |pod, out| pod.wait_for_seat(reason, message, out));
     }
 
-    /// Why a pod can't have a place, if so much is given away; `company` are pods that would come with it.
+    /// Returns why a pod cannot be admitted if `used` is allocated. The last argument lists pods that would be admitted
+    /// with it.
     pub(super) fn obstacle(&self, pod: &Pod, used: &ResourceList, company: &[PodUid]) -> Option<Obstacle> {
         if pod.meta.is_static && self.shutdown.is_some() {
             let (reason, message) = (reasons::NODE_SHUTDOWN, reasons::NODE_SHUTDOWN_MESSAGE);
@@ -280,7 +282,7 @@ impl Node {
         })
     }
 
-    /// For a pod from a file on the node only the node itself has to suit.
+    /// Checks a static pod, to which only node affinity and node pressure apply.
     fn unsuitable_for_static(&self, pod: &Pod) -> Option<Obstacle> {
         let placement = Placement { demand: pod.spec.placement.demand.clone(), ..Placement::default() };
         let site = Site { taints: &[], cordoned: false, ..self.site() };
@@ -313,7 +315,7 @@ impl Node {
             let all = self.pods.iter().filter(|peer| peer.holds_resources() || company.contains(&peer.uid));
             placement::peer_obstacle(pod.as_peer(), self.site(), all.map(Pod::as_peer))
         } else {
-            // Only those that keep others away have a say.
+            // Only pods with anti-affinity can block this pod.
             let guards = self.seats.guarded.iter().chain(company).filter_map(|uid| self.pods.get(uid));
             placement::peer_obstacle(pod.as_peer(), self.site(), guards.map(Pod::as_peer))
         };
@@ -325,8 +327,8 @@ impl Node {
         Site { name: &self.config.node_name, labels: &state.labels, taints: &state.taints, cordoned: state.cordoned }
     }
 
-    /// The shortage that keeps this pod off: of memory only those that ask for nothing, of anything else all but critical ones
-    /// (RES-09).
+    /// Returns the pressure that blocks this pod. Memory pressure blocks only `BestEffort` pods; any other pressure
+    /// blocks all but critical pods (RES-09).
     fn pressure_against(&self, pod: &Pod) -> Option<Pressure> {
         if pod.spec.is_critical(&pod.meta) {
             return None;

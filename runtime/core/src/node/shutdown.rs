@@ -21,22 +21,22 @@ const MAX_SUSPEND_STEP: Duration = Duration::from_secs(90);
 /// Maximum duration of a shutdown without `shutdownGracePeriod`.
 pub const MAX_SUSPEND_DURATION: Duration = MAX_SUSPEND_STEP.saturating_mul(2);
 
-/// A shutdown that is under way.
+/// A shutdown in progress.
 #[derive(Debug)]
 pub(super) struct Shutdown {
-    /// What is still to come: from which priority on, and how long. The last is next.
+    /// The remaining steps, as minimum priority and duration. The last entry is next.
     steps: Vec<(i32, Duration)>,
-    /// Who has to end before the next step.
+    /// Pods that must stop before the next step.
     waits_for: BTreeSet<PodUid>,
-    /// When the next step comes in any case.
+    /// Deadline of the current step.
     until: Instant,
-    /// Pods are suspended instead of terminated.
+    /// Whether pods are suspended instead of terminated.
     suspends: bool,
     over: bool,
 }
 
 impl Shutdown {
-    /// When a step is due that ends anybody, or the last one is over.
+    /// Returns when the next step that stops any pod is due, or when the last step ends.
     pub(super) fn next_wake(&self, seats: &Seats) -> Option<Instant> {
         let (mut due, mut steps) = (self.until, self.steps.iter().rev().peekable());
         while let Some((from, period)) = steps.next() {
@@ -70,7 +70,7 @@ impl Node {
         self.go_on_shutting_down(now);
     }
 
-    /// Takes the next step once nobody of the last one is left, or its time is over.
+    /// Starts the next step once all pods of the current step have stopped or its deadline has passed.
     pub(super) fn go_on_shutting_down(&mut self, now: Instant) {
         while let Some(shutdown) = &mut self.shutdown
             && !shutdown.over
@@ -81,7 +81,7 @@ impl Node {
                 return;
             };
             let below = shutdown.steps.last().map(|(next, _)| *next);
-            // A step that ends nobody is no reason to be woken up: it may be taken later than it was due.
+            // A step without pods sets no timer, so it may be processed after it was due.
             let begun = if self.seats.any_stays(from, below) { now } else { shutdown.until.min(now) };
             shutdown.until = begun + period;
             let in_step = |priority: i32| priority >= from && below.is_none_or(|below| priority < below);

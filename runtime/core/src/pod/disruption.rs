@@ -1,4 +1,4 @@
-//! Ends that others bring about: preemption, taints, eviction, shutdown (COND-06, DISR-04, DISR-05, RES-09, TERM-10).
+//! Involuntary termination: preemption, taints, eviction and shutdown (COND-06, DISR-04, DISR-05, RES-09, TERM-10).
 
 use alloc::string::String;
 
@@ -13,13 +13,13 @@ use crate::scheduling::{self, Taint};
 use crate::status::{Condition, ConditionStatus, Word};
 use crate::time::{Duration, Instant};
 
-/// So long after its end what a pod had is waited for before another one goes, as upstream.
+/// How long to wait for a stopped pod's resources to be freed before evicting another pod, as upstream.
 const CLEANUP: Duration = Duration::from_secs(30);
-/// So long a pod that was lost with the agent is waited for before others go by what they use.
+/// How long usage-based eviction waits for a pod that was interrupted by an agent restart.
 const COMING_BACK: Duration = Duration::from_secs(60);
 
 impl Pod {
-    /// Somebody else ends it by deleting it: it says who, and ends with its own grace or the one given.
+    /// Sets the `DisruptionTarget` condition and deletes the pod, with the given grace period or its own.
     pub(crate) fn disrupt(&mut self, disruption: Disruption, grace_seconds: Option<i64>, out: &mut Out<'_>) {
         if !self.status.phase.is_terminal() {
             self.set_condition(self.disruption_target(disruption, disruption.message().into()), out);
@@ -27,9 +27,9 @@ impl Pod {
         self.delete(grace_seconds, out);
     }
 
-    /// The node ends it; the object stays, and says that it failed.
+    /// Terminates the pod on the node's behalf. The object remains, in phase Failed.
     ///
-    /// One that ends already only has its grace cut (edge case 19).
+    /// If the pod is already terminating, only its grace period is shortened (edge case 19).
     pub(crate) fn terminate(&mut self, verdict: NodeVerdict, out: &mut Out<'_>) {
         let grace = verdict.grace_seconds;
         if self.ending.is_none() {
@@ -40,7 +40,7 @@ impl Pod {
         }
     }
 
-    /// What stops has no more than so many seconds from now on.
+    /// Limits the remaining grace period of stopping containers to `seconds`.
     pub(crate) fn cut_grace(&mut self, seconds: i64, out: &mut Out<'_>) {
         let Ok(grace) = u64::try_from(seconds) else { return };
         for index in 0..self.slots.len() {
@@ -48,10 +48,11 @@ impl Pod {
         }
     }
 
-    /// It ends, and what it has is expected to be free soon, so that nobody else has to go yet.
+    /// Returns true if this terminating pod is expected to free its resources soon, so that no other pod has to be
+    /// evicted yet.
     ///
-    /// Memory isn't waited for without end: what a disk that hangs keeps from being removed is of the disk. But no other pod could be
-    /// removed from such a disk either.
+    /// Under memory pressure the wait is limited, because a teardown stalled by a hung disk holds only disk space.
+    /// Under disk pressure it is unlimited, because no other pod could be removed from that disk either.
     pub(crate) fn will_set_free(&self, now: Instant, pressure: Pressure) -> bool {
         if matches!(self.sandbox, SandboxState::TearingDown { .. })
             && matches!(pressure, Pressure::Disk | Pressure::Inodes)
@@ -66,7 +67,7 @@ impl Pod {
         stops.chain(ends).max().is_some_and(|last| now < last + CLEANUP)
     }
 
-    /// A container of it was lost with the agent or the board a short while ago, and doesn't run again yet.
+    /// Returns true if a container was recently interrupted by an agent restart or a reboot and has not restarted yet.
     pub(crate) fn comes_back(&self, now: Instant) -> bool {
         self.is_seated()
             && self.ending.is_none()
@@ -76,7 +77,7 @@ impl Pod {
             })
     }
 
-    /// It used more of something than it may; its own doing, no disruption.
+    /// Evicts the pod for exceeding one of its own limits, which is not a disruption.
     pub(super) fn limit_exceeded(&mut self, message: String, out: &mut Out<'_>) {
         if self.ending.is_some() || !self.is_seated() {
             return;
@@ -86,15 +87,15 @@ impl Pod {
         self.terminate(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }, out);
     }
 
-    /// The node's `NoExecute` taints changed, or it has just come to a node that has some (DISR-05).
+    /// Updates the eviction deadline for `NoExecute` taints. Called on admission and when the taints change (DISR-05).
     pub(crate) fn mind_taints(&mut self, taints: &[Taint], out: &mut Out<'_>) {
-        // One from a file on the node stays whatever happens.
+        // Static pods are never evicted for taints.
         if self.meta.is_static || !self.is_seated() || self.ending.is_some() {
             return;
         }
         let due = match scheduling::tolerated_seconds(taints, &self.spec.placement.tolerations) {
             None => None,
-            // A timer that runs goes on: the taint may have been there for a while. A taint that is new may shorten it.
+            // A running timer is not reset, because the taint may be old. A new taint can only shorten it.
             Some(seconds) => {
                 let due = out.now + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
                 Some(self.taint_deadline.map_or(due, |running| running.min(due)))
@@ -107,7 +108,7 @@ impl Pod {
         self.taint_deadline = due;
     }
 
-    /// Its time on a tainted node is over.
+    /// Deletes the pod if its toleration of a `NoExecute` taint has expired.
     pub(super) fn leave_tainted_node(&mut self, out: &mut Out<'_>) {
         if self.ending.is_some() || self.taint_deadline.is_none_or(|due| due > out.now) {
             return;
@@ -129,7 +130,7 @@ impl Pod {
         }
     }
 
-    /// Preempted: it makes room for a more important one (RES-08).
+    /// Preempts the pod in favour of a pod with higher priority (RES-08).
     pub(crate) fn preempt(&mut self, preemptor: &str, out: &mut Out<'_>) {
         let message = alloc::format!("Preempted by pod {preemptor} on node {}", out.config.node_name);
         self.event(out, None, EventKind::Normal, "Preempted", message);

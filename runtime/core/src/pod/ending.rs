@@ -1,4 +1,4 @@
-//! The end of a pod: deleted, finished, or past its deadline (TERM-01, TERM-02, POD-09).
+//! Pod termination: on deletion, completion or an exceeded deadline (TERM-01, TERM-02, POD-09).
 
 use alloc::format;
 use alloc::string::String;
@@ -21,40 +21,40 @@ use crate::status::Word;
 use crate::termination_order;
 use crate::time::{Duration, Instant};
 
-/// A pod that ends.
+/// The termination state of a pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Ending {
     pub(super) cause: Cause,
 }
 
-/// Why a pod ends.
+/// The cause of a pod's termination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Cause {
-    /// Its containers ended and none will restart.
+    /// All containers have exited and none will restart.
     Finished,
-    /// Somebody deleted it.
+    /// The pod was deleted.
     Deleted,
     /// `activeDeadlineSeconds` passed.
     DeadlineExceeded,
-    /// The node refused it, or ended it.
+    /// The node rejected or terminated the pod.
     Node(NodeVerdict),
 }
 
-/// What the node says of a pod that it refuses or ends.
+/// The details of a rejection or termination by the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeVerdict {
     /// `status.reason`.
     pub(crate) reason: Word,
     /// `status.message`.
     pub(crate) message: String,
-    /// It is no fault of the pod.
+    /// The reason of the `DisruptionTarget` condition, if the pod is not at fault.
     pub(crate) disruption: Option<Disruption>,
-    /// Instead of the pod's own grace.
+    /// Overrides the pod's own grace period.
     pub(crate) grace_seconds: Option<i64>,
 }
 
 impl Cause {
-    /// Reason and message of the status.
+    /// Returns the reason and message for the pod status.
     pub(super) fn status(&self) -> Option<(Word, &str)> {
         match self {
             Self::DeadlineExceeded => {
@@ -67,7 +67,8 @@ impl Cause {
 }
 
 impl Pod {
-    /// Somebody asked for the pod's end. Grace only ever shrinks (TERM-05); 0 makes the object disappear at once (TERM-06).
+    /// Handles a delete request. The grace period can only shrink (TERM-05), and 0 removes the object immediately
+    /// (TERM-06).
     pub(crate) fn delete(&mut self, requested: Option<i64>, out: &mut Out<'_>) {
         if self.gone {
             return;
@@ -100,7 +101,7 @@ impl Pod {
         }
     }
 
-    /// The object disappears first, then what runs is killed (TERM-06).
+    /// Removes the object first, then kills the running containers (TERM-06).
     fn force(&mut self, out: &mut Out<'_>) {
         self.vanish(out);
         self.ending.get_or_insert(Ending { cause: Cause::Deleted });
@@ -112,7 +113,7 @@ impl Pod {
         }
     }
 
-    /// The object disappears; what is left of the pod is cleaned up behind it.
+    /// Removes the pod object. Any remaining cleanup continues afterwards.
     fn vanish(&mut self, out: &mut Out<'_>) {
         if !self.gone {
             self.gone = true;
@@ -120,7 +121,7 @@ impl Pod {
         }
     }
 
-    /// The reason of the node that ends it, if the node does.
+    /// Returns the status reason if the node rejected or terminated the pod.
     pub(crate) fn ended_by_node(&self) -> Option<&str> {
         match &self.ending.as_ref()?.cause {
             Cause::Node(verdict) => Some(&verdict.reason),
@@ -132,13 +133,13 @@ impl Pod {
         self.ending.is_some()
     }
 
-    /// Nothing is left of what it had of the node.
+    /// Returns true if the sandbox has been removed.
     pub(super) fn is_torn_down(&self) -> bool {
         self.sandbox == SandboxState::TornDown
     }
 
-    /// Returns true if a node shutdown terminated the pod and it is to be created again at the next start, as a controller would
-    /// do in a cluster. A pod with a container that must not run twice is not (TERM-10).
+    /// Returns true if a node shutdown terminated the pod and it is to be recreated at the next start, as a controller
+    /// would do in a cluster. A pod with a container that must not run twice is not recreated (TERM-10).
     pub(crate) fn awaits_recreation(&self) -> bool {
         let is_restartable = |container: &ContainerSpec| container.restart_policy.is_some_and(|own| own != Never);
         let mut containers = self.spec.init_containers.iter().chain(&self.spec.containers);
@@ -147,7 +148,7 @@ impl Pod {
             && (self.spec.restart_policy != Never || containers.all(is_restartable))
     }
 
-    /// Begins the termination of the pod.
+    /// Starts the termination of the pod.
     pub(super) fn end(&mut self, cause: Cause, out: &mut Out<'_>) {
         if cause == Cause::DeadlineExceeded {
             let message = reasons::DEADLINE_EXCEEDED_MESSAGE;
@@ -161,7 +162,7 @@ impl Pod {
     /// Stops every container: sidecars after the apps, in reverse order (SIDE-04, SIDE-05).
     pub(super) fn stop_containers(&mut self, reason: StopReason, out: &mut Out<'_>) {
         self.retire_probes(out);
-        // One that is just being started counts: it is down only once its start is answered.
+        // A starting container counts as running until the driver responds to its start.
         let may_run = |name: &str| {
             let state = self.slot_named(name).map(|index| &self.slots[index].state);
             matches!(state, Some(SlotState::Starting { .. } | SlotState::Live(_)))
@@ -185,7 +186,7 @@ impl Pod {
         format!("Stopping container {}", self.slots[index].name)
     }
 
-    /// How long a container gets when it is stopped for that reason.
+    /// Returns the grace period of a container that is stopped for `reason`.
     pub(super) fn kill_grace(&self, index: usize, reason: StopReason) -> Duration {
         let deletion = self.deletion.map(|deletion| deletion.grace_seconds);
         let instead = match self.ending.as_ref().map(|ending| &ending.cause) {
@@ -195,14 +196,15 @@ impl Pod {
         seconds(grace::container_grace_seconds(&self.spec, self.container(index), deletion, Some(reason), instead))
     }
 
-    /// Goes on with the end of the pod: once all is down, its sandbox is removed, and then the object of a deleted pod.
+    /// Advances the termination. Once all containers are down the sandbox is removed, and after it the object of a
+    /// deleted pod.
     pub(super) fn drive_ending(&mut self, out: &mut Out<'_>) {
         if !self.all_down() {
             return;
         }
         let attempt = match self.sandbox {
             SandboxState::None { retry_at: None } => return self.torn_down(),
-            // A failed set-up, or the agent's previous run, may have left volumes on the disk.
+            // A failed setup or the agent's previous run may have left volumes on disk.
             SandboxState::None { retry_at: Some(_) } => 0,
             SandboxState::SettingUp { attempt } | SandboxState::Ready { attempt } => attempt,
             SandboxState::TearingDown { .. } | SandboxState::TornDown => return,
@@ -211,20 +213,20 @@ impl Pod {
         out.order(Action::Teardown { pod: self.uid.clone(), attempt });
     }
 
-    /// Nothing is left of its sandbox.
+    /// Records that the sandbox has been removed.
     pub(super) fn torn_down(&mut self) {
         self.sandbox = SandboxState::TornDown;
         self.runtime.sandboxes.clear();
     }
 
-    /// The object of a deleted pod disappears when nothing is left of it (PHASE-09).
+    /// Removes the object of a deleted pod once its sandbox is removed (PHASE-09).
     pub(super) fn vanish_if_over(&mut self, out: &mut Out<'_>) {
         if self.deletion.is_some() && self.sandbox == SandboxState::TornDown {
             self.vanish(out);
         }
     }
 
-    /// `activeDeadlineSeconds`, as an instant (POD-09).
+    /// Returns the instant at which `activeDeadlineSeconds` expires (POD-09).
     pub(super) fn active_deadline(&self) -> Option<Instant> {
         let start = self.status.start_time?;
         let limit = self.spec.active_deadline_seconds?;

@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 use super::Pod;
 use crate::spec::{ContainerSpec, PodMeta, PodSpec};
 
-/// What the status is about.
+/// Tracks which generation the status reflects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Generation {
     /// `status.observedGeneration`.
     observed: i64,
-    /// The pod comes without a generation, as from a file: it is counted here.
+    /// Whether the core maintains the generation itself, because the pod came without one, as a static pod does.
     counted_here: bool,
 }
 
@@ -23,8 +23,8 @@ impl Pod {
         self.generation.observed = self.meta.generation;
     }
 
-    /// Takes the meta of a change. A change that is direct is observed at once; one that containers have to be restarted or resized
-    /// for only once that was done.
+    /// Applies the metadata of an update. A direct change is observed immediately. One that needs a container restart
+    /// or resize is observed once that is done.
     pub(super) fn number_generation(&mut self, mut meta: PodMeta, spec: &PodSpec) {
         let wanted = self.wanted_spec();
         if self.generation.counted_here && meta.generation == 0 {
@@ -36,7 +36,7 @@ impl Pod {
         }
     }
 
-    /// A deletion counts as a change.
+    /// Increments the generation for a deletion, which counts as a change.
     pub(super) fn raise_generation(&mut self) {
         if self.generation.counted_here {
             self.meta.generation = self.meta.generation.saturating_add(1);
@@ -59,7 +59,7 @@ impl Pod {
     }
 }
 
-/// The spec without what takes effect by a restart or resize of containers.
+/// Returns the spec without the fields that take effect through a container restart or resize.
 fn direct(spec: &PodSpec) -> PodSpec {
     let mut spec = spec.clone();
     spec.resources = None;

@@ -1,4 +1,4 @@
-//! What facts change. Nothing is decided here; [`Pod::sync`] does that afterwards.
+//! Applies inputs to a pod's state. Decisions are made afterwards, by [`Pod::sync`].
 
 use alloc::format;
 use alloc::string::String;
@@ -15,20 +15,20 @@ use crate::spec::Handler;
 use crate::status::{Condition, Word};
 use crate::time::{Duration, Instant};
 
-/// Time between two tries to make a sandbox.
+/// Delay between attempts to set up a sandbox.
 const SANDBOX_RETRY: Duration = Duration::from_secs(10);
 
-/// Instances that are remembered per container: the current one and the one before (STATE-04).
+/// Number of instances kept per container: the current and the previous one (STATE-04).
 const REMEMBERED: usize = 2;
 
-/// Exit code of what was made but could not be started.
+/// Exit code of a container that was created but failed to start.
 const START_ERROR_CODE: i32 = 128;
 
 impl Pod {
-    /// Takes a fact about this pod. Stale ones change nothing.
+    /// Applies an input for this pod. Stale inputs are ignored.
     pub(crate) fn observe(&mut self, input: Input, out: &mut Out<'_>) {
         match input {
-            // Handled by the node, which knows which pods there are.
+            // Handled by the node.
             Input::Applied { .. }
             | Input::Restored { .. }
             | Input::NodeChanged { .. }
@@ -36,7 +36,7 @@ impl Pod {
             | Input::Shutdown { .. }
             | Input::GroupApplied { .. }
             | Input::GroupRemoved { .. }
-            // See `Pod::hear_probe`.
+            // Probe results have their own entry point in `probing.rs`.
             | Input::ProbeResult { .. } => {}
             Input::DeleteRequested { grace_seconds, .. } => self.delete(grace_seconds, out),
             Input::SandboxReady { attempt, ips, .. } => self.sandbox_ready(attempt, ips),
@@ -117,7 +117,7 @@ impl Pod {
         self.event(out, Some(index), EventKind::Normal, "Started", "Container started");
         let post_start = match post_start {
             None => HookRun::Over,
-            // It is to be killed, or has ended already: there is nothing to prepare.
+            // Skip the hook if the instance is to be killed or has already exited.
             _ if unwanted.is_some() || ended => HookRun::Over,
             Some(Handler::Sleep(seconds)) => {
                 HookRun::Sleeping { until: out.now + Duration::from_secs(u64::from(seconds)) }
@@ -132,10 +132,10 @@ impl Pod {
         slot.restarts = slot.restarts.saturating_add(1);
         slot.hold = None;
         slot.started_hash = Some(hash);
-        // KILL is ordered already.
+        // KILL was already requested.
         let stop = unwanted.map(|reason| Stop::killed(reason, out.now));
         slot.state = SlotState::Live(Live { attempt: at.attempt, post_start, stop });
-        // Running only once postStart is over (HOOK-01).
+        // The container is Running only after `postStart` has finished (HOOK-01).
         let state = if post_start == HookRun::Over { InstanceState::Running } else { InstanceState::Created };
         self.remember(Instance {
             name: String::from(&*at.container),
@@ -179,7 +179,7 @@ impl Pod {
         let event_message = format!("Error: {message}");
         self.event(out, Some(index), EventKind::Warning, "Failed", event_message);
         if reason == reasons::RUN_CONTAINER_ERROR {
-            // It was made and its start failed: that is an end, too (STATE-03).
+            // A container that was created but failed to start counts as terminated (STATE-03).
             let slot = &mut self.slots[index];
             let restart_count = slot.restarts;
             slot.restarts = slot.restarts.saturating_add(1);
@@ -209,7 +209,7 @@ impl Pod {
     fn exited(&mut self, at: &InstanceRef, outcome: Outcome, message: String, out: &mut Out<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         if matches!(&self.slots[index].state, SlotState::Starting { attempt, .. } if *attempt == at.attempt) {
-            // Its start is answered by its end.
+            // An exit also serves as the response to the start.
             let id = format!("{}-{}-{}", self.uid, at.container, at.attempt);
             self.started(at, id, true, out);
         }
@@ -242,7 +242,7 @@ impl Pod {
             newest.stopped_for = stopped_for;
         }
         if outcome == Outcome::Trap(Trap::OutOfMemory) {
-            let message = format!("Container {} crossed its memory limit and was ended", at.container);
+            let message = format!("Container {} exceeded its memory limit and was killed", at.container);
             self.event(out, Some(index), EventKind::Warning, "OOMKilling", message);
         }
         if stopped_for.is_none() {
@@ -251,7 +251,7 @@ impl Pod {
         self.disarm_probes(index, out);
     }
 
-    /// The end that nobody asked for is told to people (PHASE-06).
+    /// Records an event for an exit that the node did not request (PHASE-06).
     fn ended_by_itself(&mut self, index: usize, outcome: Outcome, out: &mut Out<'_>) {
         let (name, code, reason) = (self.slots[index].name.clone(), outcome.exit_code(), outcome.reason());
         match code {
@@ -272,7 +272,7 @@ impl Pod {
                 match result {
                     Ok(()) => self.post_start_over(index, out),
                     Err(error) => {
-                        // What went wrong may contain secrets, and events are for everybody.
+                        // The error may contain secrets, and events are widely readable.
                         let message = "PostStartHook failed";
                         self.event(out, Some(index), EventKind::Warning, "FailedPostStartHook", message);
                         let reason = Word::Borrowed(reasons::POST_START_HOOK_ERROR);
@@ -293,7 +293,7 @@ impl Pod {
         }
     }
 
-    /// The container is Running from now on, and its probes may begin (HOOK-01).
+    /// Marks the container as Running and starts its probes (HOOK-01).
     pub(super) fn post_start_over(&mut self, index: usize, out: &mut Out<'_>) {
         let name = self.slots[index].name.clone();
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *name) {
@@ -308,7 +308,7 @@ impl Pod {
         }
     }
 
-    /// Sets a condition and publishes it, if it is another one.
+    /// Sets a condition and publishes the status if the condition changed.
     pub(super) fn set_condition(&mut self, condition: Condition, out: &mut Out<'_>) {
         let conditions = &mut self.status.conditions;
         let known = conditions.iter_mut().find(|known| known.kind == condition.kind);

@@ -1,4 +1,5 @@
-//! When a pod has to be persisted again: whenever what must survive the agent's end changed, and never for mere display.
+//! Decides when a pod must be persisted: whenever state that has to survive an agent restart changes, but not for
+//! display-only changes.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -21,7 +22,7 @@ use crate::status::{Phase, PodStatus};
 use crate::time::Instant;
 
 impl Pod {
-    /// Did what must survive change since this was last asked, and how soon must it be persisted?
+    /// Returns how urgently the pod must be persisted, or `None` if its durable state is unchanged since the last call.
     pub(crate) fn has_to_be_persisted(&mut self) -> Option<Urgency> {
         let digest = self.digest();
         match self.persisted.replace(digest) {
@@ -31,12 +32,12 @@ impl Pod {
         }
     }
 
-    /// As it is persisted.
+    /// Returns a copy of the pod without the fields that are not persisted.
     pub(crate) fn to_record(&self) -> Self {
         Self { persisted: None, charged: None, deferred: None, queued: false, suspended: false, ..self.clone() }
     }
 
-    /// It is persisted as it is.
+    /// Marks the current state as persisted.
     pub(crate) fn go_on(&mut self) {
         self.persisted = Some(self.digest());
     }
@@ -65,7 +66,7 @@ impl Pod {
             resize: &self.resize,
             generation: self.generation,
         };
-        // It can't fail: the sequences know their lengths, and the sink takes everything.
+        // This cannot fail: the sequences have known lengths and the hasher accepts any input.
         let kept = postcard::serialize_with_flavor(&durable, Fnv::default()).unwrap_or_default();
         let readiness = Readiness {
             conditions: Conditions { status: &self.status, of_readiness: true },
@@ -75,16 +76,16 @@ impl Pod {
     }
 }
 
-/// Hashes of what must survive.
+/// Hashes of the persistent state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Digest {
-    /// What must not be lost.
+    /// Hash of the state that must not be lost.
     kept: u64,
-    /// What probes find out again.
+    /// Hash of the state that probes can rediscover.
     readiness: u64,
 }
 
-/// What must survive the agent's end and can change. The spec changes too seldom to be looked at each time.
+/// The mutable state that must survive an agent restart. The spec changes too rarely to be hashed every time.
 #[derive(Serialize)]
 struct Durable<'a> {
     deletion: Option<Deletion>,
@@ -106,14 +107,14 @@ struct Durable<'a> {
     generation: Generation,
 }
 
-/// What may be lost: probes find it out again.
+/// The state that may be lost, because probes rediscover it.
 #[derive(Serialize)]
 struct Readiness<'a> {
     conditions: Conditions<'a>,
     verdicts: Verdicts<'a>,
 }
 
-/// What readiness probes said of each instance.
+/// The readiness probe result of each instance.
 struct Verdicts<'a>(&'a [Instance]);
 
 impl Serialize for Verdicts<'_> {
@@ -122,13 +123,13 @@ impl Serialize for Verdicts<'_> {
     }
 }
 
-/// Instances without what readiness probes said.
+/// Instances without their readiness probe results.
 struct Instances<'a>(&'a [Instance]);
 
 impl Serialize for Instances<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.iter().map(|instance| {
-            // All of them by name: whoever adds a field has to think of this.
+            // Destructured exhaustively, so that a new field causes a compile error here.
             let Instance {
                 name,
                 id,
@@ -152,7 +153,7 @@ impl Serialize for Instances<'_> {
     }
 }
 
-/// Conditions without what is for people only: those of readiness, or all others.
+/// Either the readiness conditions or all the others, without their reasons and messages.
 struct Conditions<'a> {
     status: &'a PodStatus,
     of_readiness: bool,
@@ -162,7 +163,7 @@ impl Serialize for Conditions<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let of_readiness = |kind: &str| kind == reasons::READY || kind == reasons::CONTAINERS_READY;
         let mut those = self.status.conditions.iter().filter(|c| of_readiness(&c.kind) == self.of_readiness);
-        // Their number is not known beforehand, and a hash needs none.
+        // The count is not known in advance, and the hash does not need it.
         let mut tuple = serializer.serialize_tuple(0)?;
         those.try_for_each(|c| tuple.serialize_element(&(&*c.kind, c.status, c.last_transition_time)))?;
         tuple.end()
@@ -177,7 +178,7 @@ impl Serialize for Slots<'_> {
     }
 }
 
-/// A container without its orders and its probes' counts: those end with the agent.
+/// A slot without its pending actions and probe counters, which do not survive an agent restart.
 #[derive(Serialize)]
 struct DurableSlot {
     stopped_for: Option<StopReason>,
@@ -209,7 +210,7 @@ impl From<&Slot> for DurableSlot {
     }
 }
 
-/// The FNV-1a hash of what is serialised, without a buffer.
+/// Computes the FNV-1a hash of serialised data without a buffer.
 struct Fnv(u64);
 
 impl Default for Fnv {

@@ -1,4 +1,4 @@
-//! When a container's probes run, and what their answers change (PROBE-03 to PROBE-07, PROBE-15).
+//! Schedules a container's probes and applies their results (PROBE-03 to PROBE-07, PROBE-15).
 
 use alloc::format;
 
@@ -16,27 +16,27 @@ use crate::time::{Duration, Instant};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct ProbeTask {
     prober: Prober,
-    /// When to look at it again; none: not before something changes.
+    /// When to evaluate the probe next, or `None` to wait for a state change.
     due: Option<Instant>,
-    /// The probe that was ordered last and isn't answered.
+    /// Run number of the probe in flight.
     asked: Option<u32>,
-    /// When it was due: the period counts from there.
+    /// When the last run was due. The period is measured from this time.
     tick: Instant,
     next_run: u32,
 }
 
-/// What a probe said.
+/// The result of one probe run.
 pub(crate) struct ProbeResult<'a> {
     pub(crate) instance: &'a InstanceRef,
     pub(crate) kind: ProbeKind,
     pub(crate) run: u32,
     pub(crate) outcome: ProbeOutcome,
-    /// Its output, for the event.
+    /// The probe's output, for the event.
     pub(crate) message: &'a str,
 }
 
 impl Pod {
-    /// The container runs: its probes begin (at once, where they have no initial delay).
+    /// Starts the probes of a running container. Those without an initial delay are due immediately.
     pub(super) fn arm_probes(&mut self, index: usize, out: &Out<'_>) {
         if self.gone {
             return;
@@ -57,14 +57,14 @@ impl Pod {
         }
     }
 
-    /// The container ended: what its probes are still to say is stale, and what they published is taken back.
+    /// Resets the probes of an exited container: runs in flight become stale and published results are withdrawn.
     pub(super) fn disarm_probes(&mut self, index: usize, out: &Out<'_>) {
         for task in &mut self.slots[index].probes {
             (task.due, task.asked) = (Some(out.now), None);
         }
     }
 
-    /// The pod ends: of its probes only readiness goes on (PROBE-05). What the others are still to say doesn't matter any more.
+    /// Stops all but the readiness probes of a terminating pod (PROBE-05). Their runs in flight become stale.
     pub(super) fn retire_probes(&mut self, out: &Out<'_>) {
         let tasks = self.slots.iter_mut().flat_map(|slot| &mut slot.probes);
         for task in tasks.filter(|task| task.prober.kind() != ProbeKind::Readiness) {
@@ -72,41 +72,41 @@ impl Pod {
         }
     }
 
-    /// What was counted ended with the agent: the record says how it was when it was last written.
+    /// Resets the probe counters after a restore, because those in the record may be outdated.
     pub(super) fn forget_probe_counts(&mut self, index: usize) {
         self.slots[index].probes.iter_mut().for_each(|task| task.prober.forget_counts());
     }
 
-    /// KILL is ordered: the instance is as good as gone, and so are its probes.
+    /// Stops the probes of an instance that is being killed.
     pub(super) fn silence_probes(&mut self, index: usize) {
         for task in &mut self.slots[index].probes {
             (task.due, task.asked) = (None, None);
         }
     }
 
-    /// Does what is due if that is nothing but probes. Returns true if the whole pod has to be looked at: something else is due,
-    /// or a verdict changed, which is rare.
+    /// Runs the due probes if nothing else is due. Returns true if the pod needs a full sync, because something else is
+    /// due or, rarely, a verdict changed.
     pub(crate) fn tend_probes(&mut self, due: Instant, out: &mut Out<'_>) -> bool {
         let just_before = Instant::from_nanos(due.as_nanos().saturating_sub(1));
         let others = self.next_wake_but_probes(just_before);
         others.is_some_and(|at| at <= out.now) || self.drive_probes(out)
     }
 
-    /// Takes the answer of a probe. Returns true if the whole pod has to be looked at, as above.
+    /// Applies a probe result. Returns true if the pod needs a full sync.
     pub(crate) fn hear_probe(&mut self, result: ProbeResult<'_>, out: &mut Out<'_>) -> bool {
         let overdue = self.wake.is_some_and(|due| due <= out.now);
         let changed = self.probed(result, out);
         overdue || changed || self.drive_probes(out)
     }
 
-    /// Nobody is there any more whom the probes could tell anything.
+    /// Stops the probes of all containers.
     pub(super) fn forget_probes(&mut self) {
         for index in 0..self.slots.len() {
             self.silence_probes(index);
         }
     }
 
-    /// Looks at every probe that is due. Returns true if that changed a verdict.
+    /// Evaluates every probe that is due. Returns true if a verdict changed.
     pub(super) fn drive_probes(&mut self, out: &mut Out<'_>) -> bool {
         let mut changed = false;
         for index in 0..self.slots.len() {
@@ -126,7 +126,8 @@ impl Pod {
             self.slots[index].probes[task].due = None;
             return false;
         };
-        // Initial delays count from the start of the instance, those behind a startup probe from its success (PROBE-03).
+        // Initial delays count from the start of the instance, or from the success of its startup probe if it has one
+        // (PROBE-03).
         let started_up = self.slots[index].started_up;
         let period = Duration::from_secs(u64::from(probe.period_seconds));
         let began = out.config.spread_probes_after;
@@ -143,7 +144,7 @@ impl Pod {
                 id: &instance.id,
                 state: match instance.state {
                     InstanceState::Running => Seen::Running { since: since(instance).unwrap_or(out.now) },
-                    // If another follows, its start has the prober look again; if none does, nothing has.
+                    // If the container restarts, its start re-arms the prober. Otherwise the prober stays idle.
                     InstanceState::Exited => Seen::Ended { will_restart: true },
                     InstanceState::Created | InstanceState::Unknown => Seen::Waiting,
                 },
@@ -152,8 +153,8 @@ impl Pod {
                 adopted: false,
             }),
         };
-        // Too early for its initial delay: that is the one case in which time alone makes it due. Not if it is held back otherwise,
-        // too: by a startup probe without its verdict, or by its own.
+        // Waiting for the initial delay is the only case in which time alone makes the probe due. That does not apply
+        // if the probe is also blocked by a pending startup probe or by its own verdict.
         let delay = Duration::from_secs(u64::from(probe.initial_delay_seconds));
         let only_time = view.instance.is_some_and(|instance| instance.started != (kind == ProbeKind::Startup));
         let later = newest
@@ -162,7 +163,7 @@ impl Pod {
             .map(|since| since + delay)
             .filter(|at| *at > out.now);
         let task = &mut self.slots[index].probes[task];
-        // A shell wakes up a little late: counted from then, each period would be a little longer.
+        // Measure from the due time. The driver wakes slightly late, which would otherwise lengthen every period.
         let tick = task.due.unwrap_or(out.now);
         let begun = task.prober.begin(&view, &probe, out.now);
         task.due = if begun.next == Next::Wait && !task.prober.is_on_hold() { later } else { None };
@@ -182,7 +183,7 @@ impl Pod {
         changed
     }
 
-    /// A probe answered. Returns true if that changed its verdict.
+    /// Records a probe result. Returns true if the verdict changed.
     fn probed(&mut self, result: ProbeResult<'_>, out: &mut Out<'_>) -> bool {
         let ProbeResult { instance: at, kind, run, outcome, message } = result;
         let Some(index) = self.slot_named(&at.container) else { return false };
@@ -222,7 +223,7 @@ impl Pod {
             self.event(out, Some(index), EventKind::Warning, reason, message);
         }
         if kind == ProbeKind::Startup && published == Some(Verdict::Success) {
-            // What it held back begins at once, not a period later (PROBE-03, PROBE-15).
+            // The other probes start immediately instead of one period later (PROBE-03, PROBE-15).
             self.slots[index].started_up = Some(out.now);
             for task in self.slots[index].probes.iter_mut().filter(|task| task.prober.kind() != kind) {
                 task.due = Some(out.now);
@@ -231,7 +232,7 @@ impl Pod {
         changed
     }
 
-    /// When a probe is due next.
+    /// Returns when the next probe is due.
     pub(super) fn next_probe(&self) -> Option<Instant> {
         self.slots.iter().flat_map(|slot| &slot.probes).filter_map(|task| task.due).min()
     }
@@ -243,13 +244,13 @@ impl Pod {
     }
 }
 
-/// Some part of a period: always the same one for the same names, and evenly spread over those of others.
+/// Returns a fraction of `period` that is deterministic for `names` and evenly distributed across different names.
 fn part_of(period: Duration, names: &[&str]) -> Duration {
     // FNV-1a.
     let bytes = names.iter().flat_map(|name| name.bytes().chain([0]));
     let hash =
         bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    // Its low bits are mixed best.
+    // The low bits are the best mixed.
     let part = (period.as_nanos() * u128::from(hash as u32)) >> 32;
     Duration::from_nanos(u64::try_from(part).unwrap_or(u64::MAX))
 }

@@ -1,4 +1,4 @@
-//! The pod's status, as it is to be published.
+//! Generates and publishes the pod's status.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,13 +15,15 @@ use crate::status::{Condition, ContainerStatus, Phase, PodStatus, Word};
 use crate::statuses::Statuses;
 use crate::{status_manager, termination_message};
 
-/// A status is at rest after two or three looks. That it would ever come to rest is not proven for every record.
+/// Maximum number of regeneration passes. A status converges in two or three, but convergence is not proven for every
+/// record.
 const MOST_LOOKS: usize = 8;
 
 impl Pod {
-    /// Makes the status anew and publishes it if it changed.
+    /// Regenerates the status and publishes it if it changed.
     ///
-    /// A status also depends on the one before it, so upstream's comes to rest after a few syncs; this one does at once.
+    /// A status depends on the previous one, so upstream's converges over several syncs. This one is iterated until it
+    /// converges.
     pub(super) fn report(&mut self, out: &mut Out<'_>) {
         let mut changed = false;
         for _ in 0..MOST_LOOKS {
@@ -35,7 +37,7 @@ impl Pod {
         }
     }
 
-    /// Makes the status anew. Returns true if it changed.
+    /// Regenerates the status once. Returns true if it changed.
     fn renew_status(&mut self, out: &Out<'_>) -> bool {
         self.observe_generation();
         let over = self.ending.is_some() && self.all_down();
@@ -63,7 +65,8 @@ impl Pod {
         if let Some((reason, message)) = &failed_by_node
             && new.phase == Phase::Failed
         {
-            // Also if its containers ended well: that isn't why it ended.
+            // This applies even if the containers exited successfully, because their exit did not cause the
+            // termination.
             (new.reason, new.message) = (reason.clone(), String::from(*message));
         }
         if over {
@@ -80,7 +83,7 @@ impl Pod {
             new.conditions.retain(|condition| condition.kind != reasons::DISRUPTION_TARGET);
             new.conditions.push(self.disruption_target(disruption, verdict.message.clone()));
         }
-        // As long as the pod isn't over, a container may still run (again), whatever the statuses look like (PHASE-08).
+        // Until the pod has fully stopped, a container may still run or restart, regardless of the statuses (PHASE-08).
         let merged = status_manager::merge(&self.status, new, !over, out.now);
         let changed = merged != self.status;
         self.status = merged;
@@ -101,7 +104,7 @@ impl Pod {
         }
     }
 
-    /// Carries over the images that [`Self::pin_starting_images`] wrote, until the start is answered.
+    /// Carries over the images that [`Self::pin_starting_images`] wrote, until the driver responds to the start.
     fn keep_pinned_images(&self, new: &mut PodStatus) {
         for slot in &self.slots {
             if matches!(slot.state, SlotState::Starting { hash, .. } if hash != self.container_of(slot).hash)
@@ -113,7 +116,7 @@ impl Pod {
         }
     }
 
-    /// Why containers don't run that would. In a pod that ends none would.
+    /// Returns the reasons why containers that should run do not. Empty for a terminating pod.
     fn start_failures(&self) -> Vec<StartFailure> {
         if self.ending.is_some() {
             return Vec::new();
@@ -124,7 +127,7 @@ impl Pod {
     fn start_failure(&self, slot: &Slot) -> Option<StartFailure> {
         let (reason, message) = match (&slot.hold, slot.live()) {
             (Some(hold), _) => (hold.reason.clone(), hold.message.clone()),
-            // It is not Running before its postStart hook is over (HOOK-01).
+            // The container is not Running until its `postStart` hook has finished (HOOK-01).
             (None, Some(live)) if live.post_start != HookRun::Over => {
                 let plain = self.spec.init_containers.is_empty();
                 let reason = if plain { reasons::CONTAINER_CREATING } else { reasons::POD_INITIALIZING };
@@ -141,7 +144,8 @@ fn status_mut<'a>(status: &'a mut PodStatus, name: &str) -> Option<&'a mut Conta
     status.init_container_statuses.iter_mut().chain(&mut status.container_statuses).find(|status| status.name == name)
 }
 
-/// The condition of a restart in place has two names: upstream's, and the one of its documents (RESTART-09).
+/// Duplicates the in-place restart condition under its second name: upstream's code and documentation differ
+/// (RESTART-09).
 fn add_restart_in_place(status: &mut PodStatus) {
     let conditions = &mut status.conditions;
     if let Some(upstreams) = conditions::find(conditions, reasons::ALL_CONTAINERS_RESTARTING).cloned() {

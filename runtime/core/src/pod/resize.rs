@@ -1,7 +1,8 @@
-//! Resources of a running pod that change (RES-11, COND-07).
+//! In-place resize of a running pod (RES-11, COND-07).
 //!
-//! A pod has up to three of each amount: what its object asks for, what the node granted, and what the running instance has. The
-//! pod's spec here holds what is granted, so that every decision, a restart included, goes by that (edge case 28).
+//! Each amount has up to three values: desired (in the pod object), allocated (granted by the node) and actuated
+//! (applied to the running instance). The spec stored here holds the allocated values, so that every decision,
+//! including a restart, uses them (edge case 28).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -22,26 +23,26 @@ use crate::spec::{ContainerSpec, PodSpec, ResourceList, Resources};
 use crate::status::{Condition, ConditionStatus, ContainerStatus, PodStatus, Word};
 use crate::time::{Duration, Instant};
 
-/// Time between two tries to give an instance its resources.
+/// Delay between attempts to apply resources to an instance.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// How far a pod's resize is.
+/// The state of a pod's resize.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Resize {
-    /// What is asked for, if that isn't granted.
+    /// The desired resources, if they have not been granted.
     asked: Option<Asked>,
-    /// What instances were last started with or given.
+    /// The resources that each instance was last started with or resized to.
     pub(super) actuated: Actuated,
-    /// Orders that aren't answered yet, by container.
+    /// Updates in flight, by container.
     orders: BTreeMap<String, Order>,
     next_revision: u32,
-    /// The last try failed: why, and when the next one is, if it isn't under way already.
+    /// The error of the last attempt, and the time of the retry unless one is already in progress.
     error: Option<(String, Option<Instant>)>,
-    /// It has been said that a resize is under way.
+    /// Whether the `ResizeStarted` event has been recorded for the current resize.
     announced: bool,
 }
 
-/// A resize that is asked for.
+/// A requested resize.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Asked {
     wanted: Allocation,
@@ -49,12 +50,12 @@ struct Asked {
     pending: Option<(Pending, String)>,
 }
 
-/// Why a resize isn't granted; reason of condition PodResizePending.
+/// The reason of the `PodResizePending` condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Pending {
-    /// The node will never have that much; not tried again.
+    /// The request exceeds the node's capacity and is not retried.
     Infeasible,
-    /// Not now; tried again when there is room.
+    /// The request does not fit now and is retried when resources are freed.
     Deferred,
 }
 
@@ -77,7 +78,7 @@ impl Allocation {
         Self { pod: spec.resources.clone(), containers }
     }
 
-    /// Puts it into a spec. Containers that it doesn't know keep what they have.
+    /// Writes the resources into a spec. Containers without an entry are unchanged.
     fn put_into(&self, spec: &mut PodSpec) {
         spec.resources.clone_from(&self.pod);
         let PodSpec { init_containers, containers, ephemeral_containers, .. } = spec;
@@ -90,7 +91,7 @@ impl Allocation {
 }
 
 impl Pod {
-    /// Takes a changed spec whose resources may have to wait: what is granted stays in force.
+    /// Applies a changed spec, but keeps the allocated resources until the resize is granted.
     pub(super) fn take_spec(&mut self, mut spec: PodSpec, now: Instant) {
         if !self.is_seated() {
             self.spec = spec;
@@ -107,14 +108,14 @@ impl Pod {
         self.spec = spec;
     }
 
-    /// Requests as they would be after the resize that is asked for and not decided on, or to be tried again.
+    /// Returns the pod's requests after the pending resize, if there is one that is undecided or deferred.
     pub(crate) fn resize_wanted(&self) -> Option<ResourceList> {
         let asked = self.resize.asked.as_ref().filter(|_| self.ending.is_none() && self.is_seated())?;
         let infeasible = matches!(asked.pending, Some((Pending::Infeasible, _)));
         (!infeasible).then(|| resources::pod_requests(&self.spec_after(asked)))
     }
 
-    /// The spec as it was last asked for.
+    /// Returns the spec with the desired resources.
     pub(super) fn wanted_spec(&self) -> PodSpec {
         self.resize.asked.as_ref().map_or_else(|| self.spec.clone(), |asked| self.spec_after(asked))
     }
@@ -125,7 +126,7 @@ impl Pod {
         spec
     }
 
-    /// Granted: from now on it is the pod's spec.
+    /// Grants the pending resize, which makes it part of the pod's spec.
     pub(crate) fn grant_resize(&mut self, out: &mut Out<'_>) {
         let Some(asked) = self.resize.asked.take() else { return };
         asked.wanted.put_into(&mut self.spec);
@@ -134,7 +135,7 @@ impl Pod {
         self.event(out, None, EventKind::Normal, "ResizeStarted", "Pod resize started");
     }
 
-    /// Not granted, and why.
+    /// Marks the pending resize as deferred or infeasible.
     pub(crate) fn refuse_resize(&mut self, pending: Pending, message: String, out: &mut Out<'_>) {
         let Some(asked) = &mut self.resize.asked else { return };
         let (reason, event) = pending.words();
@@ -144,7 +145,8 @@ impl Pod {
         }
     }
 
-    /// Place in the order in which deferred resizes are tried again: those that shrink, then by priority, class and age.
+    /// Returns the sort key of a deferred resize. Those that do not grow are retried first, then by priority, class and
+    /// age.
     pub(crate) fn deferred_place(&self) -> Option<DeferredPlace> {
         let asked = self.resize.asked.as_ref().filter(|_| self.ending.is_none())?;
         if !matches!(asked.pending, Some((Pending::Deferred, _))) {
@@ -162,19 +164,19 @@ impl Pod {
         })
     }
 
-    /// What an instance of a container starts with.
+    /// Returns the resources that a new instance of the container starts with.
     pub(crate) fn allocated(&self, container: &str) -> Option<&Resources> {
         self.spec.container(container).map(|(_, container)| &container.resources)
     }
 
-    /// An instance is about to be started with what is granted now.
+    /// Records that an instance is about to start with the currently allocated resources.
     pub(super) fn starts_with(&mut self, index: usize) {
         let ContainerSpec { name, resources, .. } = self.container(index).clone();
         self.resize.orders.remove(&name);
         self.resize.actuated.insert(name, resources);
     }
 
-    /// Gives running instances what was granted to them.
+    /// Applies the allocated resources to running instances.
     pub(super) fn update_resources(&mut self, updates: &ResizeUpdates, out: &mut Out<'_>) {
         if self.resize.error.as_ref().is_some_and(|(_, retry_at)| retry_at.is_some_and(|at| at > out.now)) {
             return;
@@ -216,7 +218,7 @@ impl Pod {
         self.resize.error = Some((message, Some(out.now + RETRY)));
     }
 
-    /// The order that this answers; none if the answer is stale.
+    /// Removes and returns the update that a response belongs to, or `None` if the response is stale.
     fn answered(&mut self, at: &InstanceRef, revision: u32) -> Option<Order> {
         let index = self.slot_named(&at.container)?;
         self.slots[index].current(at.attempt)?;
@@ -226,16 +228,17 @@ impl Pod {
         self.resize.orders.remove(&*at.container)
     }
 
-    /// When a failed try is repeated.
+    /// Returns when a failed update is retried.
     pub(super) fn next_resize(&self, now: Instant) -> Option<Instant> {
         let (_, retry_at) = self.resize.error.as_ref()?;
-        // Who is being stopped gets nothing any more.
+        // An instance that is being stopped is not resized.
         let gets_more = |slot: &Slot| slot.live().is_some_and(|live| live.stop.is_none()) && self.lacks(&slot.name);
         retry_at.filter(|at| *at > now && self.ending.is_none() && self.slots.iter().any(gets_more))
     }
 
-    /// Some instance does not have yet what was granted to it, or is being restarted for it. One that has ended otherwise gets it
-    /// when it starts again; nothing is in progress then (edge case 29).
+    /// Returns true if an instance does not have its allocated resources yet or is being restarted for a resize. A
+    /// container that exited for another reason gets them at its next start, which does not count as in progress (edge
+    /// case 29).
     pub(super) fn resize_in_progress(&self) -> bool {
         self.ending.is_none()
             && self.slots.iter().any(|slot| {
@@ -251,13 +254,13 @@ impl Pod {
             })
     }
 
-    /// Has a container not what was granted to it?
+    /// Returns true if a container's actuated resources differ from its allocated ones.
     fn lacks(&self, container: &str) -> bool {
         let granted = self.allocated(container);
         self.resize.actuated.get(container).is_some_and(|has| granted.is_some_and(|granted| granted != has))
     }
 
-    /// Says when a resize is done.
+    /// Records the `ResizeCompleted` event once a resize is done.
     pub(super) fn announce_resize(&mut self, out: &mut Out<'_>) {
         if self.resize.announced && !self.resize_in_progress() {
             self.resize.announced = false;
@@ -266,7 +269,7 @@ impl Pod {
         }
     }
 
-    /// The part of the status that is about resources.
+    /// Adds the resource fields and resize conditions to the status.
     pub(super) fn add_resources(&self, status: &mut PodStatus) {
         let PodStatus { init_container_statuses, container_statuses, conditions, .. } = status;
         for status in init_container_statuses.iter_mut().chain(container_statuses) {
@@ -306,7 +309,7 @@ impl Pod {
 }
 
 impl Pending {
-    /// Reason of the condition, reason of the event.
+    /// Returns the condition reason and the event reason.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Infeasible => ("Infeasible", "ResizeInfeasible"),
@@ -315,7 +318,7 @@ impl Pending {
     }
 }
 
-/// Place of a deferred resize among the others; the first is tried first.
+/// The sort key of a deferred resize. The smallest is retried first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DeferredPlace {
     grows: bool,
