@@ -1,8 +1,8 @@
-//! Every pod has its own loopback address, so that two pods may use the same port (NET-01).
+//! Allocation of a loopback address to each pod, so that two pods can use the same port (NET-01).
 //!
-//! Several agents may run on one machine, each with pods of its own. An address is taken by binding an abstract socket that is
-//! named for it: there is no file to be trusted or left behind, it holds for all users of this loopback interface and for no
-//! other, and it goes with the process that has it, however that ends.
+//! Several agents may run on one machine, each with its own pods. An agent claims an address by binding an abstract
+//! socket named after it. There is no file to trust or to leave behind, the claim applies to exactly the users of this
+//! loopback interface, and it is released however the owning process exits.
 
 use std::fs;
 use std::io;
@@ -11,47 +11,48 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Addresses per user of the machine.
+/// Number of addresses per user of the machine.
 const ADDRESSES: u32 = 65_534;
-/// The first second octet; those below are for what is configured by hand.
+/// The lowest second octet. Lower ones are left for manual configuration.
 const FIRST_NET: u8 = 40;
-/// Users have different second octets as far as there are any.
+/// Number of second octets over which users are spread, by user ID.
 const NETS: u8 = 200;
 
-/// Gives out addresses.
+/// An allocator of pod addresses.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     net: u8,
-    /// Where it begins to look.
+    /// Index of the address at which the search starts.
     first: u32,
 }
 
-/// An address that is taken as long as this lives.
+/// An address that stays claimed until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Address {
     ip: Ipv4Addr,
-    /// Says so to other agents.
+    /// The bound socket that makes the claim visible to other agents.
     _claim: UnixDatagram,
 }
 
 impl Address {
-    /// The address.
+    /// Returns the IP address.
     pub(crate) fn ip(&self) -> Ipv4Addr {
         self.ip
     }
 }
 
 impl Addresses {
-    /// The addresses of this user; others may share them.
+    /// Returns the allocator for the current user. Other users may share its range.
     pub(crate) fn of_this_user() -> io::Result<Self> {
         let uid = fs::metadata("/proc/self")?.uid();
         let place = u8::try_from(uid % u32::from(NETS)).unwrap_or_default();
-        // Agents begin at different places, so that none takes at once what another one gives up for the moment of a new start.
+        // Agents start at different offsets, so that one does not grab the addresses that another releases while it
+        // restarts.
         let first = std::process::id().wrapping_mul(0x9E37_79B1) % ADDRESSES;
         Ok(Self { net: FIRST_NET + place, first })
     }
 
-    /// Takes the first address that is free from there on.
+    /// Claims the first free address from the start offset.
     pub(crate) fn take(&self) -> io::Result<Address> {
         for n in 0..ADDRESSES {
             let host = 1 + (self.first + n) % ADDRESSES;
@@ -64,10 +65,10 @@ impl Addresses {
         Err(io::Error::other("all pod addresses of this machine are in use"))
     }
 
-    /// Takes an address that a pod had before.
+    /// Claims a specific address that a pod had before.
     pub(crate) fn take_this(&self, ip: Ipv4Addr) -> io::Result<Address> {
         if ip.octets()[..2] != [127, self.net] {
-            return Err(io::Error::other(format!("{ip} is no pod address of this user")));
+            return Err(io::Error::other(format!("{ip} is not in this user's pod address range")));
         }
         let claim = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("husk/pod-address/{ip}"))?)?;
         Ok(Address { ip, _claim: claim })
@@ -79,8 +80,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_taken_once_and_free_again_after_its_pod() {
-        // Two agents, of users that share their addresses; no user has these.
+    fn address_is_exclusive_until_dropped() {
+        // Two agents whose users share a range. No real user maps to this range.
         let (one, other) = (Addresses { net: 250, first: 0 }, Addresses { net: 250, first: 0 });
         let first = one.take().expect("free");
         let second = other.take().expect("free");
@@ -94,6 +95,6 @@ mod tests {
         let (end, begun_again) = (last.take().expect("free"), last.take().expect("free"));
         assert_eq!((end.ip(), begun_again.ip()), (Ipv4Addr::new(127, 250, 255, 254), Ipv4Addr::new(127, 250, 0, 1)));
         assert!(one.take_this(Ipv4Addr::new(127, 250, 0, 2)).is_ok());
-        assert!(one.take_this(Ipv4Addr::LOCALHOST).is_err(), "it is nobody's");
+        assert!(one.take_this(Ipv4Addr::LOCALHOST).is_err(), "not in any pod address range");
     }
 }

@@ -1,4 +1,4 @@
-//! The ways into containers that the API server needs.
+//! The API server's backend for container logs, exec and attach.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,13 +15,13 @@ use crate::instance;
 use crate::logs::{Instance, Instances, Logs, Output};
 use crate::metrics::Metrics;
 
-/// So many lines wait for who follows a log; who is slower misses some of them.
+/// Number of lines buffered for a client that follows a log. A slower client misses lines.
 const LINES: usize = 64;
 
-/// The exit code for a command that can't be started, as a shell has it.
+/// Exit code for a command that cannot be started, as in a shell.
 const NOT_STARTED: i32 = 126;
 
-/// The containers of an agent's pods: their output and what runs in them.
+/// Access to the logs and processes of the agent's containers.
 #[derive(Clone, Debug)]
 pub struct Containers {
     logs: Logs,
@@ -38,7 +38,7 @@ impl Containers {
         self.logs.output(&PodUid::from(target.uid()), target.container)
     }
 
-    /// The instance that runs, in the words of a kubelet if there is none.
+    /// Returns the running instance, or the kubelet's error message if there is none.
     fn running(&self, target: Target<'_>) -> Result<Container, ApiError> {
         let running = self.output(target).and_then(|output| output.instances.borrow().running().cloned());
         running.ok_or_else(|| ApiError::internal(format!("container not found (\"{}\")", target.container)))
@@ -86,7 +86,7 @@ impl Backend for Containers {
     ) -> Result<BoxFuture<Exit>, ApiError> {
         let container = self.running(target)?;
         let Streams { stdin, stdout, stderr, .. } = streams;
-        // For a last word of the node.
+        // The stream on which the node reports a failure.
         let words = if tty { stdout.clone() } else { stderr.clone() };
         let streams = husk_engine::Streams { stdin, stdout, stderr, tty };
         let started = container.spawn(&command, streams).await;
@@ -113,7 +113,7 @@ impl Backend for Containers {
         let mut attached = container.attach(streams, has_stdin_once(target));
         let exit = Box::pin(async move {
             match attached.wait().await {
-                // With which code is said in its status.
+                // The exit code is reported in the container's status.
                 Detached::Ended => Exit::Code(0),
                 Detached::Stuck => {
                     Exit::Failed("detached: the container had to wait too long for its output to be read".into())
@@ -124,7 +124,7 @@ impl Backend for Containers {
     }
 }
 
-/// Whether a container's input ends with the first who was attached to it.
+/// Returns whether the container's stdin closes when the first attached client disconnects.
 fn has_stdin_once(target: Target<'_>) -> bool {
     let spec = &target.pod["spec"];
     let lists = ["containers", "initContainers", "ephemeralContainers"];
@@ -132,17 +132,17 @@ fn has_stdin_once(target: Target<'_>) -> bool {
     all.any(|container| container["name"] == target.container && container["stdinOnce"] == true)
 }
 
-/// Ends a process for which the node says a last word.
+/// Writes the node's error message to the client and returns the exit code.
 async fn last_word(words: Option<mpsc::Sender<Bytes>>, mut message: String, code: i32) -> Exit {
     message.push('\n');
     if let Some(words) = words {
-        // An error means that nobody listens.
+        // An error means that the client has gone.
         let _ = words.send(message.into()).await;
     }
     Exit::Code(code)
 }
 
-/// Passes on what an instance writes from line `next` on, until it has ended and all is read.
+/// Forwards an instance's log from line `next` until the instance has ended and all its lines are sent.
 async fn pass_on(output: Output, instance: Instance, next: u64, lines: mpsc::Sender<LogLine>) {
     let mut follower = output.log.follow_from(next);
     let mut instances = output.instances.subscribe();
@@ -151,7 +151,7 @@ async fn pass_on(output: Output, instance: Instance, next: u64, lines: mpsc::Sen
     while end.is_none_or(|end| read < end) {
         tokio::select! {
             biased;
-            // Only until its end is known: no line after that is its own.
+            // Poll only until the end is known. Later lines belong to another instance.
             known = ended(&mut instances, &instance), if end.is_none() => end = known,
             () = lines.closed() => return,
             line = follower.next() => match line {
@@ -167,7 +167,7 @@ async fn pass_on(output: Output, instance: Instance, next: u64, lines: mpsc::Sen
     }
 }
 
-/// Waits for the end of an instance: for the number of the first line that isn't its own.
+/// Waits for an instance to end and returns the sequence number of the first line after it.
 async fn ended(instances: &mut watch::Receiver<Instances>, instance: &Instance) -> Option<u64> {
     let known = instances.wait_for(|now| now.end_of(instance).is_some()).await;
     known.ok().and_then(|now| now.end_of(instance))
@@ -178,7 +178,8 @@ fn log_line(line: Line) -> LogLine {
     LogLine { time, text: line.text.as_bytes().to_vec().into(), partial: line.partial }
 }
 
-/// There was an instance, or its status says so: before this agent was started, and output is kept in memory only.
+/// Returns the error for an instance without a log. Logs are kept only in memory, so an instance that ended before this
+/// agent started has none.
 fn no_output(target: Target<'_>, previous: bool) -> ApiError {
     let (name, pod) = (target.container, target.pod["metadata"]["name"].as_str().unwrap_or_default());
     ApiError::bad_request(match previous {

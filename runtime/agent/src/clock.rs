@@ -1,4 +1,4 @@
-//! The node's time: it goes on from the last run's, with a clock that no one sets (RESTART-12).
+//! Node time. It continues from the previous run of the agent and uses a clock that cannot be set (RESTART-12).
 
 use std::time::Duration;
 
@@ -6,39 +6,39 @@ use husk_core::Instant;
 use husk_store::Boot;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Tells the node's time.
+/// The source of node time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// The node's time when this began.
+    /// Node time when this clock was created.
     begins: Instant,
-    /// The boot's clock then.
+    /// `CLOCK_BOOTTIME` when this clock was created.
     uptime: Duration,
 }
 
 impl Clock {
-    /// A clock that shows this time now.
+    /// Creates a clock whose current time is `now`.
     pub(crate) fn starting_at(now: Instant) -> Self {
         Self { begins: now, uptime: uptime() }
     }
 
-    /// The node's time.
+    /// Returns the current node time.
     pub(crate) fn now(&self) -> Instant {
         self.begins + uptime().saturating_sub(self.uptime)
     }
 
-    /// How long it is until then; zero if it is past.
+    /// Returns the time remaining until `at`, or zero if it has passed.
     pub(crate) fn until(&self, at: Instant) -> Duration {
         at.since_epoch().saturating_sub(self.now().since_epoch())
     }
 }
 
-/// The present boot of the machine.
+/// Returns the ID and uptime of the current boot.
 pub(crate) fn boot() -> Boot {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     Boot { id: id.trim().to_owned(), uptime: uptime() }
 }
 
-/// Time since the machine was started, sleep included.
+/// Returns the time since boot, including time spent suspended.
 fn uptime() -> Duration {
     let time = clock_gettime(ClockId::Boottime);
     Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), u32::try_from(time.tv_nsec).unwrap_or_default())
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_on_from_where_it_was() {
+    fn clock_continues_from_its_start_time() {
         let before = Instant::from_secs(1_000);
         let clock = Clock::starting_at(before);
         let (one, other) = (clock.now(), clock.now());

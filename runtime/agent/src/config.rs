@@ -1,4 +1,5 @@
-//! The configuration file of the agent: KubeletConfiguration with its own names where it has them, what is Husk's under `husk`.
+//! The agent's configuration file. It is a `KubeletConfiguration` with upstream's field names, plus Husk's own settings
+//! under `husk`.
 
 mod bounds;
 mod check;
@@ -36,15 +37,15 @@ use crate::machine;
 use crate::shares::MemoryQos;
 use crate::users::IDS_PER_POD;
 
-/// A big module takes a minute here, and several on a small core.
+/// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
 const COMPILE_TIME: Duration = Duration::from_secs(300);
 const COMPILE_MEMORY: u64 = 1 << 30;
 
-/// A larger file is none that anybody wrote.
+/// Maximum size of the configuration file. No hand-written file is larger.
 const MOST_BYTES: u64 = 1 << 20;
-/// Pods that have ended: upstream keeps 12,500 of a whole cluster, a device has a store of flash.
+/// Default number of terminated pods to keep. Upstream keeps 12,500 per cluster, but a node's store is on flash.
 const TERMINATED_PODS: usize = 500;
-/// Fields of which a new value takes effect while the agent runs, with `HUP`.
+/// The fields whose new values take effect on `SIGHUP`, without a restart.
 const AT_RUN_TIME: [&str; 22] = [
     "evictionHard",
     "evictionMaxPodGracePeriod",
@@ -70,95 +71,96 @@ const AT_RUN_TIME: [&str; 22] = [
     "husk.registryCredentials",
 ];
 
-/// What can be configured. Everything has a default; what isn't known is an error.
+/// The agent's configuration. Every field has a default, shown in parentheses. Unknown fields are errors.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct AgentConfiguration {
-    /// `kubelet.config.k8s.io/v1beta1`.
+    /// The API version, `kubelet.config.k8s.io/v1beta1`.
     pub api_version: Option<String>,
-    /// `KubeletConfiguration`.
+    /// The kind, `KubeletConfiguration`.
     pub kind: Option<String>,
-    /// A folder with manifests of static pods.
+    /// Directory with the manifests of static pods.
     pub static_pod_path: Option<PathBuf>,
-    /// How often that is looked at without a hint (20s).
+    /// Interval at which that directory is scanned in the absence of a change notification (20s).
     pub file_check_frequency: Option<Span>,
-    /// How long pods have to end when the agent is told to (30s). With 0 they go on when it starts again.
+    /// Time that pods have to terminate when the agent shuts down (30s). With 0, they resume when the agent restarts.
     pub shutdown_grace_period: Option<Span>,
-    /// The part of it that critical pods have for themselves (10s).
+    /// The part of the shutdown grace period that is reserved for critical pods (10s).
     pub shutdown_grace_period_critical_pods: Option<Span>,
-    /// How many pods there may be (1000).
+    /// Maximum number of pods (1000).
     pub max_pods: Option<u32>,
-    /// What the system needs, by resource, as in `memory: 64Mi`.
+    /// Resources reserved for the system, such as `memory: 64Mi`.
     pub system_reserved: BTreeMap<String, String>,
-    /// What the agent needs.
+    /// Resources reserved for the agent.
     pub kube_reserved: BTreeMap<String, String>,
-    /// What has to be left, or pods go at once, as in `memory.available: 100Mi` or `nodefs.available: 10%` (`memory.available`: 100Mi,
-    /// or 5% where that is less). Whoever writes it gives all of it.
+    /// Hard eviction thresholds, such as `memory.available: 100Mi` or `nodefs.available: 10%` (`memory.available`: the
+    /// lesser of 100Mi and 5%). Setting this field replaces all of the defaults.
     pub eviction_hard: Option<BTreeMap<String, String>>,
-    /// The same, when it has been so for a while.
+    /// Soft eviction thresholds, which trigger eviction after a grace period.
     pub eviction_soft: BTreeMap<String, String>,
-    /// How long, for each of them.
+    /// Grace period for each soft eviction threshold.
     pub eviction_soft_grace_period: BTreeMap<String, Span>,
-    /// How much more than that has to be left before it is enough again.
+    /// Amount to reclaim beyond each threshold before the pressure ends.
     pub eviction_minimum_reclaim: BTreeMap<String, String>,
-    /// The most grace, in seconds, of a pod that goes for one of `evictionSoft` (0).
+    /// Maximum termination grace period, in seconds, of a pod evicted for an `evictionSoft` threshold (0).
     pub eviction_max_pod_grace_period: Option<i64>,
-    /// For how long the node is said to be short after it was (5m).
+    /// Time for which the node keeps reporting a pressure condition after the pressure ends (5m).
     pub eviction_pressure_transition_period: Option<Span>,
-    /// The back-off of containers that crash.
+    /// Restart back-off settings for crashing containers.
     pub crash_loop_back_off: CrashLoopBackOff,
-    /// Images are removed when more of the disk is used (85).
+    /// Disk usage, in percent, above which images are garbage-collected (85).
     #[serde(rename = "imageGCHighThresholdPercent")]
     pub image_gc_high_threshold_percent: Option<u8>,
-    /// So many are removed that no more of it is used (80).
+    /// Disk usage, in percent, down to which images are garbage-collected (80).
     #[serde(rename = "imageGCLowThresholdPercent")]
     pub image_gc_low_threshold_percent: Option<u8>,
-    /// What came later than this ago stays (2m).
+    /// Minimum age of an image before it can be garbage-collected (2m).
     #[serde(rename = "imageMinimumGCAge")]
     pub image_minimum_gc_age: Option<Span>,
-    /// What was unused for so long goes even though there is room; 0 is never (0).
+    /// Time after which an unused image is removed regardless of disk usage; 0 disables this (0).
     #[serde(rename = "imageMaximumGCAge")]
     pub image_maximum_gc_age: Option<Span>,
-    /// Images are pulled one after the other (true).
+    /// Whether images are pulled one at a time (true).
     pub serialize_image_pulls: Option<bool>,
-    /// How many are pulled at once, if they are not pulled one after the other (as many as there are).
+    /// Maximum number of concurrent pulls if `serializeImagePulls` is false (unlimited).
     pub max_parallel_image_pulls: Option<i32>,
-    /// Bytes of a container's log that are kept, in memory; the oldest lines go first (256Ki).
+    /// Maximum size of a container's in-memory log. The oldest lines are dropped first (256Ki).
     pub container_log_max_size: Option<String>,
-    /// Users that are pods' own.
+    /// User namespace settings.
     pub user_namespaces: UserNamespaces,
-    /// How much of what lies between its request and its limit a container may use before it is slowed down, more than 0 and up to 1.
+    /// Fraction of the range from a container's memory request to its limit at which it is throttled; greater than 0
+    /// and at most 1.
     pub memory_throttling_factor: Option<f64>,
-    /// What of containers' memory is kept for them (None).
+    /// Policy for reserving containers' memory (None).
     pub memory_reservation_policy: Option<MemoryReservationPolicy>,
-    /// Features that are turned on or off (NODE-06).
+    /// Feature gates to enable or disable (NODE-06).
     pub feature_gates: BTreeMap<String, bool>,
-    /// What no KubeletConfiguration has.
+    /// Settings that are specific to Husk.
     pub husk: HuskConfiguration,
 }
 
-/// The back-off of containers that crash.
+/// Restart back-off settings for crashing containers.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CrashLoopBackOff {
-    /// The longest delay before a container is restarted, 1s to 300s (300s).
+    /// Maximum delay before a container is restarted, from 1s to 300s (300s).
     pub max_container_restart_period: Option<Span>,
 }
 
-/// Users that are pods' own (`hostUsers: false`).
+/// Settings for pods with their own user namespace (`hostUsers: false`).
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct UserNamespaces {
-    /// How many ids each such pod has, a multiple of 65536 (65536). Pods that have some already keep them.
+    /// Number of IDs per pod, a multiple of 65536 (65536). Pods that already have a range keep it.
     pub ids_per_pod: Option<u32>,
 }
 
-/// What of containers' memory is kept for them.
+/// Policy for reserving containers' memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum MemoryReservationPolicy {
-    /// Nothing.
+    /// No memory is reserved.
     None,
-    /// Requests, by the class of the pod.
+    /// Memory requests are reserved according to the pod's QoS class.
     TieredReservation,
 }
 
@@ -171,135 +173,139 @@ impl From<MemoryReservationPolicy> for ReservationPolicy {
     }
 }
 
-/// How guests that compute are stopped, so that others have their turns.
+/// The mechanism that preempts running guests so that others get CPU time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Metering {
-    /// They count what they do. It costs calls and branches the most.
+    /// Guests count the instructions they execute. The overhead is highest for calls and branches.
     Fuel,
-    /// They look at a clock. There are no budgets of fuel then.
+    /// Guests check an epoch counter that a timer advances. Fuel budgets are not available.
     Epochs,
 }
 
-/// What no KubeletConfiguration has.
+/// Settings that have no equivalent in `KubeletConfiguration`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct HuskConfiguration {
-    /// What outlives the agent.
+    /// Directory for the state that persists across restarts of the agent.
     pub data_dir: Option<PathBuf>,
-    /// Where compiled modules are kept; in the data folder if not given.
+    /// Directory for compiled modules. Defaults to a location in the data directory.
     pub cache_dir: Option<PathBuf>,
     /// The Unix socket of the API.
     pub socket: Option<PathBuf>,
-    /// A loopback address where the API listens as well, as in `127.0.0.1:8001`. Whoever is on this machine may use it.
+    /// An additional loopback address for the API, such as `127.0.0.1:8001`. Any local user can access it.
     pub listen: Option<SocketAddr>,
-    /// An address where the API listens with TLS for who has a token, as in `0.0.0.0:6443`.
+    /// Address at which the API is served with TLS and token authentication, such as `0.0.0.0:6443`.
     pub secure_listen: Option<SocketAddr>,
-    /// The folder with what that takes, as `husk kubeconfig` makes it (`credentials` in the data folder).
+    /// Directory with the TLS and token credentials that `husk kubeconfig` creates (`credentials` in the data
+    /// directory).
     pub credentials_path: Option<PathBuf>,
-    /// Name of the node; the machine's if not given.
+    /// Name of the node. Defaults to the host name.
     pub node_name: Option<String>,
-    /// Folders that images are pulled from, in this order: OCI image layouts, or folders with layouts, tars of them, Wasm files.
+    /// Directories to pull images from, in order. Each is an OCI image layout, or contains layouts, tar archives of
+    /// layouts or Wasm files.
     pub image_sources: Vec<PathBuf>,
-    /// Registries that are not as others: without TLS, or with certificates of their own. They are asked before a well-known name means a
-    /// guest.
+    /// Registries that need special settings, such as plain HTTP or their own certificates. They take precedence over
+    /// the built-in aliases such as `busybox`.
     pub registries: Vec<RegistryConfig>,
-    /// A file with credentials for registries, as `docker login` writes it.
+    /// File with registry credentials, in the format that `docker login` writes.
     pub registry_credentials: Option<PathBuf>,
-    /// A pull to which nothing was added for so long is given up (1m).
+    /// Time without progress after which a pull is cancelled (1m).
     pub image_pull_progress_timeout: Option<Span>,
-    /// Threads that guests compute on, at a lower priority than the agent's own (as many as there are processors).
+    /// Number of threads that run guests, at a lower priority than the agent's own threads (the number of CPUs).
     pub guest_threads: Option<NonZeroU32>,
-    /// How guests that compute are stopped (Fuel).
+    /// The mechanism that preempts running guests (Fuel).
     pub metering: Option<Metering>,
-    /// Files, folders, sockets and streams that one instance of a container may hold open at once (4096).
+    /// Maximum number of files, directories, sockets and streams that one container instance may have open (4096).
     pub guest_open_files: Option<NonZeroU32>,
-    /// Processes that clients may run in one container at once (64).
+    /// Maximum number of concurrent exec processes in one container (64).
     pub guest_execs: Option<NonZeroU32>,
-    /// Bytes of arguments and environment of a container, together (2Mi).
+    /// Maximum combined size of a container's arguments and environment (2Mi).
     pub guest_arguments_size: Option<String>,
-    /// Bytes that the kernel keeps for a socket of a guest, in each direction (32Ki).
+    /// Size of the kernel's buffer for a guest's socket, in each direction (32Ki).
     pub guest_socket_buffer: Option<String>,
-    /// Bytes that a container may write to its log in a second; it waits with what is more (8Mi).
+    /// Maximum number of bytes per second that a container may log. Writes beyond this rate block (8Mi).
     pub container_log_rate: Option<String>,
-    /// Bytes of compiled code that are kept, as in `256Mi` (256Mi).
+    /// Maximum size of the compiled code cache, such as `256Mi` (256Mi).
     pub compiled_code_limit: Option<String>,
-    /// Time of a processor that one module may take to compile, as in `5m` (5m).
+    /// Maximum CPU time for compiling one module, such as `5m` (5m).
     pub compile_timeout: Option<Span>,
-    /// Memory that one module may take to compile, as in `512Mi` (half of the machine's, shared by all that are compiled at the same time,
-    /// 1Gi at most).
+    /// Maximum memory for compiling one module, such as `512Mi` (half of the machine's memory divided among the
+    /// concurrent compilations, at most 1Gi).
     pub compile_memory: Option<String>,
-    /// Pods that have ended go beyond this number, the oldest first; 0 for never (500).
+    /// Number of terminated pods to keep. The oldest are deleted first; 0 disables deletion (500).
     #[serde(rename = "terminatedPodGCThreshold")]
     pub terminated_pod_gc_threshold: Option<usize>,
-    /// A folder whose bundles are taken when they come there, as a stick's (`bundles` in the data folder).
+    /// Directory from which bundles are imported as they appear, for example on a USB drive (`bundles` in the data
+    /// directory).
     pub bundles_path: Option<PathBuf>,
-    /// Public keys whose signatures of bundles are trusted: PEM files, and folders of them (`trust.d` in the data folder).
+    /// Public keys that are trusted to sign bundles: PEM files, or directories of them (`trust.d` in the data
+    /// directory).
     pub trusted_keys: Option<Vec<PathBuf>>,
-    /// Only images of bundles that one of them has signed are taken, and run (false).
+    /// Whether only images from bundles signed by a trusted key are imported and run (false).
     pub require_signed_bundles: Option<bool>,
-    /// Pins, buses and converters that pods can claim, by their names.
+    /// The peripherals (pins, buses and ADCs) that pods can claim, by name.
     pub devices: NamedDevices,
-    /// What images are, as in `redis: /usr/share/husk/redis.wasm`.
+    /// Map from image names to module files, such as `redis: /usr/share/husk/redis.wasm`.
     pub images: BTreeMap<String, PathBuf>,
 }
 
-/// A time as Go writes it, as in `1m30s`.
+/// A duration in Go's notation, such as `1m30s`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span(pub Duration);
 
-/// Why a configuration can't be used.
+/// An error from loading the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigurationError {
-    /// The file can't be read.
+    /// The file cannot be read.
     #[error("{path}: {error}")]
     Unreadable {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
-    /// There is a mistake in it.
+    /// The file's content is invalid.
     #[error("{path}: {message}")]
     Wrong {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Field, mistake and remedy.
+        /// Message that names the field, the problem and the remedy.
         message: String,
     },
 }
 
 impl AgentConfiguration {
-    /// Reads a file.
+    /// Reads and validates a configuration file.
     ///
     /// # Errors
-    /// It can't be read, or something in it is wrong; the message names the line or the field.
+    /// Fails if the file cannot be read or is invalid. The message names the line or the field.
     pub fn read(path: &Path) -> Result<Self, ConfigurationError> {
         let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
         let size = std::fs::metadata(path).map_err(unreadable)?.len();
         if size > MOST_BYTES {
-            return Err(unreadable(std::io::Error::other(format!("{size} bytes are too many for a configuration"))));
+            return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
         }
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
         Self::parse(&text).map_err(|message| ConfigurationError::Wrong { path: path.to_owned(), message })
     }
 
-    /// Reads the text of a file.
+    /// Parses and validates the text of a configuration file.
     ///
     /// # Errors
-    /// What is wrong in it, and where.
+    /// Returns a message that describes the problem and its location.
     pub fn parse(text: &str) -> Result<Self, String> {
         let read: Self = husk_api::settings(text)?;
         read.check()?;
         Ok(read)
     }
 
-    /// Features that are on, and what there is to say about wishes that change nothing.
+    /// Returns the enabled feature gates, and warnings about settings that have no effect.
     pub fn gates(&self) -> (Gates, Vec<String>) {
-        // They were looked at when it was read.
+        // Validated when the configuration was parsed.
         Gates::configured(&self.feature_gates).unwrap_or_default()
     }
 
-    /// What is to be done about memory before limits are met.
+    /// Returns the memory throttling and reservation settings.
     fn memory_qos(&self) -> MemoryQos {
         let is_on = self.gates().0.has(Gate::MemoryQoS);
         let policy = self.memory_reservation_policy.filter(|_| is_on);
@@ -309,7 +315,7 @@ impl AgentConfiguration {
         }
     }
 
-    /// What pods may do.
+    /// Returns the limits that apply to pods.
     pub fn limits(&self) -> NodeLimits {
         let longest = self.crash_loop_back_off.max_container_restart_period.map(|span| span.0);
         let crash_loop = match self.gates().0.has(Gate::ReduceDefaultCrashLoopBackOffDecay) {
@@ -324,7 +330,7 @@ impl AgentConfiguration {
             reserved: self.reserved(),
             ids_per_pod,
             memory_qos: self.memory_qos(),
-            // It was looked at when it was read.
+            // Validated when the configuration was parsed.
             evictions: self.evictions().unwrap_or_default(),
             guest_threads: self.husk.guest_threads,
             bounds: self.bounds().unwrap_or_default(),
@@ -336,7 +342,8 @@ impl AgentConfiguration {
         }
     }
 
-    /// Fields in which another configuration differs, as they are written, and whether that takes effect while the agent runs.
+    /// Returns the names of the fields in which `other` differs, each with whether a change takes effect without a
+    /// restart.
     pub fn differences(&self, other: &Self) -> Vec<(String, bool)> {
         let fields = |of: &Self| serde_json::to_value(of).unwrap_or_default();
         let (mut before, mut after) = (fields(self), fields(other));
@@ -355,7 +362,7 @@ impl AgentConfiguration {
             .collect()
     }
 
-    /// Takes from another configuration what takes effect while the agent runs; the rest still differs.
+    /// Copies from `other` the fields that take effect without a restart, and leaves the rest unchanged.
     pub fn take_what_takes_effect(&mut self, other: &Self) {
         let other = other.clone();
         self.eviction_hard = other.eviction_hard;
@@ -379,7 +386,7 @@ impl AgentConfiguration {
         self.husk.registry_credentials = other.husk.registry_credentials;
     }
 
-    /// `systemReserved` and `kubeReserved` together.
+    /// Returns the sum of `systemReserved` and `kubeReserved`.
     pub fn reserved(&self) -> ResourceList {
         let mut sum = ResourceList::new();
         let lists = self.system_reserved.iter().chain(&self.kube_reserved);
@@ -390,10 +397,10 @@ impl AgentConfiguration {
         sum
     }
 
-    /// What compiles modules, within which bounds.
+    /// Returns the compiler command with its memory and time limits.
     pub fn compiler(&self, program: PathBuf, arguments: Vec<OsString>) -> Compiler {
         let configured = self.husk.compile_memory.as_deref().and_then(|text| Quantity::parse(text).ok());
-        // All that may be compiled at the same time takes half of the machine's memory.
+        // All concurrent compilations together may use half of the machine's memory.
         let part = |memory: Left| memory.capacity / 2 / EngineConfig::default().compilers.max(1) as u64;
         let own = || machine::memory().map_or(COMPILE_MEMORY, |memory| part(memory).min(COMPILE_MEMORY));
         Compiler {
@@ -404,12 +411,12 @@ impl AgentConfiguration {
         }
     }
 
-    /// Devices of the node. None is opened yet.
+    /// Returns the node's peripherals, without opening any.
     pub fn devices(&self) -> Devices {
         Devices::new(self.husk.devices.0.iter().map(|(name, configured)| device(name, configured)))
     }
 
-    /// How images are pulled.
+    /// Returns the settings for pulling images from registries.
     pub fn registries(&self) -> Registries {
         let usual = Registries::default();
         let parallel = match self.serialize_image_pulls.unwrap_or(true) {
@@ -425,7 +432,7 @@ impl AgentConfiguration {
         }
     }
 
-    /// How images are kept.
+    /// Returns the settings of the image store.
     pub fn images(&self) -> ImagesConfig {
         let own = ImagesConfig::default();
         let limit = self.husk.compiled_code_limit.as_deref().and_then(|text| Quantity::parse(text).ok());
@@ -457,8 +464,9 @@ impl<'de> Deserialize<'de> for Span {
         if text == "0" {
             return Ok(Self::default());
         }
-        let span: SignedDuration =
-            text.parse().map_err(|_| D::Error::custom(format!("`{text}` is no time: write it as in 1m30s")))?;
+        let span: SignedDuration = text
+            .parse()
+            .map_err(|_| D::Error::custom(format!("`{text}` is not a valid duration: use a form such as 1m30s")))?;
         Duration::try_from(span).map(Self).map_err(|_| D::Error::custom(format!("`{text}` must not be negative")))
     }
 }

@@ -1,6 +1,7 @@
-//! Turns a pin on and off, until it is stopped.
+//! Toggles a pin until the container is stopped.
 //!
-//! `blinky PIN [MILLISECONDS]`: the pin that the container claims, `led` for `gpio.husk.dev/led`. The node turns it off at the end.
+//! Usage: `blinky PIN [MILLISECONDS]`. `PIN` is a pin that the container claims, such as `led` for `gpio.husk.dev/led`.
+//! The node turns the pin off when the container exits.
 
 use std::time::Duration;
 

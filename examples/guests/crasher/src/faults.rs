@@ -1,4 +1,4 @@
-//! The faults themselves. Each defeats a check of the language or of the optimiser: what is wanted is the trap.
+//! The faults. Each one defeats a check of the language or the optimiser so that the module traps.
 
 use std::hint::black_box;
 use std::num::NonZeroU32;
@@ -12,20 +12,20 @@ pub(crate) fn unreachable() -> ! {
 
 pub(crate) fn div_by_zero() {
     let zero = black_box(0);
-    // SAFETY: none. The divisor is a lie that the compiler can't see through, so that it leaves its own check out and
-    // the division itself traps.
+    // SAFETY: deliberately unsound. The compiler assumes a non-zero divisor and omits its own check, so the division
+    // instruction itself traps.
     let zero = unsafe { NonZeroU32::new_unchecked(zero) };
     black_box(black_box(1u32) / black_box(zero));
 }
 
 pub(crate) fn out_of_bounds() {
     let nowhere = black_box(usize::MAX - 7) as *const u8;
-    // SAFETY: none. No memory is as large as that, so the load traps before anything is read.
+    // SAFETY: deliberately unsound. The address is beyond any linear memory, so the load traps before it reads.
     black_box(unsafe { nowhere.read_volatile() });
 }
 
-/// Never ends well. Each call needs what the next one answers, so that none can be left out.
-#[allow(unconditional_recursion, reason = "what it is for")]
+/// Recurses until the stack overflows. Each call uses the result of the next, so none can be optimised away.
+#[allow(unconditional_recursion, reason = "the function exists to overflow the stack")]
 #[inline(never)]
 pub(crate) fn stack_overflow(depth: u64) -> u64 {
     let frame = black_box([depth; 32]);
@@ -38,11 +38,12 @@ pub(crate) fn out_of_memory() {
     loop {
         let mut step: Vec<u8> = Vec::new();
         if step.try_reserve_exact(STEP).is_err() {
-            // The node ends a container that crosses its limit; without one the module's own end is reached.
+            // The node kills a container that exceeds its memory limit. Without a limit, the module reaches its own
+            // maximum.
             eprintln!("no more memory after {} MiB", taken.len());
             std::process::abort();
         }
-        // Written to, so that it is really there.
+        // Write to the memory so that it is committed.
         step.resize(STEP, 1);
         taken.push(black_box(step));
     }

@@ -1,6 +1,6 @@
-//! Ends in every way in which a container can end.
+//! A guest that terminates in each of the ways a container can.
 //!
-//! It imports no signals, so a stop signal ends it by the default disposition.
+//! It does not import the signal functions, so a stop signal terminates it through the default disposition.
 
 mod faults;
 
@@ -10,20 +10,20 @@ use std::thread;
 use guest_support::duration;
 
 const USAGE: &str = "\
-usage: crasher [--after TIME] [--once FILE] WAY      (or CRASHER='--after 5s exit 3' in the environment)
-  --after TIME    first sleep for so long: 500ms, 30s, 1m30s
-  --once FILE     end well if the file exists, else make it and go on: a failure that is over after a restart
-ways:
-  exit CODE       with an exit code, 0 to 255
-  panic           as Rust programs do when they give up (abort)
-  unreachable     the unreachable instruction
-  div-by-zero     an integer division by zero
-  out-of-bounds   a load beyond the end of memory
-  stack-overflow  a recursion without end
-  out-of-memory   take memory until there is none
-  loop            compute without end
-  sleep           sleep without end
-  log COUNT       write so many lines, then exit with 0";
+usage: crasher [--after TIME] [--once FILE] MODE     (or CRASHER='--after 5s exit 3' in the environment)
+  --after TIME    sleep for TIME first: 500ms, 30s, 1m30s
+  --once FILE     exit with 0 if FILE exists, else create it and continue (fails once, then succeeds)
+modes:
+  exit CODE       exit with CODE, 0 to 255
+  panic           abort, as a Rust panic does
+  unreachable     execute the unreachable instruction
+  div-by-zero     divide an integer by zero
+  out-of-bounds   load from beyond the end of memory
+  stack-overflow  recurse until the stack overflows
+  out-of-memory   allocate until memory runs out
+  loop            spin forever
+  sleep           sleep forever
+  log COUNT       write COUNT lines, then exit with 0";
 
 fn main() {
     let mut args: Vec<String> = std::env::args().skip(1).collect();
@@ -40,7 +40,7 @@ fn main() {
 fn crash(args: &[String]) -> Result<u8, String> {
     let mut args = args.iter().map(String::as_str);
     loop {
-        let way = args.next().ok_or("no way to end given")?;
+        let way = args.next().ok_or("no mode given")?;
         let mut value = |what: &str| args.next().ok_or(format!("{way} needs {what}"));
         match way {
             "--after" => thread::sleep(duration::parse(value("a time")?)?),
@@ -54,13 +54,14 @@ fn crash(args: &[String]) -> Result<u8, String> {
             }
             "exit" => {
                 let code = value("a code")?;
-                let number: u8 = code.parse().map_err(|_| format!("'{code}' is no exit code: 0 to 255"))?;
+                let number: u8 =
+                    code.parse().map_err(|_| format!("'{code}' is not a valid exit code: use 0 to 255"))?;
                 println!("exit {number}");
                 return Ok(number);
             }
             "log" => {
                 let count = value("a count")?;
-                let count: u64 = count.parse().map_err(|_| format!("'{count}' is no count"))?;
+                let count: u64 = count.parse().map_err(|_| format!("'{count}' is not a valid count"))?;
                 (1..=count).for_each(|line| println!("line {line}"));
                 return Ok(0);
             }
@@ -72,7 +73,7 @@ fn crash(args: &[String]) -> Result<u8, String> {
             "out-of-memory" => faults::out_of_memory(),
             "loop" => faults::endless_loop(),
             "sleep" => thread::sleep(std::time::Duration::MAX),
-            other => return Err(format!("{other}: no such way")),
+            other => return Err(format!("{other}: unknown mode")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Transactions, a word for each step.
+//! I2C and SPI transactions, with one argument per step.
 
 use embedded_hal::i2c::{I2c as _, Operation as I2cOperation};
 use embedded_hal::spi::{Operation as SpiOperation, SpiDevice as _};
@@ -7,7 +7,7 @@ use husk_guest::devices::{I2c, Spi};
 use crate::said;
 use crate::words::Words;
 
-/// A step of a transaction, with room for what is read.
+/// One step of a transaction, with a buffer for the bytes it reads.
 #[derive(Debug, PartialEq)]
 enum Step {
     Read(Vec<u8>),
@@ -28,7 +28,7 @@ impl Step {
         }
     }
 
-    /// All words that are steps.
+    /// Consumes and parses all leading arguments that are steps.
     fn all(words: &mut Words<'_>) -> Vec<Self> {
         std::iter::from_fn(|| Self::parse(words.next_if(|word| Self::parse(word).is_some())?)).collect()
     }
@@ -58,7 +58,7 @@ pub(crate) fn i2c(words: &mut Words<'_>) -> Result<(), String> {
         operations.push(match step {
             Step::Read(buffer) => I2cOperation::Read(buffer),
             Step::Write(data) => I2cOperation::Write(data),
-            Step::Transfer(_) | Step::Delay(_) => return Err("I2C reads or writes, and does nothing else".into()),
+            Step::Transfer(_) | Step::Delay(_) => return Err("I2C supports only read and write steps".into()),
         });
     }
     bus.transaction(address, &mut operations).map_err(said)?;
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_steps() {
+    fn arguments_parse_as_steps() {
         for (word, step) in [
             ("r2", Some(Step::Read(vec![0; 2]))),
             ("w00ff", Some(Step::Write(vec![0, 255]))),

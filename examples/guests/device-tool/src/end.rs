@@ -1,11 +1,11 @@
-//! How it ends.
+//! The commands that terminate or block the program.
 
 use std::hint::black_box;
 use std::time::Duration;
 
 use crate::words::Words;
 
-/// None if it is no way to end.
+/// Runs a terminating command. Returns `None` if the name is not one of them.
 pub(crate) fn by(way: &str, words: &mut Words<'_>) -> Option<Result<u8, String>> {
     match way {
         "exit" => Some(words.number("a code").and_then(|code| u8::try_from(code).map_err(|error| error.to_string()))),

@@ -1,6 +1,6 @@
-//! Moves pins and talks over buses, as its arguments say: to try out what a board has, and what a pod may do with it.
+//! Drives pins and buses as its arguments specify, to test a board's peripherals and a pod's access to them.
 //!
-//! It imports no signals, so a stop signal ends it by the default disposition.
+//! It does not import the signal functions, so a stop signal terminates it through the default disposition.
 
 mod bus;
 mod end;
@@ -17,22 +17,22 @@ use husk_guest::devices::{self, Adc, Delay, Edge, Input, Output, Pwm, Serial};
 use words::Words;
 
 const USAGE: &str = "\
-usage: device-tool WHAT...     one thing after the other, until one fails
-  names                        what the container claims
+usage: device-tool COMMAND...  run the commands in order until one fails
+  names                        list the peripherals that the container claims
   set PIN high|low             drive a pin
-  get PIN                      what a pin says, of an output what it is driven to
-  edges PIN COUNT TIME         print changes of a pin, so many, until nothing changes for so long
-  i2c BUS ADDRESS STEP...      a transaction: w0102 writes bytes, r2 reads so many
-  spi DEVICE STEP...           the same; x0102 writes and reads at the same time, d5 waits for so many microseconds
-  pwm CHANNEL PERCENT          be on for a part of the time
-  adc CHANNEL                  measure
-  await CHANNEL RAW            sleep until the converter says so much or more
+  get PIN                      print the level of an input, or the driven level of an output
+  edges PIN COUNT TIME         print COUNT edges of a pin; fail if none occurs for TIME
+  i2c BUS ADDRESS STEP...      a transaction: w0102 writes bytes, r2 reads 2 bytes
+  spi DEVICE STEP...           the same; x0102 writes and reads at the same time, d5 waits 5 microseconds
+  pwm CHANNEL PERCENT          set the duty cycle
+  adc CHANNEL                  print a sample, raw and scaled
+  await CHANNEL RAW            sleep until the ADC reads RAW or more
   send PORT TEXT               send a line over a serial port
-  receive PORT COUNT TIME      print bytes of a serial port, so many, until nothing comes for so long
+  receive PORT COUNT TIME      print COUNT bytes from a serial port; fail if none arrives for TIME
   delay COUNT ns|us|ms         wait as a driver does, and print how many nanoseconds that took
-  say TEXT                     print it
+  say TEXT                     print TEXT
   sleep TIME                   500ms, 30s, 1m30s
-  exit CODE | panic | out-of-memory | loop | forever   how it ends; with 0 if nothing is said";
+  exit CODE | panic | out-of-memory | loop | forever   how to terminate (default: exit 0)";
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -58,7 +58,7 @@ fn run(words: &mut Words<'_>) -> Result<u8, String> {
                 let mut channel = Pwm::open(words.need("a channel")?).map_err(said)?;
                 let percent = u8::try_from(words.number("a percentage")?).map_err(said)?;
                 if percent > 100 {
-                    return Err(format!("{percent} % is more than always"));
+                    return Err(format!("{percent} % is not a valid duty cycle: use 0 to 100"));
                 }
                 channel.set_duty_cycle_percent(percent).map_err(said)?;
             }
@@ -82,7 +82,7 @@ fn run(words: &mut Words<'_>) -> Result<u8, String> {
             "say" => println!("{}", words.need("a text")?),
             "sleep" => std::thread::sleep(words.time()?),
             "--help" => println!("{USAGE}"),
-            way => return end::by(way, words).unwrap_or_else(|| Err(format!("{way}: no such thing to do\n{USAGE}"))),
+            way => return end::by(way, words).unwrap_or_else(|| Err(format!("{way}: unknown command\n{USAGE}"))),
         }
         match words.next() {
             Some(next) => what = next,
@@ -99,7 +99,7 @@ fn set(pin: &str, state: &str) -> Result<(), String> {
     let state = match state {
         "high" => PinState::High,
         "low" => PinState::Low,
-        other => return Err(format!("'{other}' is no state of a pin: high or low")),
+        other => return Err(format!("'{other}' is not a valid pin state: use high or low")),
     };
     Output::open(pin).map_err(said)?.set_state(state).map_err(said)
 }
@@ -115,7 +115,7 @@ fn get(pin: &str) -> Result<(), String> {
 
 fn edges(pin: &str, count: u32, patience: Duration) -> Result<(), String> {
     let mut pin = Input::open(pin).map_err(said)?;
-    // It is watched from now on, and who moves the pin can be told so.
+    // Start watching before printing `watching`, which is the cue for whatever drives the pin.
     let first = pin.wait_for_edge(Some(Duration::ZERO)).map_err(said)?;
     println!("watching");
     let mut edge = first;
@@ -130,7 +130,7 @@ fn edges(pin: &str, count: u32, patience: Duration) -> Result<(), String> {
         if seen < count {
             edge = pin.wait_for_edge(Some(patience)).map_err(said)?;
             if edge.is_none() {
-                return Err(format!("nothing has changed for {patience:?}"));
+                return Err(format!("no edge within {patience:?}"));
             }
         }
     }
@@ -143,7 +143,7 @@ fn delay(count: u32, unit: &str) -> Result<(), String> {
         "ns" => Delay.delay_ns(count),
         "us" => Delay.delay_us(count),
         "ms" => Delay.delay_ms(count),
-        other => return Err(format!("'{other}' is no unit of a delay: ns, us or ms")),
+        other => return Err(format!("'{other}' is not a valid delay unit: use ns, us or ms")),
     }
     println!("{}", began.elapsed().as_nanos());
     Ok(())
@@ -156,7 +156,7 @@ fn receive(port: &str, count: u32, patience: Duration) -> Result<(), String> {
     while bytes.len() < count as usize {
         let room = buffer.len().min(count as usize - bytes.len());
         match port.read_for(&mut buffer[..room], Some(patience)).map_err(said)? {
-            0 => return Err(format!("nothing has come for {patience:?}")),
+            0 => return Err(format!("no data received within {patience:?}")),
             read => bytes.extend(&buffer[..read]),
         }
     }

@@ -1,4 +1,4 @@
-//! The arguments, taken one after the other.
+//! A cursor over the command-line arguments.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ impl<'a> Words<'a> {
         self.0.next().map(String::as_str)
     }
 
-    /// The next one if it is so.
+    /// Consumes and returns the next argument if it satisfies the predicate.
     pub(crate) fn next_if(&mut self, is_so: impl Fn(&str) -> bool) -> Option<&'a str> {
         self.0.next_if(|word| is_so(word)).map(String::as_str)
     }
@@ -24,14 +24,14 @@ impl<'a> Words<'a> {
         self.next().ok_or_else(|| format!("{what} is missing"))
     }
 
-    /// Decimal, or `0x48`.
+    /// Parses the next argument as a decimal number, or a hexadecimal one such as `0x48`.
     pub(crate) fn number(&mut self, what: &str) -> Result<u32, String> {
         let word = self.need(what)?;
         let read = match word.strip_prefix("0x") {
             Some(digits) => u32::from_str_radix(digits, 16),
             None => word.parse(),
         };
-        read.map_err(|_| format!("'{word}' is no number: {what} is wanted"))
+        read.map_err(|_| format!("'{word}' is not a valid number: expected {what}"))
     }
 
     pub(crate) fn time(&mut self) -> Result<Duration, String> {

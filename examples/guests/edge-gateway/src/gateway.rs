@@ -1,4 +1,4 @@
-//! `run`: reads, drives the relay, and answers.
+//! The `run` subcommand: reads the sensor, drives the relay and serves HTTP.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
@@ -15,7 +15,7 @@ use crate::settings::Settings;
 use crate::spool::Filler;
 use crate::thermostat::Thermostat;
 
-/// Without a reading for so many periods it isn't well.
+/// Number of periods without a reading after which the gateway is unhealthy.
 const PERIODS: u32 = 3;
 const DRAIN: Duration = Duration::from_secs(2);
 
@@ -48,12 +48,12 @@ struct Gateway {
     thermostat: Thermostat<Output>,
     spool: Filler,
     period: Duration,
-    /// The last one, and when it was taken.
+    /// The latest reading and the time it was taken.
     last: Option<(Reading, Instant)>,
     readings: u64,
-    /// Readings that failed.
+    /// Number of failed readings.
     failures: u64,
-    /// Readings that were not shipped.
+    /// Number of readings that were dropped instead of shipped.
     lost: u64,
     is_failing: bool,
 }
@@ -75,7 +75,7 @@ impl Gateway {
         })
     }
 
-    /// One reading, and what follows from it.
+    /// Takes one reading, updates the relay and spools the result.
     fn work(&mut self) {
         let read = self.sensor.read();
         let was_on = self.thermostat.is_on();
@@ -86,7 +86,7 @@ impl Gateway {
         }
         let problem = read.as_ref().err().cloned().or(driven.err().map(|error| error.to_string()));
         self.failures += u64::from(problem.is_some());
-        // Once, not at each reading.
+        // Log only the transitions, not every failed reading.
         match (&problem, self.is_failing) {
             (Some(problem), false) => error!("{problem}; the relay is off until there is a temperature again"),
             (None, true) => info!("it works again"),
@@ -122,7 +122,7 @@ impl Gateway {
         }
     }
 
-    /// As Prometheus reads them.
+    /// Returns the metrics in the Prometheus text format.
     fn metrics(&self) -> String {
         let mut text = String::new();
         let mut add = |name: &str, kind: &str, help: &str, value: Option<String>| {
@@ -149,7 +149,7 @@ mod tests {
 
     const TEMPERATURE: u8 = 0;
 
-    /// Degrees as the sensor has them: nine bits, each worth half a degree.
+    /// Encodes a temperature as the sensor's register: nine bits, in steps of half a degree.
     fn register(celsius: f32) -> u16 {
         (((celsius * 2.0) as i16) << 7).cast_unsigned()
     }
@@ -160,10 +160,10 @@ mod tests {
     }
 
     fn world() -> World {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let place = |name: &str| {
             let place = folder.path().join(name);
-            std::fs::create_dir(&place).expect("a folder");
+            std::fs::create_dir(&place).expect("a directory");
             place
         };
         let usual = Settings::read(|_| None).expect("usual");
@@ -178,18 +178,18 @@ mod tests {
     }
 
     #[test]
-    fn a_day_of_the_gateway() {
+    fn gateway_calibrates_switches_relay_and_ships() {
         let world = world();
         let settings = Settings { reference: Some(21.5), ..world.settings.clone() };
         let (chip, relay) = (native::i2c_registers("bus0", 0x48), native::output("relay-1"));
         chip.set(TEMPERATURE, register(20.5));
         calibrate::run(&settings).expect("the sensor is steady");
-        let mut gateway = Gateway::new(&settings).expect("all is there");
+        let mut gateway = Gateway::new(&settings).expect("the gateway starts");
         assert_eq!(get(&gateway, "/healthz").0, 503, "nothing was read yet");
         for (celsius, is_on) in [(20.5, false), (25.5, true), (23.5, true), (22.5, false)] {
             chip.set(TEMPERATURE, register(celsius));
             gateway.work();
-            assert_eq!(relay.get(), is_on, "{celsius} and one more");
+            assert_eq!(relay.get(), is_on, "{celsius} plus an offset of 1");
             assert_eq!(get(&gateway, "/healthz").0, 200);
         }
         let (_, metrics) = get(&gateway, "/metrics");
@@ -201,7 +201,7 @@ mod tests {
         ] {
             assert!(metrics.lines().any(|known| known == line), "{line}: {metrics}");
         }
-        // The sensor is torn off while the relay is on.
+        // The sensor is disconnected while the relay is on.
         chip.set(TEMPERATURE, register(30.0));
         gateway.work();
         assert!(relay.get());
@@ -214,7 +214,7 @@ mod tests {
             metrics.contains("gateway_failures_total 1") && !metrics.contains("gateway_temperature_celsius 31"),
             "{metrics}"
         );
-        // What was read is shipped.
+        // The readings are shipped.
         assert_eq!(ship::ship(&settings).expect("room"), 5);
         let shipped = std::fs::read_to_string(settings.data.join("readings.log")).expect("a file");
         let last = shipped.lines().last().expect("a line");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn errors_name_the_missing_prerequisite() {
         let world = world();
         let error = Gateway::new(&world.settings).map(drop).expect_err("nothing is claimed");
         assert!(error.contains("gpio.husk.dev/relay-1"), "{error}");

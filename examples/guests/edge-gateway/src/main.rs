@@ -1,8 +1,9 @@
-//! A gateway in one module: reads a temperature over I2C, drives a relay by it, and tells what it does.
+//! A gateway in one module: reads a temperature over I2C, drives a relay from it, and reports metrics.
 //!
-//! Its pod runs it three times. `edge-gateway calibrate` is an init container that finds out by how much the sensor is off; `ship` is a
-//! sidecar that puts readings into files that are rotated; `run` is the app, with `/healthz` and `/metrics`. `tail` prints what was shipped last. The sensor's driver is the crate
-//! `lm75`, as it is in the registry: it knows embedded-hal and nothing of Husk.
+//! Its pod runs the module three times. `edge-gateway calibrate` is an init container that measures the sensor's
+//! offset, `ship` is a sidecar that writes the readings to rotated files, and `run` is the app container, which serves
+//! `/healthz` and `/metrics`. `tail` prints the most recently shipped readings. The sensor driver is the unmodified
+//! `lm75` crate, which depends only on embedded-hal.
 
 mod calibrate;
 mod gateway;
@@ -29,7 +30,7 @@ fn main() {
             "ship" => ship::run(&settings),
             "run" => gateway::run(&settings),
             "tail" => ship::tail(&settings),
-            other => Err(format!("{other}: no such thing to do\n{USAGE}")),
+            other => Err(format!("{other}: unknown subcommand\n{USAGE}")),
         }),
         _ => Err(USAGE.to_owned()),
     };

@@ -1,8 +1,8 @@
-//! One reading, and how it is written down.
+//! A reading and its serialisation.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What was seen at a time.
+/// The temperature and relay state at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Reading {
     pub(crate) at: SystemTime,
@@ -11,7 +11,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// A line of JSON.
+    /// Returns the reading as one line of JSON.
     pub(crate) fn line(&self) -> String {
         let seconds = self.at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let relay = if self.relay { "on" } else { "off" };

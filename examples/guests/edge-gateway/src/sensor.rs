@@ -1,4 +1,4 @@
-//! The sensor, with what it is off by.
+//! The temperature sensor and its calibration offset.
 
 use std::fmt::Debug;
 use std::path::Path;
@@ -10,37 +10,37 @@ use crate::settings::Settings;
 
 pub(crate) struct Sensor {
     driver: Lm75<I2c, ic::Lm75>,
-    /// Degrees that are added to what it says.
+    /// Offset added to each raw reading, in degrees.
     offset: f32,
 }
 
-/// Where `calibrate` leaves what it has found.
+/// Returns the path of the file in which `calibrate` stores the offset.
 fn file(settings: &Settings) -> std::path::PathBuf {
     settings.calibration.join("offset")
 }
 
 impl Sensor {
-    /// As it comes.
+    /// Opens the sensor with no offset.
     pub(crate) fn raw(settings: &Settings) -> Result<Self, String> {
         let bus = I2c::open(&settings.sensor).map_err(|error| error.to_string())?;
-        // The three pins of the chip are the last three bits of its address.
+        // The chip's three address pins set the low three bits of its address.
         let pin = |bit: u8| settings.address & (1 << bit) != 0;
         let driver = Lm75::new(bus, Address::from((pin(2), pin(1), pin(0))));
         Ok(Self { driver, offset: 0.0 })
     }
 
-    /// With what `calibrate` has found.
+    /// Opens the sensor with the offset that `calibrate` stored.
     pub(crate) fn calibrated(settings: &Settings) -> Result<Self, String> {
         Ok(Self { offset: read_offset(&file(settings))?, ..Self::raw(settings)? })
     }
 
-    /// Degrees Celsius.
+    /// Returns the temperature in degrees Celsius.
     pub(crate) fn read(&mut self) -> Result<f32, String> {
         self.driver.read_temperature().map(|celsius| celsius + self.offset).map_err(|error| in_words(&error))
     }
 }
 
-/// The driver has no words for its errors; the bus has.
+/// Formats a driver error. The driver's errors do not implement `Display`, but the bus errors do.
 fn in_words(error: &lm75::Error<I2cError>) -> String {
     match error {
         lm75::Error::I2C(error) => error.to_string(),
@@ -58,10 +58,10 @@ fn read_offset(file: &Path) -> Result<f32, String> {
     text.trim().parse().map_err(|error| failed(format!("'{}': {error}", text.trim())))
 }
 
-/// Says from now on what the sensor is off by.
+/// Stores the sensor's offset.
 pub(crate) fn write_offset(settings: &Settings, offset: f32) -> Result<(), String> {
     let file = file(settings);
-    // As a whole or not at all: the next start reads it.
+    // Replace the file atomically, because the next start reads it.
     let new = file.with_extension("new");
     let written = std::fs::write(&new, format!("{offset}\n")).and_then(|()| std::fs::rename(&new, &file));
     written.map_err(|error| format!("{}: {error}", file.display()))

@@ -1,4 +1,4 @@
-//! What the environment says.
+//! Settings from environment variables.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -8,21 +8,21 @@ use std::time::Duration;
 use guest_support::duration;
 
 pub(crate) const USAGE: &str = "\
-usage: edge-gateway calibrate | ship | run | tail      with all else in the environment:
-  SENSOR=bus0                     i2c.husk.dev/bus0, which it claims
-  ADDRESS=72                      of the sensor on it, 72 to 79
-  RELAY=relay-1                   gpio.husk.dev/relay-1, which it claims
+usage: edge-gateway calibrate | ship | run | tail      configured by environment variables:
+  SENSOR=bus0                     i2c.husk.dev/bus0, which the container claims
+  ADDRESS=72                      I2C address of the sensor, 72 to 79
+  RELAY=relay-1                   gpio.husk.dev/relay-1, which the container claims
   ON_ABOVE=26 OFF_BELOW=24        degrees Celsius
-  PERIOD=1s                       between two readings
-  PORT=8080                       of /healthz and /metrics
-  CALIBRATION=/calibration        the folder with what `calibrate` finds out
-  REFERENCE=                      what `calibrate` is to find, if it is known
-  SAMPLES=5                       how often `calibrate` looks
-  SPOOL=/spool                    the folder through which readings go from `run` to `ship`
-  DATA=/data                      the folder where `ship` puts them
-  FILE_BYTES=65536 FILES=4        so many files, each so long at most";
+  PERIOD=1s                       interval between readings
+  PORT=8080                       port for /healthz and /metrics
+  CALIBRATION=/calibration        directory in which `calibrate` stores the offset
+  REFERENCE=                      true temperature during `calibrate`, if known
+  SAMPLES=5                       number of samples that `calibrate` takes
+  SPOOL=/spool                    directory that passes readings from `run` to `ship`
+  DATA=/data                      directory to which `ship` writes the readings
+  FILE_BYTES=65536 FILES=4        maximum size and number of the files";
 
-/// What the environment says, or else what is usual.
+/// The settings from the environment, with defaults for unset variables.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Settings {
     pub(crate) sensor: String,
@@ -42,7 +42,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads them; `of` knows variables.
+    /// Reads the settings, using the given function to look up each variable.
     pub(crate) fn read(of: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let text = |name: &str, usual: &str| of(name).filter(|value| !value.is_empty()).unwrap_or_else(|| usual.into());
         let settings = Self {
@@ -65,17 +65,14 @@ impl Settings {
             files: parse("FILES", &text("FILES", "4"))?,
         };
         let is_wrong = |wrong: bool, what: &str| if wrong { Err(what.to_owned()) } else { Ok(()) };
-        is_wrong(!(72..=79).contains(&settings.address), "ADDRESS: the sensor has one from 72 to 79")?;
+        is_wrong(!(72..=79).contains(&settings.address), "ADDRESS: must be from 72 to 79")?;
         is_wrong(
             settings.on_above <= settings.off_below,
-            "ON_ABOVE must be more than OFF_BELOW, or the relay flutters",
+            "ON_ABOVE must be greater than OFF_BELOW, or the relay chatters",
         )?;
-        is_wrong(settings.period < Duration::from_millis(10), "PERIOD: the sensor takes longer to measure")?;
+        is_wrong(settings.period < Duration::from_millis(10), "PERIOD: must be at least 10ms")?;
         is_wrong(settings.samples == 0, "SAMPLES: at least one is needed")?;
-        is_wrong(
-            settings.files == 0 || settings.file_bytes == 0,
-            "FILES and FILE_BYTES: there is no room for readings",
-        )?;
+        is_wrong(settings.files == 0 || settings.file_bytes == 0, "FILES and FILE_BYTES: both must be greater than 0")?;
         Ok(settings)
     }
 }
@@ -89,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_the_invalid_variable() {
         let read = |set: &[(&str, &str)]| {
             Settings::read(|name| set.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()))
         };

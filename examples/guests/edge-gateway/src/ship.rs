@@ -1,4 +1,4 @@
-//! `ship`: puts readings into a file, and begins another one when that is long enough.
+//! The `ship` subcommand: appends readings to a file and rotates it at the size limit.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,7 +9,7 @@ use husk_guest::{error, info, run_until_stopped};
 use crate::settings::Settings;
 use crate::spool;
 
-/// The file that is written now.
+/// Name of the current log file.
 const LOG: &str = "readings.log";
 
 pub(crate) fn run(settings: &Settings) -> Result<(), String> {
@@ -17,28 +17,28 @@ pub(crate) fn run(settings: &Settings) -> Result<(), String> {
     let mut failed = false;
     let signal = run_until_stopped(settings.period, || {
         let shipped = ship(settings);
-        // Once: it is tried again until there is room.
+        // Log only the first failure. Shipping is retried until there is space.
         if let Err(error) = &shipped
             && !failed
         {
-            error!("readings stay where they are: {error}");
+            error!("cannot ship readings, leaving them in the spool: {error}");
         }
         failed = shipped.is_err();
     });
-    // What came since.
+    // Ship the readings that arrived since the last period.
     let shipped = ship(settings);
     info!("{signal}: {}", shipped.map_or_else(|error| error.to_string(), |_| "all readings are written".into()));
     Ok(())
 }
 
-/// `tail`: prints the file that is written now.
+/// Runs the `tail` subcommand, which prints the current log file.
 pub(crate) fn tail(settings: &Settings) -> Result<(), String> {
     let log = settings.data.join(LOG);
     let text = fs::read(&log).map_err(|error| format!("{}: {error}", log.display()))?;
     io::stdout().write_all(&text).map_err(|error| error.to_string())
 }
 
-/// Takes what there is. How many.
+/// Moves all spooled readings to the log and returns their number.
 pub(crate) fn ship(settings: &Settings) -> io::Result<usize> {
     let waiting = spool::waiting(&settings.spool)?;
     let log = settings.data.join(LOG);
@@ -49,13 +49,13 @@ pub(crate) fn ship(settings: &Settings) -> io::Result<usize> {
         }
         let mut log = fs::File::options().create(true).append(true).open(&log)?;
         log.write_all(&line)?;
-        // Written twice when it ends just here, and never lost.
+        // If the process exits here, the reading is written twice but never lost.
         fs::remove_file(file)?;
     }
     Ok(waiting.len())
 }
 
-/// `readings.log` becomes `readings.log.1`, and so on; the last one goes.
+/// Renames `readings.log` to `readings.log.1` and so on, and deletes the oldest file.
 fn rotate(log: &Path, files: u32) -> io::Result<()> {
     let name = |n: u32| match n {
         0 => log.to_owned(),
@@ -79,16 +79,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_as_long_and_as_many_as_they_may() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn rotation_limits_file_size_and_count() {
+        let folder = tempfile::tempdir().expect("a directory");
         let place = |name: &str| {
             let place = folder.path().join(name);
-            fs::create_dir(&place).expect("a folder");
+            fs::create_dir(&place).expect("a directory");
             place
         };
         let usual = Settings::read(|_| None).expect("usual");
         let settings = Settings { spool: place("spool"), data: place("data"), file_bytes: 4, files: 3, ..usual };
-        let mut filler = spool::Filler::new(&settings.spool).expect("a folder");
+        let mut filler = spool::Filler::new(&settings.spool).expect("a directory");
         for line in ["1\n", "2\n", "3\n", "4\n", "5\n", "6\n", "7\n"] {
             filler.put(line).expect("room");
         }
@@ -97,9 +97,9 @@ mod tests {
         assert_eq!(read("readings.log"), "7\n");
         assert_eq!(read("readings.log.1"), "5\n6\n");
         assert_eq!(read("readings.log.2"), "3\n4\n");
-        assert_eq!(fs::read_dir(&settings.data).expect("a folder").count(), 3);
-        assert!(spool::waiting(&settings.spool).expect("a folder").is_empty());
-        // One file is a file that begins anew.
+        assert_eq!(fs::read_dir(&settings.data).expect("a directory").count(), 3);
+        assert!(spool::waiting(&settings.spool).expect("a directory").is_empty());
+        // With a limit of one file, rotation starts that file again.
         let settings = Settings { data: place("single"), files: 1, ..settings };
         for line in ["a\n", "b\n", "c\n"] {
             filler.put(line).expect("room");

@@ -1,16 +1,16 @@
-//! A folder through which readings go, a file for each: whoever takes them may come later, and nothing is lost when either ends.
+//! A spool directory with one file per reading. The consumer may start later, and nothing is lost if either side exits.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Beyond so many nobody takes them any more, and the oldest go.
+/// Maximum number of spooled readings. Beyond it the consumer is presumed gone and the oldest are dropped.
 const MOST: usize = 600;
 
-/// What a file is called that is complete.
+/// File extension of a completely written reading.
 const ENDING: &str = "reading";
 
-/// Files that are complete, the oldest first.
+/// Returns the completely written files, oldest first.
 pub(crate) fn waiting(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files: Vec<PathBuf> = fs::read_dir(folder)?.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|ending| ending == ENDING));
@@ -18,21 +18,21 @@ pub(crate) fn waiting(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The side that fills the folder.
+/// The producer side of the spool.
 pub(crate) struct Filler {
     folder: PathBuf,
     next: u64,
 }
 
 impl Filler {
-    /// Goes on after what is there.
+    /// Opens the spool and continues numbering after the existing files.
     pub(crate) fn new(folder: &Path) -> io::Result<Self> {
         let last = waiting(folder)?.pop();
         let last = last.and_then(|file| file.file_stem()?.to_str()?.parse::<u64>().ok());
         Ok(Self { folder: folder.to_owned(), next: last.map_or(0, |last| last + 1) })
     }
 
-    /// Puts a line there. How many had to go for it.
+    /// Adds a line to the spool and returns the number of old readings dropped to make room.
     pub(crate) fn put(&mut self, line: &str) -> io::Result<usize> {
         let file = self.folder.join(format!("{:020}", self.next));
         let new = file.with_extension("new");
@@ -42,7 +42,7 @@ impl Filler {
         let waiting = waiting(&self.folder)?;
         let lost = waiting.len().saturating_sub(MOST);
         for file in &waiting[..lost] {
-            // It may just have been taken.
+            // The consumer may have just removed it.
             let _ = fs::remove_file(file);
         }
         Ok(lost)
@@ -54,15 +54,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_out_in_order_and_the_oldest_are_lost() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn spool_keeps_order_and_drops_oldest() {
+        let folder = tempfile::tempdir().expect("a directory");
         let lines = || -> Vec<String> {
-            let files = waiting(folder.path()).expect("a folder");
+            let files = waiting(folder.path()).expect("a directory");
             files.iter().map(|file| fs::read_to_string(file).expect("a file")).collect()
         };
-        let mut filler = Filler::new(folder.path()).expect("a folder");
+        let mut filler = Filler::new(folder.path()).expect("a directory");
         assert_eq!(filler.put("a").expect("room"), 0);
-        let mut filler = Filler::new(folder.path()).expect("a folder");
+        let mut filler = Filler::new(folder.path()).expect("a directory");
         assert_eq!(filler.put("b").expect("room"), 0);
         assert_eq!(lines(), ["a", "b"]);
         for n in 2..MOST + 3 {

@@ -1,4 +1,4 @@
-//! When the relay is on: above one temperature until it is below another, and never without a temperature.
+//! A thermostat with hysteresis. The relay turns on above one temperature, and off below another or without a reading.
 
 use embedded_hal::digital::{OutputPin, PinState};
 
@@ -10,20 +10,20 @@ pub(crate) struct Thermostat<R> {
 }
 
 impl<R: OutputPin> Thermostat<R> {
-    /// The relay is off from now on.
+    /// Creates a thermostat and turns the relay off.
     pub(crate) fn new(mut relay: R, on_above: f32, off_below: f32) -> Result<Self, R::Error> {
         relay.set_low()?;
         Ok(Self { relay, on_above, off_below, is_on: false })
     }
 
-    /// Takes a temperature; none if nobody knows it.
+    /// Updates the relay from a temperature, which is `None` if the reading failed.
     pub(crate) fn take(&mut self, celsius: Option<f32>) -> Result<(), R::Error> {
         let wanted = match celsius {
             Some(celsius) if celsius > self.on_above => true,
             Some(celsius) if celsius >= self.off_below => self.is_on,
             _ => false,
         };
-        // Each time: the pin may have failed before.
+        // Set the pin every time, because an earlier write may have failed.
         self.relay.set_state(PinState::from(wanted))?;
         self.is_on = wanted;
         Ok(())
@@ -40,7 +40,7 @@ mod tests {
     use husk_guest::devices::{Output, native};
 
     #[test]
-    fn it_goes_on_above_and_off_below() {
+    fn relay_switches_with_hysteresis() {
         let line = native::output("relay-1");
         let mut thermostat = Thermostat::new(Output::open("relay-1").expect("claimed"), 26.0, 24.0).expect("it works");
         for (celsius, is_on) in [

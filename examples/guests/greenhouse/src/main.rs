@@ -1,5 +1,6 @@
-//! A thermostat for microcontrollers, in two containers. Without arguments it reads an LM75 with its ordinary driver and sends what it
-//! reads to the container `heater`; given degrees Celsius it is that heater, and drives a pin.
+//! A thermostat for microcontrollers, in two containers. Without arguments it reads an LM75 with the standard driver
+//! and sends each reading to the container `heater`. Given a target in degrees Celsius, it is that heater and drives a
+//! pin.
 
 #![cfg_attr(target_os = "none", no_std, no_main)]
 
@@ -29,7 +30,7 @@ fn sense() -> Result<(), OpenError> {
         let reading = sensor.read_temperature();
         health::ready(reading.is_ok());
         if let Ok(celsius) = reading {
-            // A heater that doesn't listen needs none.
+            // A heater that is not listening does not need the reading.
             let _ = mailbox::send("heater", &(celsius as i8).to_le_bytes());
         }
     });
@@ -40,7 +41,7 @@ fn heat(wanted: i32) -> Result<(), OpenError> {
     let (mut relay, mut is_on, mut room) = (Output::open("led")?, false, [0; _]);
     while signals::stop_requested().is_none() {
         let reading = mailbox::receive(&mut room, Some(Duration::from_secs(5))).and_then(<[u8]>::first);
-        // Without a reading it doesn't heat.
+        // Do not heat without a reading.
         let is_cold = reading.is_some_and(|celsius| i32::from(celsius.cast_signed()) < wanted + i32::from(is_on));
         if is_cold != is_on && relay.set_state(is_cold.into()).is_ok() {
             is_on = is_cold;

@@ -1,11 +1,12 @@
-//! `probe-target check`: what an exec probe runs.
+//! `probe-target check`, the command for exec probes.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 
 use crate::schedule::port;
 
-/// Asks the server of this pod. Exit code 0: healthy; 1: not, or no answer; 2: wrong arguments.
+/// Queries this pod's server and returns the exit code: 0 if healthy, 1 if unhealthy or unreachable, 2 for invalid
+/// arguments.
 pub(crate) fn run(args: &[String]) -> u8 {
     match ask(args) {
         Ok((text, is_healthy)) => {
@@ -29,7 +30,7 @@ fn ask(args: &[String]) -> Result<(String, bool), String> {
             "--port" => number = args.next().ok_or("--port needs a value")?.clone(),
             other => match other.strip_prefix("--port=") {
                 Some(value) => number = value.to_owned(),
-                None => return Err(format!("{other}: unknown argument; know startup, healthz, readyz, --port")),
+                None => return Err(format!("{other}: unknown argument; expected startup, healthz, readyz or --port")),
             },
         }
     }

@@ -1,7 +1,8 @@
-//! An HTTP server whose health follows a script, to try probes on.
+//! An HTTP server whose health follows a script, for testing probes.
 //!
-//! `/startup` is healthy once the start is over, `/healthz` and `/readyz` follow their schedules, `/status` says all
-//! three and is always answered. `probe-target check healthz` asks the server of the same pod: the form for exec probes.
+//! `/startup` is healthy once the startup delay has passed. `/healthz` and `/readyz` follow their schedules. `/status`
+//! reports all three and always succeeds. For exec probes, `probe-target check healthz` queries the server in the same
+//! pod.
 
 mod check;
 mod schedule;
@@ -19,7 +20,7 @@ fn main() {
     husk_guest::exit(run())
 }
 
-/// The answer is the exit code.
+/// Runs the program and returns its exit code.
 fn run() -> u8 {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.first().is_some_and(|arg| arg == "check") {
@@ -69,7 +70,7 @@ fn run() -> u8 {
     }
 }
 
-/// Takes as long to stop as the script says.
+/// Delays the exit for as long as the script specifies and returns the exit code.
 fn stop(script: &Script, signal: Signal) -> u8 {
     if script.ignores_stop {
         info!("{signal} is ignored");
@@ -80,7 +81,7 @@ fn stop(script: &Script, signal: Signal) -> u8 {
     info!("{signal}: stopping takes {:?}", script.stop_takes);
     let end = Instant::now() + script.stop_takes;
     while Instant::now() < end {
-        // More signals change nothing; KILL isn't among them.
+        // Further signals have no effect. `SIGKILL` is never delivered here.
         signals::wait(Some(end.saturating_duration_since(Instant::now())));
     }
     script.exit_code

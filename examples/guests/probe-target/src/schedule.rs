@@ -1,29 +1,29 @@
-//! When the server is healthy.
+//! The schedules that determine when the server is healthy.
 
 use std::time::Duration;
 
 use guest_support::duration;
 
-/// All arguments.
+/// The usage text.
 pub(crate) const USAGE: &str = "\
 usage: probe-target [OPTIONS]            serve /startup, /healthz, /readyz, /status
        probe-target check [startup|healthz|readyz] [--port PORT]
-                                         ask the server of this pod; exit 0 if healthy, else 1
-  --port PORT           listen here (default 8080, or PORT)
-  --start-after TIME    until then nothing is healthy (default 0s)
-  --healthy-for TIME    /healthz is healthy for so long after the start, then not (default: for ever)
-  --then-for TIME       not healthy for so long, then healthy again (default: for ever)
-  --ready-after TIME    /readyz is ready only so long after the start
-  --ready-for TIME      ... and then for so long (default: for ever)
-  --unready-for TIME    not ready for so long, then ready again (default: for ever)
-  --repeat              both schedules begin anew when they are over
-  --delay TIME          every answer takes so long
-  --stop-takes TIME     so long from the stop signal to the end (default 0s)
-  --ignore-stop         no end at all: wait for KILL
+                                         query this pod's server; exit 0 if healthy, else 1
+  --port PORT           port to listen on (default 8080, or PORT)
+  --start-after TIME    all endpoints fail until TIME has passed (default 0s)
+  --healthy-for TIME    /healthz succeeds for TIME after startup, then fails (default: forever)
+  --then-for TIME       /healthz fails for TIME, then succeeds again (default: forever)
+  --ready-after TIME    /readyz succeeds only from TIME after startup
+  --ready-for TIME      ... and then for TIME (default: forever)
+  --unready-for TIME    /readyz fails for TIME, then succeeds again (default: forever)
+  --repeat              repeat both schedules
+  --delay TIME          delay every response by TIME
+  --stop-takes TIME     delay between the stop signal and the exit (default 0s)
+  --ignore-stop         ignore stop signals and wait for KILL
   --exit-code CODE      exit code after a stop (default 0)
 TIME is 500ms, 30s, 1m30s, 2h";
 
-/// First bad for `after`, then good for `good`, then bad for `bad`.
+/// A health schedule: failing for `after`, then healthy for `good`, then failing for `bad`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Schedule {
     after: Duration,
@@ -44,7 +44,7 @@ impl Schedule {
     }
 }
 
-/// What the server does when.
+/// The server's scripted behaviour.
 #[derive(Debug)]
 pub(crate) struct Script {
     pub(crate) port: u16,
@@ -91,7 +91,8 @@ impl Script {
                 "--ignore-stop" => script.ignores_stop = true,
                 "--exit-code" => {
                     let code = value()?;
-                    script.exit_code = code.parse().map_err(|_| format!("'{code}' is no exit code: 0 to 255"))?;
+                    script.exit_code =
+                        code.parse().map_err(|_| format!("'{code}' is not a valid exit code: use 0 to 255"))?;
                 }
                 _ => return Err(format!("{name}: unknown argument")),
             }
@@ -99,7 +100,7 @@ impl Script {
         Ok(script)
     }
 
-    /// Whether an aspect is healthy at this age. None: there is no such aspect.
+    /// Returns whether an endpoint is healthy at the given uptime, or `None` if there is no such endpoint.
     pub(crate) fn is_healthy(&self, aspect: &str, age: Duration) -> Option<bool> {
         let schedule = match aspect {
             "startup" => &Schedule::default(),
@@ -122,7 +123,7 @@ impl Script {
 }
 
 pub(crate) fn port(text: &str) -> Result<u16, String> {
-    text.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("'{text}' is no port: 1 to 65535"))
+    text.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("'{text}' is not a valid port: use 1 to 65535"))
 }
 
 #[cfg(test)]
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn schedules_are_kept() {
+    fn health_follows_the_schedule() {
         assert_eq!(healthy("", "healthz", &[0, 1000]), [true, true]);
         assert_eq!(healthy("--start-after 5s", "startup", &[4, 5]), [false, true]);
         let args = "--start-after 5s --healthy-for 30s --then-for 10s";
@@ -154,10 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn wrong_arguments_are_named() {
+    fn errors_name_the_invalid_argument() {
         for (arg, part) in [
-            ("--port=0", "'0' is no port"),
-            ("--delay=x", "'x' is no duration"),
+            ("--port=0", "'0' is not a valid port"),
+            ("--delay=x", "'x' is not a valid duration"),
             ("--no", "--no: unknown"),
             ("--exit-code=300", "'300'"),
         ] {

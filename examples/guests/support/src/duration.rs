@@ -1,10 +1,10 @@
-//! Durations as people write them in manifests.
+//! Parsing of durations in the notation used in manifests.
 
 use std::time::Duration;
 
-/// `5`, `0.5`, `300ms`, `5s`, `1m30s`, `2h`; without a unit it is seconds.
+/// Parses a duration such as `5`, `0.5`, `300ms`, `5s`, `1m30s` or `2h`. The default unit is seconds.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is no duration: write something like 500ms, 30s, 1m30s or 2h");
+    let wrong = || format!("'{text}' is not a valid duration: use a value such as 500ms, 30s, 1m30s or 2h");
     let mut rest = text;
     let mut sum = Duration::ZERO;
     while !rest.is_empty() {
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_written() {
+    fn parses_durations() {
         let cases = [("5", 5000), ("0.5", 500), ("300ms", 300), ("1m30s", 90_000), ("2h", 7_200_000), ("0s", 0)];
         for (text, milliseconds) in cases {
             assert_eq!(parse(text), Ok(Duration::from_millis(milliseconds)), "{text}");

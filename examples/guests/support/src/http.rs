@@ -1,31 +1,31 @@
-//! Requests and responses: as much of HTTP/1.1 as a small server needs.
+//! The subset of HTTP/1.1 requests and responses that a small server needs.
 
 use std::time::Duration;
 
-/// A request's head. Bodies are not read: the guests here only give.
+/// The head of a request. Bodies are not read, because these guests only serve content.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// `GET`.
+    /// The method, such as `GET`.
     pub method: String,
-    /// The path as it came, without the query.
+    /// The undecoded path, without the query.
     pub path: String,
-    /// What stands behind the question mark.
+    /// The query string, without the question mark.
     pub query: String,
-    /// `HTTP/1.1`.
+    /// The protocol version, such as `HTTP/1.1`.
     pub version: String,
-    /// Names in lower case.
+    /// The headers, with lower-case names.
     pub headers: Vec<(String, String)>,
 }
 
-/// What is wrong with a request, as the status that answers it.
+/// The error status with which to answer a malformed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejected(pub u16);
 
-/// No head may be longer.
+/// Maximum size of a request head, in bytes.
 pub const MAX_HEAD: usize = 16 * 1024;
 
 impl Request {
-    /// Reads a head from the beginning of `bytes`: it and its length, or None while it is incomplete.
+    /// Parses a request head at the start of `bytes`. Returns it with its length, or `None` if it is incomplete.
     pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Rejected> {
         let end = bytes.windows(4).position(|window| window == b"\r\n\r\n");
         let Some(end) = end.filter(|end| *end <= MAX_HEAD) else {
@@ -61,12 +61,12 @@ impl Request {
         Ok(Some((request, end + 4)))
     }
 
-    /// The value of a header, by its name in lower case.
+    /// Returns the value of the header with the given lower-case name.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// The path with `%41` decoded. None if it isn't UTF-8 then.
+    /// Returns the percent-decoded path, or `None` if an escape is malformed or the result is not UTF-8.
     pub fn decoded_path(&self) -> Option<String> {
         let mut bytes = Vec::new();
         let mut rest = self.path.bytes();
@@ -81,48 +81,48 @@ impl Request {
         String::from_utf8(bytes).ok()
     }
 
-    /// Whether the connection may serve another request.
+    /// Returns whether the connection may serve another request.
     pub(crate) fn keeps_alive(&self) -> bool {
         let connection = self.header("connection").unwrap_or_default().to_ascii_lowercase();
         let has_body = self.header("content-length").is_some_and(|length| length != "0")
             || self.header("transfer-encoding").is_some();
-        // A body that isn't read would be taken for the next request.
+        // An unread body would be parsed as the next request.
         !has_body && if self.version == "HTTP/1.0" { connection == "keep-alive" } else { connection != "close" }
     }
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// 200.
+    /// The status code, such as 200.
     pub status: u16,
-    /// `text/html`.
+    /// The content type, such as `text/html`.
     pub content_type: &'static str,
-    /// Header lines beside those that every answer has.
+    /// Headers in addition to those that every response has.
     pub headers: Vec<(&'static str, String)>,
     /// The body.
     pub body: Vec<u8>,
-    /// The answer is held back for so long.
+    /// Delay before the response is sent.
     pub delay: Duration,
 }
 
 impl Response {
-    /// An answer in plain text.
+    /// Creates a plain-text response.
     pub fn text(status: u16, body: impl Into<Vec<u8>>) -> Response {
         Response::new(status, "text/plain; charset=utf-8", body)
     }
 
-    /// An answer of any type.
+    /// Creates a response with the given content type.
     pub fn new(status: u16, content_type: &'static str, body: impl Into<Vec<u8>>) -> Response {
         Response { status, content_type, headers: Vec::new(), body: body.into(), delay: Duration::ZERO }
     }
 
-    /// An answer that only says its status.
+    /// Creates a response whose body is just the status code and reason.
     pub fn status(status: u16) -> Response {
         Response::text(status, format!("{status} {}\n", reason(status)))
     }
 
-    /// What goes over the wire.
+    /// Serialises the response.
     pub fn to_bytes(&self, with_body: bool, keeps_alive: bool) -> Vec<u8> {
         let connection = if keeps_alive { "keep-alive" } else { "close" };
         let mut text = format!(
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_are_read_or_rejected() {
+    fn request_heads_are_parsed_or_rejected() {
         let (request, length) = Request::parse(b"GET /a%20b?x=1 HTTP/1.1\r\nHost: h\r\n\r\nrest").unwrap().unwrap();
         assert_eq!((request.path.as_str(), request.query.as_str(), length), ("/a%20b", "x=1", 36));
         assert_eq!((request.header("host"), request.decoded_path().as_deref()), (Some("h"), Some("/a b")));

@@ -1,4 +1,4 @@
-//! What the example guests share.
+//! Code shared by the example guests.
 
 pub mod duration;
 pub mod http;

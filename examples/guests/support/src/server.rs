@@ -1,4 +1,4 @@
-//! A server without threads: one loop waits for sockets and for stop signals.
+//! A single-threaded HTTP server: one loop polls the sockets and checks for stop signals.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
@@ -9,26 +9,25 @@ use husk_guest::{Signal, signals};
 
 use crate::http::{Rejected, Request, Response};
 
-/// Sockets can't be waited for together with signals; so signals are looked at this often.
+/// Interval at which signals are checked, because they cannot be polled together with sockets.
 const SIGNAL_PERIOD: Duration = Duration::from_millis(200);
 
-/// A connection without news for so long is closed.
+/// Time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// No more are served at once; others wait in the listener's queue.
+/// Maximum number of concurrent connections. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 128;
 
-/// What the handler is told about a request.
+/// Information about a request that is passed to the handler.
 #[derive(Debug)]
 pub struct Context {
-    /// Who asks.
+    /// The client's address.
     pub peer: IpAddr,
-    /// A stop signal has come: the server takes no new connections.
+    /// Whether a stop signal has arrived, after which the server accepts no new connections.
     pub is_draining: bool,
 }
 
-/// Serves until a stop signal comes, then answers the requests that have begun, for `drain` at most, and returns the
-/// signal.
+/// Serves until a stop signal arrives, finishes the requests in progress for at most `drain`, and returns the signal.
 pub fn serve(
     listener: TcpListener,
     drain: Duration,
@@ -37,8 +36,8 @@ pub fn serve(
     serve_beside(listener, drain, &mut (), |(), request, context| handler(request, context), |()| None)
 }
 
-/// The same beside other work, until the stop signal comes: it is done at the time that it said the last time, and at first at once.
-/// Requests wait while it is done.
+/// Like `serve`, but also calls `work` until the stop signal arrives: once immediately, then at the time that the
+/// previous call returned. Requests wait while `work` runs.
 pub fn serve_beside<S>(
     listener: TcpListener,
     drain: Duration,
@@ -56,7 +55,7 @@ pub fn serve_beside<S>(
             && let Some(signal) = signals::stop_requested()
         {
             stop = Some((signal, Instant::now() + drain));
-            // From here on the kernel, or the node, refuses new connections.
+            // Closing the listener makes the kernel, or the node, refuse new connections.
             listener = None;
         }
         if let Some(listener) = listener.as_ref().filter(|_| connections.len() < MAX_CONNECTIONS) {
@@ -83,7 +82,7 @@ fn accept(listener: &TcpListener, connections: &mut Vec<Connection>) -> io::Resu
     while connections.len() < MAX_CONNECTIONS {
         match listener.accept() {
             Ok((stream, peer)) => {
-                // One that can't be made non-blocking would hold up all others.
+                // Drop a connection that cannot be made non-blocking, because it would stall all others.
                 if stream.set_nonblocking(true).is_ok() {
                     connections.push(Connection::new(stream, peer.ip()));
                 }
@@ -96,7 +95,7 @@ fn accept(listener: &TcpListener, connections: &mut Vec<Connection>) -> io::Resu
     Ok(())
 }
 
-/// Waits until a socket has news, an answer that is held back or other work is due, or signals are to be looked at.
+/// Waits until a socket is ready, a delayed response or other work is due, or it is time to check for signals.
 fn wait(listener: Option<&TcpListener>, connections: &[Connection], due: Option<Instant>, now: Instant) {
     let mut polled: Vec<libc::pollfd> = Vec::new();
     let mut add = |fd: RawFd, events| polled.push(libc::pollfd { fd, events, revents: 0 });
@@ -111,7 +110,7 @@ fn wait(listener: Option<&TcpListener>, connections: &[Connection], due: Option<
             State::Writing { .. } => add(connection.stream.as_raw_fd(), libc::POLLOUT),
         }
     }
-    // Rounded up, so that what is due is due when the wait is over.
+    // Round up so that the deadline has passed when the wait ends.
     let timeout = i32::try_from(longest.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
     if polled.is_empty() {
         std::thread::sleep(Duration::from_millis(u64::from(timeout.unsigned_abs())));
@@ -120,14 +119,14 @@ fn wait(listener: Option<&TcpListener>, connections: &[Connection], due: Option<
     // SAFETY: the pointer and the length are those of a vector that outlives the call.
     let ready = unsafe { libc::poll(polled.as_mut_ptr(), polled.len() as libc::nfds_t, timeout) };
     if ready < 0 {
-        // Without poll the loop must not spin.
+        // Avoid a busy loop if `poll` fails.
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 enum State {
     Reading,
-    /// An answer that is held back.
+    /// A response that is being delayed.
     Holding {
         due: Instant,
         bytes: Vec<u8>,
@@ -153,7 +152,7 @@ impl Connection {
         Connection { stream, peer, received: Vec::new(), state: State::Reading, last_news: Instant::now() }
     }
 
-    /// Does what can be done without waiting. False: the connection is over.
+    /// Makes as much progress as possible without blocking. Returns `false` when the connection is finished.
     fn advance(
         &mut self,
         now: Instant,
@@ -174,7 +173,7 @@ impl Connection {
                         }
                         Ok(None) => {
                             let is_idle = now.duration_since(self.last_news) > IDLE_TIMEOUT;
-                            // Nothing was asked yet, so nothing is cut off.
+                            // No request has started, so closing the connection interrupts nothing.
                             let is_done = is_draining && self.received.is_empty();
                             return is_open && !is_idle && !is_done;
                         }
@@ -211,7 +210,7 @@ impl Connection {
         }
     }
 
-    /// Takes what has arrived. False: the peer has closed.
+    /// Reads the available bytes. Returns `false` if the peer has closed the connection.
     fn receive(&mut self, now: Instant) -> io::Result<bool> {
         let mut buffer = [0; 4096];
         while self.received.len() <= crate::http::MAX_HEAD {

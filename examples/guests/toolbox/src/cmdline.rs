@@ -1,31 +1,32 @@
-//! An applet's arguments: `-abc`, `-n 5`, `-n5`, `--`, and long options.
+//! Parsing of applet arguments: `-abc`, `-n 5`, `-n5`, `--` and long options.
 
-/// What was asked for, taken apart.
+/// A parsed command line.
 pub(crate) struct Parsed<'a> {
     flags: Vec<(String, Option<&'a str>)>,
-    /// The arguments that are no options.
+    /// The arguments that are not options.
     pub(crate) operands: Vec<&'a str>,
 }
 
 impl<'a> Parsed<'a> {
-    /// Whether the flag was given, by its letter or long name.
+    /// Returns whether the flag was given, by its letter or its long name.
     pub(crate) fn has(&self, flag: &str) -> bool {
         self.flags.iter().any(|(name, _)| name == flag)
     }
 
-    /// The value of the last use of an option.
+    /// Returns the value of the last occurrence of an option.
     pub(crate) fn value(&self, option: &str) -> Option<&'a str> {
         self.flags.iter().rev().find(|(name, _)| name == option).and_then(|(_, value)| *value)
     }
 
-    /// The values of all uses of an option.
+    /// Returns the values of all occurrences of an option.
     pub(crate) fn values(&self, option: &str) -> impl Iterator<Item = &'a str> {
         self.flags.iter().filter(move |(name, _)| name == option).filter_map(|(_, value)| *value)
     }
 }
 
-/// Takes `args` (without the applet's name) apart. `options` says which there are: letters for flags, a letter and a
-/// colon for an option with a value (`"qO:"`); `long` names each long option's letter, and `--name=value` works as well.
+/// Parses `args`, which excludes the applet's name. `options` is in `getopt` format: a letter for a flag, or a letter
+/// and a colon for an option with a value (`"qO:"`). `long` maps each long option to its letter; `--name=value` is also
+/// accepted.
 pub(crate) fn parse<'a>(args: &'a [String], options: &str, long: &[(&str, char)]) -> Result<Parsed<'a>, String> {
     let takes_value = |letter: char| options.contains(&format!("{letter}:"));
     let mut parsed = Parsed { flags: Vec::new(), operands: Vec::new() };

@@ -1,10 +1,11 @@
-//! A small POSIX shell and the commands around it, in one module: what Linux images have `busybox` for.
+//! A small POSIX shell and common utilities in one module, the equivalent of `busybox` in Linux images.
 //!
-//! It goes by the name it is called with: `sleep 5` when that is the program's name, or `toolbox sleep 5`. By its own name
-//! alone it is a shell, as busybox' image is.
+//! The applet is selected by the program name (`sleep 5`) or by the first argument (`toolbox sleep 5`). Without
+//! arguments, `toolbox` starts a shell, as the busybox image does.
 //!
-//! A Wasm instance has no child processes. So applets run inside the shell, pipelines run stage after stage with the
-//! data in memory, subshells are copies of the shell's state, and background jobs don't exist but for `sleep`.
+//! A Wasm instance has no child processes. Therefore applets run inside the shell, the stages of a pipeline run
+//! sequentially with the data in memory, subshells are copies of the shell's state, and `sleep` is the only background
+//! job.
 
 mod applets;
 mod cmdline;
@@ -13,7 +14,7 @@ mod stream;
 
 use shell::Shell;
 
-/// How the names of the module's file begin, whatever was built of it. A command by any other name is one that isn't here.
+/// Prefixes of the module's own file name, in any build. Any other program name that is not an applet is not found.
 const OWN_NAMES: [&str; 2] = ["toolbox", "busybox"];
 
 fn main() {
@@ -24,7 +25,7 @@ fn main() {
             eprintln!("{called_as}: not found");
             husk_guest::exit(127);
         }
-        // Called by the module's name: the applet is the first argument.
+        // Invoked by the module's name, so the first argument selects the applet.
         if !args.is_empty() {
             args.remove(0);
         }
@@ -42,7 +43,7 @@ fn main() {
     husk_guest::exit(u8::try_from(status & 0xff).unwrap_or(255))
 }
 
-/// `/usr/bin/sleep` and `sleep.wasm` are both `sleep`.
+/// Returns the applet name for a path: `sleep` for both `/usr/bin/sleep` and `sleep.wasm`.
 fn base_name(path: &str) -> &str {
     let name = path.rsplit('/').next().unwrap_or(path);
     name.strip_suffix(".wasm").unwrap_or(name)

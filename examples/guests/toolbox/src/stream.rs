@@ -1,4 +1,4 @@
-//! What a file descriptor of the shell stands for.
+//! The streams behind the shell's file descriptors.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,30 +6,30 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::rc::Rc;
 
-/// Where bytes come from or go to. Clones share the position, as duplicated descriptors do.
+/// A source or destination of bytes. Clones share the position, as duplicated descriptors do.
 #[derive(Clone)]
 pub(crate) enum Stream {
-    /// Nothing to read; what is written is gone.
+    /// The null device: reads return end of file and writes are discarded.
     Null,
-    /// The container's input.
+    /// The container's standard input.
     Stdin,
-    /// The container's output.
+    /// The container's standard output.
     Stdout,
-    /// The container's error output.
+    /// The container's standard error.
     Stderr,
     /// A file opened for reading.
     Input(Rc<RefCell<BufReader<File>>>),
     /// A file opened for writing.
     Output(Rc<File>),
-    /// The data of a pipeline's stage before this one, or of a here-document.
+    /// The output of the previous pipeline stage, or a here-document.
     Source(Rc<RefCell<Data>>),
-    /// Output that is kept for a pipeline's next stage or a command substitution.
+    /// Output that is buffered for the next pipeline stage or for a command substitution.
     Sink(Rc<RefCell<Vec<u8>>>),
-    /// A stage that takes each line as it comes.
+    /// A streaming stage, which processes each line as it is written.
     Live(Rc<dyn LineSink>),
 }
 
-/// Bytes to read.
+/// An in-memory input buffer.
 pub(crate) struct Data {
     bytes: Cursor<Vec<u8>>,
     was_read_to_end: bool,
@@ -43,24 +43,24 @@ impl Data {
     }
 }
 
-/// What takes lines as they are written.
+/// A consumer that processes lines as they are written.
 pub(crate) trait LineSink {
-    /// Takes bytes, which need not be whole lines.
+    /// Accepts bytes, which need not be whole lines.
     fn take(&self, bytes: &[u8]) -> io::Result<()>;
 }
 
 impl Stream {
-    /// A stream that reads these bytes.
+    /// Creates a stream that reads the given bytes.
     pub(crate) fn source(bytes: Vec<u8>) -> Stream {
         Stream::Source(Rc::new(RefCell::new(Data { bytes: Cursor::new(bytes), was_read_to_end: false })))
     }
 
-    /// Whether a reader of a source has been told that there is no more.
+    /// Returns whether a read from this in-memory source has returned end of file.
     pub(crate) fn was_read_to_end(&self) -> bool {
         matches!(self, Stream::Source(data) if data.borrow().was_read_to_end)
     }
 
-    /// Reads one line with its line end; an empty answer is the end of the data.
+    /// Reads one line, including its newline. Returns an empty vector at end of file.
     pub(crate) fn read_line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         match self {
@@ -121,12 +121,12 @@ fn not_open_for(what: &str) -> io::Error {
 pub(crate) struct Descriptors(BTreeMap<i32, Stream>);
 
 impl Descriptors {
-    /// The three that a container starts with.
+    /// Returns the three standard descriptors.
     pub(crate) fn standard() -> Descriptors {
         Descriptors(BTreeMap::from([(0, Stream::Stdin), (1, Stream::Stdout), (2, Stream::Stderr)]))
     }
 
-    /// What `number` stands for; a closed one reads and writes nothing.
+    /// Returns the stream for descriptor `number`. A closed descriptor behaves like the null device.
     pub(crate) fn stream(&self, number: i32) -> Stream {
         self.0.get(&number).cloned().unwrap_or(Stream::Null)
     }

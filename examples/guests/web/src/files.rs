@@ -1,4 +1,4 @@
-//! From the path of a request to a file.
+//! Mapping of request paths to files.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ const BUILT_IN_PAGE: &str = "\
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// The answer for a path.
+/// Returns the response for the request's path.
 pub(crate) fn respond(root: Option<&Path>, request: &Request) -> Response {
     let Some(root) = root else {
         return match request.path.as_str() {
@@ -42,7 +42,7 @@ pub(crate) fn respond(root: Option<&Path>, request: &Request) -> Response {
     }
 }
 
-/// The path below the root. None if it would leave it.
+/// Returns the path relative to the root, or `None` if it would escape the root.
 fn inside(path: &str) -> Option<PathBuf> {
     let mut relative = PathBuf::new();
     for part in path.split('/') {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_found_below_the_root_only() {
+    fn serves_only_files_under_the_root() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root");
         fs::create_dir_all(root.join("sub")).unwrap();
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn without_files_there_is_one_page() {
+    fn serves_built_in_page_without_a_root() {
         assert!(get(None, "/").1.contains("It works"));
         assert_eq!(get(None, "/other").0, 404);
     }

@@ -1,13 +1,13 @@
-//! What preStop hooks ask of a web server's image: `sleep 5`, `nginx -s quit`. A hook is another instance of this module,
-//! called with the hook's command.
+//! The commands that `preStop` hooks commonly run in a web server's image: `sleep 5` and `nginx -s quit`. A hook is
+//! another instance of this module, started with the hook's command.
 
 use guest_support::duration;
 use husk_guest::{error, info};
 
-/// Runs a hook's command. The answer is its exit code; None: it is no hook's.
+/// Runs a hook command and returns its exit code, or `None` if the command is not a hook command.
 pub(crate) fn run(called_as: &str, args: &[String]) -> Option<u8> {
     match (called_as.rsplit('/').next().unwrap_or_default(), args) {
-        // Time for the node's Services to forget this pod before it drains.
+        // Gives the node's Services time to remove this pod before it drains.
         ("sleep", [time]) => match duration::parse(time) {
             Ok(time) => {
                 std::thread::sleep(time);
@@ -19,7 +19,7 @@ pub(crate) fn run(called_as: &str, args: &[String]) -> Option<u8> {
             }
         },
         (_, [flag, action]) if flag == "-s" => {
-            // One instance can't signal another. The stop signal comes after the hook anyway, and drains.
+            // One instance cannot signal another. The stop signal follows the hook anyway and drains the server.
             info!("-s {action}: left to the stop signal that follows");
             Some(0)
         }
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hooks_are_told_from_servers() {
+    fn hook_commands_are_distinguished_from_server_arguments() {
         let run = |name: &str, args: &[&str]| run(name, &args.iter().map(|arg| (*arg).to_owned()).collect::<Vec<_>>());
         assert_eq!(run("/bin/sleep", &["0"]), Some(0));
         assert_eq!(run("sleep", &["soon"]), Some(1));

@@ -1,8 +1,8 @@
-//! A web server for static files: what Linux images have nginx for.
+//! A web server for static files, the equivalent of nginx in Linux images.
 //!
-//! It serves the files of `--root`, else of the first of nginx' usual places that is there, else one page of its own.
-//! `/healthz` says that it is alive. When it is stopped it takes no new connections, ends what it has begun, and exits
-//! with 0.
+//! It serves the files in `--root`, or else in the first of nginx's default directories that exists, or else a built-in
+//! page. `/healthz` reports liveness. On a stop signal it stops accepting connections, finishes the requests in
+//! progress and exits with code 0.
 
 mod files;
 mod hooks;
@@ -17,14 +17,14 @@ use husk_guest::{error, health, info};
 
 use options::Options;
 
-/// Less than a pod's usual grace period of 30 s, so that the last answers are out before KILL comes.
+/// Drain timeout. It is below the default grace period of 30 s, so that the last responses are sent before `SIGKILL`.
 const DRAIN: Duration = Duration::from_secs(25);
 
 fn main() {
     husk_guest::exit(run())
 }
 
-/// The answer is the exit code.
+/// Runs the server and returns the exit code.
 fn run() -> u8 {
     let mut args = std::env::args();
     let called_as = args.next().unwrap_or_default();
@@ -73,7 +73,7 @@ fn run() -> u8 {
     }
 }
 
-/// The access log, on the output; the node adds the time.
+/// Writes an access log line to standard output. The node adds the timestamp.
 fn log(request: &Request, response: &Response, context: &Context) {
     let Request { method, path, version, .. } = request;
     let agent = request.header("user-agent").unwrap_or("-");

@@ -1,8 +1,8 @@
-//! What the server is told on its command line and by its environment.
+//! The server's options, from the command line and the environment.
 
 use std::path::PathBuf;
 
-/// Where nginx' images and this one keep their files.
+/// The default document roots of the nginx images and of this one.
 const USUAL_ROOTS: [&str; 2] = ["/usr/share/nginx/html", "/www"];
 
 const USAGE: &str = "usage: web [--root DIR] [--port PORT]";
@@ -15,7 +15,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// From arguments and environment. What nginx' image is called with (`-g 'daemon off;'`) is taken and means nothing.
+    /// Parses the arguments and environment. The nginx image's arguments (`-g 'daemon off;'`) are accepted and ignored.
     pub(crate) fn parse(
         args: impl IntoIterator<Item = String>,
         variable: impl Fn(&str) -> Option<String>,
@@ -36,14 +36,18 @@ impl Options {
                 _ => return Err(format!("{name}: unknown argument; {USAGE}")),
             }
         }
-        let port = port.parse().ok().filter(|port| *port > 0).ok_or(format!("'{port}' is no port: 1 to 65535"))?;
+        let port = port
+            .parse()
+            .ok()
+            .filter(|port| *port > 0)
+            .ok_or(format!("'{port}' is not a valid port: use 1 to 65535"))?;
         if let Some(root) = root.as_ref().filter(|root| !root.is_dir()) {
             return Err(format!("--root {}: no such directory; mount a volume there", root.display()));
         }
         Ok(Options { port, root })
     }
 
-    /// The directory to serve, if there is one.
+    /// Returns the directory to serve, if there is one.
     pub(crate) fn root(&self) -> Option<PathBuf> {
         let usual = || USUAL_ROOTS.into_iter().map(PathBuf::from).find(|root| root.is_dir());
         self.root.clone().or_else(usual)
@@ -60,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_win_over_the_environment_and_that_over_the_default() {
+    fn arguments_override_environment_and_default() {
         assert_eq!(parse(&[], None).unwrap().port, 80);
         assert_eq!(parse(&[], Some("8080")).unwrap().port, 8080);
         assert_eq!(parse(&["--port", "81"], Some("8080")).unwrap().port, 81);
@@ -68,10 +72,10 @@ mod tests {
     }
 
     #[test]
-    fn wrong_arguments_are_named() {
+    fn errors_name_the_invalid_argument() {
         for (args, part) in [
-            (&["--port", "x"][..], "'x' is no port"),
-            (&["--port", "0"], "'0' is no port"),
+            (&["--port", "x"][..], "'x' is not a valid port"),
+            (&["--port", "0"], "'0' is not a valid port"),
             (&["--port"], "--port needs a value"),
             (&["--root", "/no/such/dir"], "/no/such/dir"),
             (&["sh"], "sh: unknown argument"),

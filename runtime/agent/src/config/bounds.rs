@@ -1,4 +1,4 @@
-//! What each container may have of what no manifest has a limit for (RES-06).
+//! Per-container limits on resources that manifests cannot limit (RES-06).
 
 use husk_core::quantity::Quantity;
 use husk_engine::{Bounds, LogConfig};
@@ -6,7 +6,7 @@ use husk_engine::{Bounds, LogConfig};
 use super::AgentConfiguration;
 
 impl AgentConfiguration {
-    /// Of its instances.
+    /// Returns the limits for a container's instances.
     pub(super) fn bounds(&self) -> Result<Bounds, String> {
         let (own, usual) = (&self.husk, Bounds::default());
         Ok(Bounds {
@@ -17,7 +17,7 @@ impl AgentConfiguration {
         })
     }
 
-    /// Of its log.
+    /// Returns the limits for a container's log.
     pub(super) fn log(&self) -> Result<LogConfig, String> {
         let usual = LogConfig::default();
         let max_bytes = bytes("containerLogMaxSize", &self.container_log_max_size, usual.max_bytes)?;

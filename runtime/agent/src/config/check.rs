@@ -1,4 +1,4 @@
-//! What is wrong with a configuration that can be read.
+//! Validation of a parsed configuration.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::users::IDS_PER_POD;
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 const KIND: &str = "KubeletConfiguration";
 
-/// Bytes that a compiler takes for the least of modules.
+/// Memory that the compiler needs for the smallest module, in bytes.
 const LEAST_COMPILE_MEMORY: i64 = 16 << 20;
 
 impl AgentConfiguration {
-    /// Checks what a type can't say.
+    /// Checks the constraints that the types cannot express.
     pub(super) fn check(&self) -> Result<(), String> {
         for (field, known, expected) in [("apiVersion", &self.api_version, API_VERSION), ("kind", &self.kind, KIND)] {
             if let Some(known) = known.as_ref().filter(|known| *known != expected) {
@@ -49,7 +49,7 @@ impl AgentConfiguration {
         if self.max_pods == Some(0) {
             return Err("maxPods: must be at least 1".into());
         }
-        // A number that is none isn't in the range either.
+        // Written as a negation so that NaN is rejected too.
         if let Some(factor) = self.memory_throttling_factor.filter(|factor| !(*factor > 0.0 && *factor <= 1.0)) {
             return Err(format!(
                 "memoryThrottlingFactor: {factor} must be greater than 0 and less than or equal to 1.0"
@@ -74,7 +74,7 @@ impl AgentConfiguration {
             && self.husk.require_signed_bundles == Some(true)
         {
             return Err(format!(
-                "husk.{field}: what is there is not signed, and husk.requireSignedBundles takes nothing else: leave one of them out"
+                "husk.{field}: provides unsigned images, which husk.requireSignedBundles rejects; remove one of them"
             ));
         }
         for (field, text) in [

@@ -1,4 +1,4 @@
-//! `cut`.
+//! The `cut` applet.
 
 use std::io::Write;
 use std::ops::RangeInclusive;
@@ -34,7 +34,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     })
 }
 
-/// `1,3-5,7-`.
+/// Parses a list of ranges such as `1,3-5,7-`.
 fn ranges(list: &str) -> Result<Vec<RangeInclusive<usize>>, String> {
     let number = |text: &str, default: usize| match text {
         "" => Some(default),

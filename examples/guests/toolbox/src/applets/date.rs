@@ -1,4 +1,4 @@
-//! `date`. Time is UTC: a node has no time zones for its guests.
+//! The `date` applet. It always uses UTC, because a node provides no time zones to its guests.
 
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -24,7 +24,7 @@ const MONTHS: [&str; 12] = [
 
 /// `date [-u] [-R | -I[date|seconds]] [-d @SECONDS] [-r FILE] [+FORMAT]`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
-    // -I takes its value only attached, which is unlike all other options.
+    // Unlike all other options, -I accepts only an attached value.
     let (iso, args): (Vec<String>, Vec<String>) =
         context.operands().iter().cloned().partition(|arg| arg.starts_with("-I"));
     let options = cmdline::parse(&args, "uRd:r:", &[("utc", 'u')])?;
@@ -62,16 +62,16 @@ fn since_epoch(time: SystemTime) -> (i64, u32) {
     (i64::try_from(since.as_secs()).unwrap_or(i64::MAX), since.subsec_nanos())
 }
 
-/// A point in time as calendar and clock show it.
+/// A point in time, broken down into calendar fields.
 struct Moment {
     seconds: i64,
     nanoseconds: u32,
     year: i64,
-    /// From 0.
+    /// Zero-based month.
     month: usize,
     day: i64,
     day_of_year: i64,
-    /// From 0, Sunday.
+    /// Day of the week, where 0 is Sunday.
     weekday: usize,
     time_of_day: i64,
 }
@@ -79,7 +79,7 @@ struct Moment {
 impl Moment {
     fn new(seconds: i64, nanoseconds: u32) -> Moment {
         let days = seconds.div_euclid(86_400);
-        // Whole cycles of 400 years first: then only the years of one cycle are counted.
+        // Skip whole 400-year cycles, so that the loop covers at most one cycle.
         let mut year = 1970 + days.div_euclid(146_097) * 400;
         let mut left = days.rem_euclid(146_097);
         while left >= days_in_year(year) {
@@ -182,7 +182,7 @@ fn formatted(format: &str, moment: &Moment) -> String {
     text
 }
 
-/// `Jan  2 03:04` for the long listing of `ls`.
+/// Formats a time like `Jan  2 03:04`, for the long listing of `ls`.
 pub(super) fn short(time: SystemTime) -> String {
     let (seconds, nanoseconds) = since_epoch(time);
     formatted("%b %e %H:%M", &Moment::new(seconds, nanoseconds))
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calendar_days_are_right() {
+    fn converts_timestamps_to_calendar_dates() {
         let cases = [
             (0, "Thu Jan  1 00:00:00 1970 001"),
             (951_782_400, "Tue Feb 29 00:00:00 2000 060"),

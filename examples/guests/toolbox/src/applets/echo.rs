@@ -34,7 +34,7 @@ pub(super) fn echo(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// `printf FORMAT [ARG…]`: the format is used again as long as there are arguments.
+/// `printf FORMAT [ARG…]`. The format is reused until all arguments are consumed.
 pub(super) fn printf(context: &mut Context<'_>) -> Status {
     let Some((format, args)) = context.operands().split_first() else {
         return Err(Failure::Message(2, "usage: printf FORMAT [ARG…]".to_owned()));
@@ -70,7 +70,7 @@ pub(super) fn printf(context: &mut Context<'_>) -> Status {
     }
 }
 
-/// `%-08.3d` taken apart.
+/// A parsed conversion specification, such as `%-08.3d`.
 struct Directive {
     is_left: bool,
     is_zeroed: bool,
@@ -82,7 +82,7 @@ struct Directive {
 }
 
 impl Directive {
-    /// Reads a directive behind its `%`: it, and how many bytes it is long.
+    /// Parses the directive that follows a `%` and returns it with its length in bytes.
     fn parse<'a>(text: &[u8], next: &mut dyn FnMut() -> Option<&'a String>) -> (Directive, usize) {
         let mut directive = Directive {
             is_left: false,
@@ -115,7 +115,7 @@ impl Directive {
                 value = value.saturating_mul(10).saturating_add(usize::from(digit - b'0'));
                 *at += 1;
             }
-            // A format must not be able to take all memory.
+            // Cap the value so that a format cannot exhaust memory.
             value.min(65_536)
         };
         directive.width = number(&mut at);
@@ -133,7 +133,7 @@ impl Directive {
         (directive, at)
     }
 
-    /// The converted argument, and what is wrong with it.
+    /// Returns the converted argument, and an error message if the argument is invalid.
     fn apply(&self, arg: Option<&str>) -> (Vec<u8>, Option<String>) {
         let text = arg.unwrap_or_default();
         let mut problem = None;
@@ -211,7 +211,7 @@ impl Directive {
     }
 }
 
-/// Decimal, hexadecimal, octal, or a letter behind a quote.
+/// Parses a decimal, hexadecimal or octal number, or a character preceded by a quote.
 fn integer(text: &str) -> Option<i64> {
     let text = text.trim();
     if text.is_empty() {
@@ -231,7 +231,8 @@ fn integer(text: &str) -> Option<i64> {
     Some(if is_negative { -value } else { value })
 }
 
-/// Backslash escapes; in `echo` octal ones begin with `\0`. The answer's second part: `\c` ended the output.
+/// Expands backslash escapes, and also returns whether `\c` ended the output. For `echo`, octal escapes start with
+/// `\0`.
 fn unescape(text: &[u8], as_echo: bool) -> (Vec<u8>, bool) {
     let mut plain = Vec::with_capacity(text.len());
     let mut at = 0;

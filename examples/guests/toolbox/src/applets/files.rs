@@ -20,7 +20,7 @@ pub(super) fn touch(context: &mut Context<'_>) -> Status {
         }
         let file = OpenOptions::new().append(true).create(true).open(path)?;
         match file.set_modified(SystemTime::now()) {
-            // Not every host lets a guest set times. That the file exists is what most ask for.
+            // Some hosts do not let a guest set file times. Most callers only need the file to exist.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
             done => done,
         }
@@ -73,7 +73,7 @@ pub(super) fn cp(context: &mut Context<'_>) -> Status {
 pub(super) fn mv(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "fv", &[])?;
     each_pair(context, &options, |from, to| match fs::rename(from, to) {
-        // Another volume: copy, then remove.
+        // The target is on another volume: copy, then remove.
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             copy(from, to, true)?;
             if from.is_dir() { fs::remove_dir_all(from) } else { fs::remove_file(from) }
@@ -89,13 +89,13 @@ fn copy(from: &Path, to: &Path, recurses: bool) -> io::Result<()> {
     if !recurses {
         return Err(io::ErrorKind::IsADirectory.into());
     }
-    // The entries are listed before the copy begins: a directory can be copied into itself.
+    // List the entries before copying, because a directory can be copied into itself.
     let entries: Vec<_> = fs::read_dir(from)?.collect::<io::Result<_>>()?;
     fs::create_dir_all(to)?;
     entries.iter().try_for_each(|entry| copy(&entry.path(), &to.join(entry.file_name()), true))
 }
 
-/// Does something to each operand, and says which ones fail.
+/// Applies `act` to each operand and reports those that fail.
 fn each(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Parsed<'_>, &Path) -> io::Result<()>) -> Status {
     if options.operands.is_empty() {
         return Err(Failure::from("missing operand".to_owned()));
@@ -110,7 +110,7 @@ fn each(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Parsed<'_
     Ok(status)
 }
 
-/// Does something with each source and its place at the target.
+/// Applies `act` to each source and its destination path.
 fn each_pair(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Path, &Path) -> io::Result<()>) -> Status {
     let [sources @ .., target] = &options.operands[..] else { return Err(Failure::from("missing operand".to_owned())) };
     let target_path = context.shell.path(target);

@@ -44,7 +44,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     Ok(status)
 }
 
-/// The old way to say how many lines: `-5` is `-n5`.
+/// Rewrites the obsolete line count syntax: `-5` becomes `-n5`.
 pub(super) fn with_option_letter(arg: &str) -> String {
     match arg.strip_prefix('-') {
         Some(digits) if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) => format!("-n{digits}"),

@@ -5,7 +5,7 @@ use std::io::Write;
 use super::{Context, Status};
 use crate::cmdline;
 
-/// `hostname`: what the node gave the pod.
+/// `hostname`. Prints the host name that the node assigned to the pod.
 pub(super) fn hostname(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "sfi", &[])?;
     let name = host_name(context);
@@ -30,7 +30,7 @@ pub(super) fn uname(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// `id [-u] [-g] [-n]`: WASI has no users; a guest is the only one in its container.
+/// `id [-u] [-g] [-n]`. Always reports root, because WASI has no users.
 pub(super) fn id(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "ugGn", &[])?;
     let has_choice = ["u", "g", "G"].iter().any(|flag| options.has(flag));

@@ -33,7 +33,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     let has_headings = names.len() > 1 || options.has("R");
     let mut is_first = files.is_empty();
     print(context, &options, files)?;
-    // Directories found on the way are shown next, as they would be by a deeper call.
+    // Use a stack so that subdirectories are listed next, as in a recursive traversal.
     dirs.reverse();
     while let Some(dir) = dirs.pop() {
         if has_headings {

@@ -1,4 +1,4 @@
-//! The commands beside the shell: each a function of its arguments and its three streams.
+//! The applets, which are the commands other than the shell. Each is a function of its arguments and three streams.
 
 mod cut;
 mod date;
@@ -26,9 +26,9 @@ use std::io::{self, Read, Write};
 use crate::shell::Shell;
 use crate::stream::Stream;
 
-/// What an applet works with.
+/// The arguments, streams and shell of a running applet.
 pub(crate) struct Context<'a> {
-    /// The arguments, the name first.
+    /// The arguments, starting with the applet's name.
     pub(crate) args: &'a [String],
     pub(crate) input: Stream,
     pub(crate) output: Stream,
@@ -36,19 +36,19 @@ pub(crate) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The arguments without the name.
+    /// Returns the arguments without the applet's name.
     fn operands(&self) -> &'a [String] {
         &self.args[1..]
     }
 
-    /// Says what is wrong in the applet's name.
+    /// Prints an error message prefixed with the applet's name.
     fn complain(&self, message: impl std::fmt::Display) {
-        // Order matters to who reads both: what was written before comes first.
+        // Flush first to keep the order for a reader of both stdout and stderr.
         let _ = self.output.clone().flush();
         let _ = writeln!(self.shell.fds.stream(2), "{}: {message}", self.args[0]);
     }
 
-    /// Everything in a file, or in the input when the name is `-`.
+    /// Reads a whole file, or standard input if the name is `-`.
     fn read(&mut self, name: &str) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.open(name)?.read_to_end(&mut bytes)?;
@@ -70,7 +70,8 @@ impl<'a> Context<'a> {
         Ok(Stream::Input(std::rc::Rc::new(std::cell::RefCell::new(io::BufReader::new(file)))))
     }
 
-    /// Calls `each` with the contents of every file named, or of the input when none is. Status 1 if one can't be read.
+    /// Calls `each` with the contents of every named file, or of standard input if none is named. Returns status 1 if a
+    /// file cannot be read.
     fn for_each_file(
         &mut self,
         names: &[&str],
@@ -90,14 +91,14 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Why an applet fails.
+/// The reason that an applet failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// It says why and ends with this status.
+    /// An exit status and an error message to print.
     Message(i32, String),
-    /// A signal ended it; the status says which.
+    /// A signal terminated the applet. The status identifies the signal.
     Interrupted(i32),
-    /// Nobody reads its output any more.
+    /// The reader closed the applet's output.
     Closed,
 }
 
@@ -118,10 +119,10 @@ impl From<String> for Failure {
 
 pub(crate) use crate::shell::plain;
 
-/// How an applet ends.
+/// The result of an applet: an exit status or a failure.
 pub(crate) type Status = Result<i32, Failure>;
 
-/// An applet.
+/// The entry point of an applet.
 pub(crate) type Applet = fn(&mut Context<'_>) -> Status;
 
 /// All applets, sorted by name. `sh` is the shell itself.
@@ -170,20 +171,20 @@ static APPLETS: &[(&str, Applet)] = &[
     ("whoami", identity::whoami),
 ];
 
-/// The applet of this name.
+/// Returns the applet with the given name.
 pub(crate) fn find(name: &str) -> Option<Applet> {
     APPLETS.binary_search_by_key(&name, |(name, _)| name).ok().map(|index| APPLETS[index].1)
 }
 
-/// The names of all applets.
+/// Returns the names of all applets.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     APPLETS.iter().map(|(name, _)| *name).chain(["sh"])
 }
 
-/// What SIGPIPE makes of a process that writes to a pipe without a reader.
+/// Exit status of a process that `SIGPIPE` killed for writing to a pipe without a reader.
 pub(crate) const CLOSED: i32 = 141;
 
-/// Runs an applet in the shell and answers with its status.
+/// Runs an applet in the shell and returns its exit status.
 pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
     let (input, output) = (shell.fds.stream(0), shell.fds.stream(1));
     let mut context = Context { args, input, output, shell };
@@ -201,7 +202,7 @@ pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
     }
 }
 
-/// What is a builtin of the shell as well, called as a program.
+/// Runs a shell builtin that was invoked as a program.
 fn builtin(context: &mut Context<'_>) -> Status {
     match context.shell.run_words(context.args, false) {
         Ok(status) => Ok(status),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use super::{Context, Failure, Status};
 
-/// `nslookup NAME`: the addresses that the node's resolver gives.
+/// `nslookup NAME`. Prints the addresses that the node's resolver returns.
 pub(super) fn nslookup(context: &mut Context<'_>) -> Status {
     let Some(name) = context.operands().iter().find(|arg| !arg.starts_with('-')) else {
         return Err(Failure::from("usage: nslookup NAME".to_owned()));

@@ -1,4 +1,4 @@
-//! POSIX regular expressions, in the words of the `regex-lite` crate.
+//! Translation of POSIX regular expressions to the syntax of the `regex-lite` crate.
 
 use regex_lite::{Regex, RegexBuilder};
 
@@ -10,7 +10,7 @@ pub(super) fn compile(pattern: &str, is_extended: bool, ignores_case: bool) -> R
         .map_err(|error| format!("bad regular expression '{pattern}': {error}"))
 }
 
-/// An expression that matches the text itself.
+/// Returns an expression that matches the text literally.
 pub(super) fn literal(text: &str) -> String {
     regex_lite::escape(text)
 }
@@ -40,9 +40,9 @@ fn translate(pattern: &str, is_extended: bool) -> String {
             }
             '[' => at = bracket(&letters, at, &mut regex),
             '(' | ')' | '{' | '}' | '+' | '?' | '|' if !is_extended => regex.extend(['\\', letter]),
-            // A star with nothing before it means itself.
+            // A leading star is a literal.
             '*' if !is_extended && (regex.is_empty() || regex == "^" || regex.ends_with('(')) => regex.push_str("\\*"),
-            // In a basic expression an anchor is one only at the ends.
+            // In a basic expression, `^` and `$` are anchors only at the ends.
             '^' if !(is_extended || at == 1 || regex.ends_with(['(', '|'])) => regex.push_str("\\^"),
             '$' if !is_extended && at < letters.len() && letters.get(at) != Some(&'\\') => regex.push_str("\\$"),
             other => regex.push(other),
@@ -51,7 +51,7 @@ fn translate(pattern: &str, is_extended: bool) -> String {
     regex
 }
 
-/// A bracket expression: backslashes in it mean themselves. The answer is where it ends.
+/// Translates a bracket expression, in which backslashes are literal. Returns the index after its end.
 fn bracket(letters: &[char], start: usize, regex: &mut String) -> usize {
     let mut at = start;
     regex.push('[');
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn basic_and_extended_expressions_differ_as_posix_says() {
+    fn basic_and_extended_syntax_follow_posix() {
         let cases = [
             ("a+", false, "a+", true),
             ("a+", true, "aaa", true),

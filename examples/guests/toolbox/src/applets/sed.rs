@@ -1,4 +1,4 @@
-//! `sed`: the commands that people write in one line.
+//! The `sed` applet, limited to the commands that are common in one-liners.
 
 use std::io::Write;
 
@@ -25,13 +25,13 @@ enum Action {
     Print,
     Number,
     Quit,
-    /// `a`, `i`, `c` with their text.
+    /// The `a` command and its text. The next two variants are `i` and `c`.
     Append(String),
     Insert(String),
     Change(String),
 }
 
-/// A part of a replacement: text, or what a group matched (0: all).
+/// A part of a replacement: literal text, or a capture group (0 is the whole match).
 enum Piece {
     Text(String),
     Group(usize),
@@ -42,7 +42,7 @@ struct Command {
     to: Option<Address>,
     is_negated: bool,
     action: Action,
-    /// In the lines between `from` and `to`.
+    /// Whether the current line is in the range from `from` to `to`.
     is_inside: bool,
 }
 
@@ -271,7 +271,7 @@ impl Parser {
         Ok(Action::Substitute { regex, replacement: pieces(&replacement), is_global, nth, prints })
     }
 
-    /// The text up to the delimiter, which it may hold behind a backslash.
+    /// Consumes and returns the text up to the delimiter. A backslash escapes the delimiter.
     fn until(&mut self, delimiter: char) -> Result<String, String> {
         let mut text = String::new();
         while let Some(letter) = self.letters.get(self.at) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Context, Failure, Status};
 
-/// `sleep TIME…`: the times add up; a signal ends it.
+/// `sleep TIME…`. Sleeps for the sum of the times, or until a signal arrives.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
     let times: Vec<&str> = context.operands().iter().map(String::as_str).collect();
     let duration = duration(&times)?;
@@ -12,7 +12,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// The sum of times like `5`, `0.5`, `1m`, `2h`, `1d`; None for `infinity`.
+/// Returns the sum of times such as `5`, `0.5`, `1m`, `2h` and `1d`, or `None` for `infinity`.
 pub(crate) fn duration(times: &[&str]) -> Result<Option<Duration>, String> {
     if times.is_empty() {
         return Err("usage: sleep TIME[s|m|h|d]…, or sleep infinity".to_owned());

@@ -16,7 +16,7 @@ pub(super) fn sort(context: &mut Context<'_>) -> Status {
         Ok(())
     })?;
     let by_key = |a: &String, b: &String| compare(part(a, key, &options), part(b, key, &options), &options);
-    // Lines with equal keys are in the order of the whole lines, unless asked to stay as they come.
+    // Break ties by comparing whole lines, unless a stable sort was requested.
     lines.sort_by(|a, b| {
         let ordering = by_key(a, b);
         let ordering = if ordering.is_eq() && !options.has("s") && !options.has("u") { a.cmp(b) } else { ordering };
@@ -33,7 +33,7 @@ pub(super) fn sort(context: &mut Context<'_>) -> Status {
     Ok(status)
 }
 
-/// First and last field of a key, from 1.
+/// Parses a key into its first and last field, counted from 1.
 fn key(text: &str) -> Result<(usize, usize), String> {
     let field = |text: &str| {
         let digits: String = text.chars().take_while(char::is_ascii_digit).collect();
@@ -52,7 +52,7 @@ fn part<'a>(line: &'a str, key: Option<(usize, usize)>, options: &Parsed<'_>) ->
     };
     let Some(from) = fields.get(first - 1) else { return "" };
     let to = fields[(last.min(fields.len())).max(first) - 1];
-    // Fields are parts of the line, so where they lie in it can be told from their addresses.
+    // The fields are slices of the line, so their addresses give their offsets.
     let offset = |part: &str| part.as_ptr() as usize - line.as_ptr() as usize;
     &line[offset(from)..offset(to) + to.len()]
 }

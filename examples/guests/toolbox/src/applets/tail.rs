@@ -1,4 +1,4 @@
-//! `tail`, also of files that grow.
+//! The `tail` applet, including following files as they grow.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -9,10 +9,10 @@ use super::head::with_option_letter;
 use super::{Context, Failure, Status, plain};
 use crate::cmdline;
 
-/// How often a followed file is looked at.
+/// Default interval at which a followed file is polled.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Where the output begins.
+/// The position at which the output starts.
 #[derive(Clone, Copy)]
 enum Start {
     LastLines(usize),
@@ -21,11 +21,11 @@ enum Start {
     FromByte(usize),
 }
 
-/// A file that is followed.
+/// A file that is being followed.
 struct Followed<'a> {
     name: &'a str,
     path: PathBuf,
-    /// None: it does not exist now.
+    /// The read position, or `None` while the file does not exist.
     position: Option<u64>,
 }
 
@@ -57,13 +57,13 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             context.output.write_all(&bytes[begin(bytes, start)..])?;
             context.output.flush()?;
         }
-        // With -F a file that isn't there yet is waited for.
+        // With -F, wait for a file that does not exist yet.
         if follows && *name != "-" && (position.is_some() || options.has("F")) {
             followed.push(Followed { name, path: context.shell.path(name), position });
         }
     }
     while !followed.is_empty() {
-        // A device has no end to wait for: nothing but a signal ends this.
+        // `/dev/null` never grows, so only a signal ends this wait.
         let pause = if names == ["/dev/null"] { None } else { Some(period) };
         context.shell.pause(pause).map_err(Failure::Interrupted)?;
         for file in &mut followed {
@@ -79,7 +79,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
 }
 
 impl Followed<'_> {
-    /// What was added since the last look. A file that got shorter begins anew.
+    /// Returns the bytes appended since the last poll. A truncated file is read from the start.
     fn news(&mut self, by_name: bool) -> io::Result<Vec<u8>> {
         let mut file = match File::open(&self.path) {
             Ok(file) => file,
@@ -87,7 +87,7 @@ impl Followed<'_> {
                 self.position = None;
                 return Ok(Vec::new());
             }
-            // Removed: other systems would still see it; no more can come.
+            // The file was removed. Other systems would keep it open; here no more data can arrive.
             Err(_) => return Ok(Vec::new()),
         };
         let length = file.metadata()?.len();
@@ -118,7 +118,7 @@ fn heading<'a>(
     Ok(())
 }
 
-/// A way to begin, by the number that was given.
+/// A constructor of `Start` from the count on the command line.
 type StartOf = fn(usize) -> Start;
 
 fn start(lines: Option<&str>, bytes: Option<&str>) -> Result<Start, String> {

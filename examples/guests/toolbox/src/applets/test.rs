@@ -47,7 +47,7 @@ impl<'a> Test<'a, '_, '_> {
     }
 
     fn not(&mut self) -> Result<bool, String> {
-        // `[ ! ]` asks whether the text is empty, and `[ ! = x ]` compares.
+        // `[ ! ]` tests whether the string is empty, and `[ ! = x ]` is a comparison.
         let left = self.args.len() - self.at;
         if left > 1 && self.args[self.at] == "!" && !(left == 3 && is_binary(self.args[self.at + 1])) {
             self.at += 1;
@@ -92,14 +92,14 @@ impl<'a> Test<'a, '_, '_> {
         Ok(match operator {
             "-n" => !operand.is_empty(),
             "-z" => operand.is_empty(),
-            // WASI has no modes: what is there can be read, written and run as far as the volume allows.
+            // WASI has no modes, so an existing file is readable, writable and executable as far as the volume allows.
             "-e" | "-r" | "-w" | "-x" => path.exists() || operand.starts_with("/dev/std") || operand == "/dev/null",
             "-f" => is(Metadata::is_file),
             "-d" => is(Metadata::is_dir),
             "-s" => is(|meta| meta.len() > 0),
             "-h" | "-L" => path.symlink_metadata().is_ok_and(|meta| meta.is_symlink()),
             "-c" => operand == "/dev/null",
-            // Nothing that Husk's containers have.
+            // These file types and mode bits do not exist in Husk's containers.
             "-b" | "-p" | "-S" | "-u" | "-g" | "-k" => false,
             "-t" => match operand {
                 "0" => std::io::stdin().is_terminal(),

@@ -8,7 +8,7 @@ use super::{Context, Failure, Status, plain};
 use crate::cmdline;
 use crate::stream::Stream;
 
-/// `cat [-n] [FILE…]`; what is read is written at once, so that it can be followed.
+/// `cat [-n] [FILE…]`. Input is written out immediately, so that the output can be followed.
 pub(super) fn cat(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "nu", &[])?;
     let names = if options.operands.is_empty() { vec!["-"] } else { options.operands.clone() };
@@ -26,7 +26,7 @@ pub(super) fn cat(context: &mut Context<'_>) -> Status {
     Ok(status)
 }
 
-/// Copies all that can be read, as it comes.
+/// Copies all input, flushing after each read.
 fn copy(from: &mut Stream, to: &mut Stream) -> io::Result<()> {
     let mut buffer = vec![0; 16 * 1024];
     loop {
@@ -93,7 +93,7 @@ pub(super) fn wc(context: &mut Context<'_>) -> Status {
             .filter(|(flag, _)| options.has(flag) || (shows_all && *flag != "m"))
             .map(|(_, index)| counts[index].to_string())
             .collect();
-        // One number stands alone, several are in columns.
+        // A single count is not padded; several are aligned in columns.
         let numbers = match &columns[..] {
             [only] => only.clone(),
             several => several.iter().map(|number| format!("{number:>9}")).collect::<Vec<_>>().join(" "),
@@ -116,7 +116,7 @@ pub(super) fn wc(context: &mut Context<'_>) -> Status {
 
 /// `seq [-s SEPARATOR] [-w] [FIRST [STEP]] LAST`.
 pub(super) fn seq(context: &mut Context<'_>) -> Status {
-    // Negative numbers look like options: these come first, and only as separate words.
+    // Negative numbers look like options, so accept options only at the start and as separate arguments.
     let (mut separator, mut pads, mut rest) = ("\n".to_owned(), false, context.operands());
     loop {
         match rest {

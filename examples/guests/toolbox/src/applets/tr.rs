@@ -30,7 +30,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         }
         let mut new = letter;
         if !options.has("d") && is_in_first(letter) {
-            // The last letter of the second set stands for all that are missing.
+            // If the second set is shorter, its last character is repeated.
             let index =
                 if is_complement { usize::MAX } else { first.iter().rposition(|known| *known == letter).unwrap_or(0) };
             new = second.get(index).or(second.last()).copied().unwrap_or(letter);
@@ -46,7 +46,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// The letters of `a-z`, `[:upper:]`, `\n`.
+/// Expands a set such as `a-z`, `[:upper:]` or `\n` into its characters.
 fn set(text: &str) -> Vec<char> {
     let letters: Vec<char> = text.chars().collect();
     let mut set = Vec::new();
@@ -73,7 +73,7 @@ fn set(text: &str) -> Vec<char> {
     set
 }
 
-/// The letter at a place, and the place behind it.
+/// Returns the possibly escaped character at an index, and the index after it.
 fn one(letters: &[char], at: usize) -> (char, usize) {
     let ['\\', rest @ ..] = &letters[at..] else { return (letters[at], at + 1) };
     let digits: String = rest.iter().take(3).take_while(|letter| letter.is_digit(8)).collect();

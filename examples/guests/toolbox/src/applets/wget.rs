@@ -7,19 +7,19 @@ use std::time::Duration;
 use super::{Context, Failure, Status};
 use crate::cmdline;
 
-/// So many redirections are followed.
+/// Maximum number of redirects to follow.
 const MAX_REDIRECTS: usize = 10;
 
-/// Where to ask and what for.
+/// A parsed HTTP URL.
 struct Url {
     host: String,
     port: u16,
     path: String,
 }
 
-/// What a server answers, but for the body.
+/// An HTTP response whose body has not been read yet.
 struct Response {
-    /// `HTTP/1.1 200 OK`.
+    /// The status line, such as `HTTP/1.1 200 OK`.
     status_line: String,
     code: u16,
     location: Option<String>,
@@ -86,7 +86,7 @@ fn request(url: &Url, headers: &[String], data: Option<&str>, timeout: Option<Du
     let mut connected = Err(format!("bad address '{host}'"));
     for address in addresses {
         connected = match timeout {
-            // Not every target can connect with a timeout; then it is the server's.
+            // Some targets do not support a connect timeout. Connect without one there.
             Some(timeout) => TcpStream::connect_timeout(&address, timeout).or_else(|error| match error.kind() {
                 std::io::ErrorKind::Unsupported => TcpStream::connect(address),
                 _ => Err(error),
@@ -99,7 +99,7 @@ fn request(url: &Url, headers: &[String], data: Option<&str>, timeout: Option<Du
         }
     }
     let mut stream = connected?;
-    // Where it can't be set, the server decides how long an answer takes.
+    // If the timeout cannot be set, wait for as long as the server takes.
     let _ = stream.set_read_timeout(timeout);
     let method = if data.is_some() { "POST" } else { "GET" };
     let mut text = format!("{method} {path} HTTP/1.1\r\nHost: {host}:{port}\r\nConnection: close\r\n");
@@ -199,10 +199,10 @@ impl Response {
     }
 }
 
-/// A line without its end.
+/// Reads a line and strips its terminator.
 fn line(stream: &mut impl BufRead) -> std::io::Result<String> {
     let mut bytes = Vec::new();
-    // A header line longer than this is no server's that means well.
+    // Limit the length: no well-behaved server sends a longer header line.
     stream.take(64 * 1024).read_until(b'\n', &mut bytes)?;
     if bytes.is_empty() {
         return Err(std::io::ErrorKind::UnexpectedEof.into());

@@ -1,15 +1,15 @@
-//! `$(( ))`.
+//! Arithmetic expansion, `$(( ))`.
 
 use brush_parser::arithmetic;
 use brush_parser::ast::{ArithmeticExpr, ArithmeticTarget, BinaryOperator, UnaryAssignmentOperator, UnaryOperator};
 
 use super::{Flow, Shell};
 
-/// Variables may hold expressions that name variables; so deep and no deeper.
+/// Maximum nesting depth of variables whose values are expressions that refer to other variables.
 const MAX_DEPTH: u32 = 32;
 
 impl Shell {
-    /// The value of an expression, after expanding what is in it.
+    /// Expands and evaluates an arithmetic expression.
     pub(crate) fn arithmetic(&mut self, expression: &str) -> Result<i64, Flow> {
         let text = self.expand_document(expression)?;
         self.evaluate_text(&text, 0).map_err(|message| self.fatal(&format!("arithmetic: {message} in {}", text.trim())))
@@ -100,7 +100,7 @@ impl Shell {
 fn name_of(target: &ArithmeticTarget) -> Result<&str, String> {
     match target {
         ArithmeticTarget::Variable(name) => Ok(name),
-        ArithmeticTarget::ArrayElement(name, _) => Err(format!("{name} is no array")),
+        ArithmeticTarget::ArrayElement(name, _) => Err(format!("{name} is not an array")),
     }
 }
 

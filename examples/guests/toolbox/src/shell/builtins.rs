@@ -1,4 +1,4 @@
-//! Builtins: the commands that steer the shell.
+//! The builtins that control the shell.
 
 use std::io::Write;
 use std::path::{Component, Path, PathBuf};
@@ -14,7 +14,7 @@ use super::{Flow, Outcome, Shell};
 pub(super) struct Builtin {
     name: &'static str,
     pub(super) run: fn(&mut Shell, &[String]) -> Outcome,
-    /// POSIX' special builtins: assignments before them stay.
+    /// Whether this is a POSIX special builtin, for which preceding assignments persist.
     pub(super) is_special: bool,
 }
 
@@ -33,7 +33,7 @@ static BUILTINS: &[Builtin] = &[
     special("break", |shell, args| leave_loops(shell, args, Flow::Break)),
     special("continue", |shell, args| leave_loops(shell, args, Flow::Continue)),
     special("eval", |shell, args| shell.run_text(&args[1..].join(" "))),
-    // With redirections and programs it is run where simple commands are.
+    // `exec` with redirections or a program is handled in `run_simple`.
     special("exec", |_, _| Ok(0)),
     special("exit", exit),
     special("export", export),
@@ -60,7 +60,7 @@ pub(super) fn find(name: &str) -> Option<&'static Builtin> {
     BUILTINS.iter().find(|builtin| builtin.name == name)
 }
 
-/// Complains in a builtin's name.
+/// Prints an error message prefixed with the builtin's name and returns status 1.
 pub(super) fn failed(shell: &Shell, args: &[String], message: &str) -> i32 {
     shell.complain(&format!("{}: {message}", args[0]));
     1
@@ -116,19 +116,19 @@ fn trap(shell: &mut Shell, args: &[String]) -> Outcome {
     let Some((action, conditions)) = operands.split_first() else {
         let lines: Vec<String> = shell.traps.lines().collect();
         for line in lines {
-            // A closed output is no reason to fail.
+            // Ignore a closed output.
             let _ = writeln!(shell.fds.stream(1), "{line}");
         }
         return Ok(0);
     };
-    // `trap TERM` alone resets, and so does `trap - TERM`.
+    // Both `trap TERM` and `trap - TERM` reset the trap.
     let resets = action == "-" || conditions.is_empty();
     let mut status = 0;
     for name in if conditions.is_empty() { operands } else { conditions } {
         match Condition::parse(name) {
             Some(condition) if resets => shell.traps.reset(condition),
             Some(condition) => shell.traps.set(condition, action.clone()),
-            // KILL can't be trapped; scripts list it out of habit, and other shells take it.
+            // KILL cannot be trapped, but scripts list it out of habit and other shells accept it.
             None if matches!(
                 name.trim_start_matches("SIG"),
                 "KILL" | "9" | "STOP" | "PIPE" | "13" | "ALRM" | "ABRT" | "CHLD"
@@ -139,7 +139,7 @@ fn trap(shell: &mut Shell, args: &[String]) -> Outcome {
     Ok(status)
 }
 
-/// `kill`. The shell is process 1, and the only one: applets run in it, and other containers are out of reach.
+/// `kill`. The shell is process 1 and the only process: applets run inside it, and other containers are unreachable.
 fn kill(shell: &mut Shell, args: &[String]) -> Outcome {
     let mut signal = Some(Signal::Term);
     let mut targets = args[1..].iter();
@@ -214,7 +214,7 @@ fn pwd(shell: &mut Shell, _args: &[String]) -> Outcome {
     Ok(i32::from(written.is_err()))
 }
 
-/// `command NAME…` runs past functions; `command -v` says what a name stands for.
+/// `command NAME…` runs a command, bypassing functions. `command -v` prints what a name resolves to.
 fn command(shell: &mut Shell, args: &[String]) -> Outcome {
     match args.get(1).map(String::as_str) {
         Some("-v") => describe(shell, &args[2..], false),
@@ -245,7 +245,7 @@ fn describe(shell: &mut Shell, names: &[String], at_length: bool) -> Outcome {
     Ok(status)
 }
 
-/// The path without `.` and `..`, as the shell's own idea of where it is.
+/// Resolves `.` and `..` lexically, to give the shell's logical working directory.
 fn normalised(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for component in path.components() {

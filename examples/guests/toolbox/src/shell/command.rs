@@ -1,4 +1,4 @@
-//! Simple commands: assignments, redirections, and what the first word stands for.
+//! Simple commands: assignments, redirections and command lookup.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -12,18 +12,18 @@ use super::builtins::{self, Builtin};
 use super::{Flow, Outcome, Shell, program_name};
 use crate::applets;
 
-/// Functions may call each other so deep. A little more than twice that would overflow a module's stack, which is no error
-/// that a script's author can make sense of.
+/// Maximum depth of nested function calls. A little over twice this depth would overflow the module's stack, with an
+/// error that a script's author could not interpret.
 const MAX_DEPTH: u32 = 100;
 
-/// What a command's first word stands for.
+/// The result of looking up a command name.
 pub(super) enum Found {
     Function(Rc<FunctionBody>),
     Builtin(&'static Builtin),
     Program,
 }
 
-/// The parts of a simple command, expanded where they must be before it runs.
+/// The parts of a simple command, with its words expanded.
 #[derive(Default)]
 struct Parts<'a> {
     assignments: Vec<&'a Assignment>,
@@ -73,7 +73,7 @@ impl Shell {
         })
     }
 
-    /// Runs a command by its words, as `command`, `eval` and applets like `env` do.
+    /// Runs a command from its expanded words, for `command`, `eval` and applets such as `env`.
     pub(crate) fn run_words(&mut self, words: &[String], with_functions: bool) -> Outcome {
         let Some(name) = words.first() else { return Ok(0) };
         let found = match self.find(name) {
@@ -90,13 +90,13 @@ impl Shell {
         builtins::find(name).map_or(Found::Program, Found::Builtin)
     }
 
-    /// Whether a program of this name can be run: an applet, or a script found along PATH.
+    /// Returns whether the name is a runnable program: an applet, or a script in `PATH`.
     pub(super) fn has_program(&self, name: &str) -> bool {
         let short = program_name(name);
         short == "sh" || applets::find(short).is_some() || self.script_file(name).is_some()
     }
 
-    /// Runs a script in a file, in this shell.
+    /// Runs a script file in this shell.
     pub(super) fn run_script_file(&mut self, args: &[String]) -> Outcome {
         let Some(path) = self.script_file(&args[0]) else {
             self.complain(&format!("{}: not found", args[0]));
@@ -144,8 +144,9 @@ impl Shell {
 
     fn call_function(&mut self, FunctionBody(body, redirects): &FunctionBody, args: &[String]) -> Outcome {
         if self.returnable >= MAX_DEPTH {
-            return Err(self
-                .fatal(&format!("{MAX_DEPTH} functions are running inside each other: one calls itself without end")));
+            return Err(self.fatal(&format!(
+                "function calls are nested more than {MAX_DEPTH} deep: check for infinite recursion"
+            )));
         }
         let saved_args = std::mem::replace(&mut self.args, args.to_vec());
         let saved_loops = std::mem::take(&mut self.loops);
@@ -163,7 +164,7 @@ impl Shell {
         }
     }
 
-    /// `exec`: redirections stay, and a command takes the shell's place.
+    /// Runs `exec`: redirections become permanent, and a command replaces the shell.
     fn exec(&mut self, parts: &Parts<'_>) -> Outcome {
         for assignment in &parts.assignments {
             let (name, value) = self.expand_assignment(assignment)?;
@@ -226,14 +227,14 @@ impl Shell {
         let (AssignmentName::VariableName(name), AssignmentValue::Scalar(value)) =
             (&assignment.name, &assignment.value)
         else {
-            return Err(self.fatal("arrays are bash's, not POSIX'"));
+            return Err(self.fatal("arrays are a bash extension and not supported"));
         };
         let value = self.expand_text(&value.value)?;
         let old = if assignment.append { self.vars.value(name).unwrap_or_default() } else { "" };
         Ok((name.clone(), format!("{old}{value}")))
     }
 
-    /// Where a script of this name is: along PATH, unless the name has a slash.
+    /// Returns the path of a script. Searches `PATH` unless the name contains a slash.
     fn script_file(&self, name: &str) -> Option<PathBuf> {
         if name.contains('/') {
             return Some(self.path(name)).filter(|path| path.exists());
@@ -245,11 +246,11 @@ impl Shell {
     fn trace(&self, words: &[String]) {
         use std::io::Write;
         self.flush();
-        // Tracing must not disturb what is traced.
+        // Ignore write errors so that tracing does not affect the traced command.
         let _ = writeln!(self.fds.stream(2), "+ {}", words.join(" "));
     }
 
     fn no_process_substitution(&self) -> Flow {
-        self.fatal("<( ) is bash's, not POSIX'")
+        self.fatal("<( ) is a bash extension and not supported")
     }
 }

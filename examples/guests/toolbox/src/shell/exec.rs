@@ -40,7 +40,7 @@ impl Shell {
         Ok(status)
     }
 
-    /// A pipeline. Only the last one of a list, and only without `!`, can end the shell under `set -e`.
+    /// Runs a pipeline. Under `set -e`, only the last pipeline of a list, and only one without `!`, can exit the shell.
     fn run_pipeline(&mut self, pipeline: &Pipeline, is_last: bool) -> Outcome {
         let counts = is_last && !pipeline.bang;
         let outcome =
@@ -51,7 +51,7 @@ impl Shell {
         }
         self.status = status;
         if counts && status != 0 && self.options.errexit && self.conditions == 0 {
-            // A signal that came meanwhile has the first word.
+            // A pending signal takes precedence.
             self.deliver_signals()?;
             return Err(Flow::Exit(status));
         }
@@ -96,7 +96,7 @@ impl Shell {
                 self.functions.insert(definition.fname.value.clone(), Rc::new(definition.body.clone()));
                 Ok(0)
             }
-            Command::ExtendedTest(..) => Err(self.fatal("[[ is bash's, not POSIX': use [ ]")),
+            Command::ExtendedTest(..) => Err(self.fatal("[[ is a bash extension and not supported: use [ ]")),
         }
     }
 
@@ -110,9 +110,9 @@ impl Shell {
             CompoundCommand::ForClause(command) => self.run_for(command),
             CompoundCommand::CaseClause(command) => self.run_case(command),
             CompoundCommand::Arithmetic(_) | CompoundCommand::ArithmeticForClause(_) => {
-                Err(self.fatal("(( )) is bash's, not POSIX': use $(( ))"))
+                Err(self.fatal("(( )) is a bash extension and not supported: use $(( ))"))
             }
-            CompoundCommand::Coprocess(_) => Err(self.fatal("coproc is bash's, not POSIX'")),
+            CompoundCommand::Coprocess(_) => Err(self.fatal("coproc is a bash extension and not supported")),
         }
     }
 
@@ -195,7 +195,7 @@ impl Shell {
         outcome
     }
 
-    /// Calls `round` until it answers false, or `break` or something stronger ends the loop.
+    /// Calls `round` until it returns `false`, or until `break`, `return` or `exit` ends the loop.
     fn in_loop(&mut self, mut round: impl FnMut(&mut Shell) -> Result<bool, Flow>) -> Result<(), Flow> {
         self.loops += 1;
         let ended = loop {
@@ -214,7 +214,7 @@ impl Shell {
         ended
     }
 
-    /// All that is left to read from a descriptor, as text.
+    /// Reads the rest of a file descriptor as text.
     pub(super) fn read_all(&mut self, number: i32) -> std::io::Result<String> {
         let mut bytes = Vec::new();
         self.fds.stream(number).read_to_end(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! From the words of a script to the words that a command sees: braces, parameters, substitutions, splitting, file names.
+//! Word expansion: braces, parameters, substitutions, field splitting and pathname expansion.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use super::{Flow, Shell, pattern, word_options};
 use crate::stream::Stream;
 
 impl Shell {
-    /// All expansions: a word may become none, one or many.
+    /// Performs all expansions on a word, which yields zero or more fields.
     pub(crate) fn expand_fields(&mut self, word: &str) -> Result<Vec<String>, Flow> {
         let mut expanded = Vec::new();
         for word in self.expand_braces(word)? {
@@ -29,17 +29,17 @@ impl Shell {
         Ok(expanded)
     }
 
-    /// Expansions without splitting or file names: assignments, targets of redirections, the word of `case`.
+    /// Expands a word without field splitting or pathname expansion, for assignments, redirection targets and `case`.
     pub(crate) fn expand_text(&mut self, word: &str) -> Result<String, Flow> {
         Ok(self.expand_word(word, None)?.into_iter().next().unwrap_or_default().text)
     }
 
-    /// As [`Shell::expand_text`], with what was quoted behind backslashes.
+    /// Like [`Shell::expand_text`], but escapes quoted characters with backslashes.
     pub(crate) fn expand_pattern(&mut self, word: &str) -> Result<String, Flow> {
         Ok(self.expand_word(word, None)?.into_iter().next().unwrap_or_default().pattern)
     }
 
-    /// The text of a here-document or an arithmetic expression: as if in double quotes.
+    /// Expands a here-document or an arithmetic expression as if it were in double quotes.
     pub(crate) fn expand_document(&mut self, text: &str) -> Result<String, Flow> {
         let pieces = word::parse_heredoc(text, &word_options()).map_err(|_| self.bad_substitution(text))?;
         let mut fields = Fields::new(None);
@@ -56,7 +56,7 @@ impl Shell {
         Ok(fields.finish().into_iter().next().unwrap_or_default().text)
     }
 
-    /// The pieces of one word, added to `fields`.
+    /// Expands the pieces of one word and adds them to `fields`.
     pub(super) fn expand_into(&mut self, word: &str, fields: &mut Fields, is_quoted: bool) -> Result<(), Flow> {
         let pieces = word::parse(word, &word_options()).map_err(|_| self.bad_substitution(word))?;
         for piece in pieces {
@@ -65,7 +65,7 @@ impl Shell {
         Ok(())
     }
 
-    /// What a script writes to its output, without the line ends at its end.
+    /// Runs a script and returns its output without trailing newlines.
     pub(super) fn substitute(&mut self, script: &str) -> Result<String, Flow> {
         let sink = Rc::default();
         let output = Stream::Sink(Rc::clone(&sink));
@@ -92,14 +92,14 @@ impl Shell {
             WordPiece::SingleQuotedText(text) | WordPiece::AnsiCQuotedText(text) => fields.push_quoted(text),
             WordPiece::EscapeSequence(escape) => {
                 let escaped = escape.strip_prefix('\\').unwrap_or(escape);
-                // A backslash before a line end joins the lines.
+                // A backslash before a newline is a line continuation.
                 if escaped != "\n" {
                     fields.push_quoted(escaped);
                 }
             }
             WordPiece::DoubleQuotedSequence(pieces) | WordPiece::GettextDoubleQuotedSequence(pieces) => {
                 let is_only_arguments = matches!(&pieces[..], [only] if is_all_arguments(&only.piece));
-                // "$@" without arguments is no field at all; any other pair of quotes is at least an empty one.
+                // "$@" without arguments yields no field. Any other quoted text yields at least an empty one.
                 if !is_only_arguments {
                     fields.push_quoted("");
                 }
@@ -141,7 +141,7 @@ impl Shell {
         }
         match word::parse_brace_expansions(word, &word_options()) {
             Ok(Some(parts)) => Ok(alternatives(&parts)),
-            // The word itself is parsed next, and says what is wrong with it.
+            // The word is parsed again in the next step, which reports any error.
             Ok(None) | Err(_) => Ok(vec![word.to_owned()]),
         }
     }
@@ -160,7 +160,7 @@ pub(super) fn push(fields: &mut Fields, value: &str, is_quoted: bool) {
     }
 }
 
-/// Every way to choose one member of each brace expression.
+/// Returns every combination of one member from each brace expression.
 fn alternatives(parts: &[BraceExpressionOrText]) -> Vec<String> {
     let mut words = vec![String::new()];
     for part in parts {
@@ -193,7 +193,7 @@ fn members(expression: &BraceExpression) -> Vec<String> {
     all
 }
 
-/// From `start` to `end`, both included, up or down.
+/// Returns the inclusive sequence from `start` to `end`, ascending or descending.
 fn steps(start: i64, end: i64, increment: i64) -> impl Iterator<Item = i64> {
     let size = usize::try_from(increment.unsigned_abs().max(1)).unwrap_or(usize::MAX);
     let distance = start.abs_diff(end);
@@ -202,7 +202,7 @@ fn steps(start: i64, end: i64, increment: i64) -> impl Iterator<Item = i64> {
         .map(move |offset| if start <= end { start + offset as i64 } else { start - offset as i64 })
 }
 
-/// Whether a piece is `$@`.
+/// Returns whether a piece is `$@`.
 fn is_all_arguments(piece: &WordPiece) -> bool {
     let WordPiece::ParameterExpansion(ParameterExpr::Parameter { parameter, .. }) = piece else { return false };
     matches!(parameter, Parameter::Special(SpecialParameter::AllPositionalParameters { concatenate: false }))

@@ -1,6 +1,6 @@
-//! Fields: the words that a command sees, as they come together from pieces of one word.
+//! Assembly of fields, the arguments that a command receives, from the pieces of a word.
 
-/// A field as it grows. The pattern is the text with what was quoted behind backslashes, so that it means itself.
+/// A field under construction. `pattern` is the text with quoted characters escaped by backslashes.
 #[derive(Debug, Default)]
 pub(crate) struct Field {
     pub(crate) text: String,
@@ -12,9 +12,9 @@ pub(crate) struct Field {
 pub(crate) struct Fields {
     done: Vec<Field>,
     current: Option<Field>,
-    /// What separates fields in the value of an expansion; None: all is one field.
+    /// The characters that split the value of an expansion into fields, or `None` for no splitting.
     separators: Option<String>,
-    /// White space has ended a field, and a separator that follows belongs to it.
+    /// Whether white space ended the last field, in which case a following separator is part of the same delimiter.
     ended_by_space: bool,
 }
 
@@ -23,7 +23,7 @@ impl Fields {
         Fields { done: Vec::new(), current: None, separators, ended_by_space: false }
     }
 
-    /// Text as the script has it, outside of quotes.
+    /// Appends unquoted text from the script.
     pub(crate) fn push_literal(&mut self, text: &str) {
         let field = self.current.get_or_insert_default();
         field.text.push_str(text);
@@ -31,7 +31,7 @@ impl Fields {
         self.ended_by_space = false;
     }
 
-    /// Text that means itself. Even an empty one makes a field.
+    /// Appends quoted text. Even empty text creates a field.
     pub(crate) fn push_quoted(&mut self, text: &str) {
         let field = self.current.get_or_insert_default();
         field.text.push_str(text);
@@ -44,7 +44,7 @@ impl Fields {
         self.ended_by_space = false;
     }
 
-    /// The value of an expansion outside of quotes: it is split, and its stars and question marks count.
+    /// Appends the value of an unquoted expansion, which is subject to field splitting and globbing.
     pub(crate) fn push_value(&mut self, value: &str) {
         let Some(separators) = self.separators.clone() else {
             if !value.is_empty() {
@@ -70,7 +70,7 @@ impl Fields {
         }
     }
 
-    /// What comes next belongs to another field, where there may be more than one.
+    /// Starts a new field, or appends a space if splitting is disabled.
     pub(crate) fn next_field(&mut self) {
         if self.separators.is_some() {
             self.end_field();

@@ -1,19 +1,19 @@
-//! A shell with a person at its terminal: it runs each line when it is there, and a mistake ends the line only.
+//! The interactive shell. It runs each line as it is entered, and an error aborts only that line.
 
 use std::io::{IsTerminal, Write};
 
 use super::{Flow, Outcome, Shell, parse};
 use crate::stream::Stream;
 
-/// Whether there is a person: the input is the terminal itself, not a file or another stage.
+/// Returns whether the shell's input is a terminal, as opposed to a file or a pipeline stage.
 pub(super) fn is_meant(shell: &Shell) -> bool {
     matches!(shell.fds.stream(0), Stream::Stdin) && std::io::stdin().is_terminal()
 }
 
-/// Runs lines until the end of the input, or `exit`.
+/// Runs lines until end of input or `exit`.
 pub(super) fn run(shell: &mut Shell) -> Outcome {
     shell.is_interactive = true;
-    // ^C ends what runs, and not the shell.
+    // ^C interrupts the running command, not the shell.
     shell.run_text("trap : INT")?;
     let mut text = String::new();
     loop {
@@ -22,7 +22,7 @@ pub(super) fn run(shell: &mut Shell) -> Outcome {
             Ok(line) => line,
             Err(error) => return Err(shell.fatal(&format!("input: {error}"))),
         };
-        // What came while nothing ran is about nothing.
+        // Consume the signals that arrived at the prompt, so that they do not interrupt the next command.
         shell.deliver_signals()?;
         text.push_str(&String::from_utf8_lossy(&line));
         let is_over = line.is_empty();
@@ -47,7 +47,7 @@ pub(super) fn run(shell: &mut Shell) -> Outcome {
 fn prompt(shell: &mut Shell, (variable, usual): (&str, &str)) {
     let text = shell.vars.value(variable).unwrap_or(usual).to_owned();
     shell.flush();
-    // Nobody reads: then nobody misses it.
+    // Ignore write errors: nothing is reading the prompt.
     let _ = write!(shell.fds.stream(2), "{text}");
     let _ = shell.fds.stream(2).flush();
 }

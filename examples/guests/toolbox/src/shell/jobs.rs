@@ -1,4 +1,4 @@
-//! Background jobs: there are none but sleeps, which only need a clock.
+//! Background jobs. Only sleeps are supported, because they need nothing but a clock.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use crate::applets::sleep;
 /// A `sleep` in the background.
 #[derive(Clone, Debug)]
 pub(super) struct Job {
-    /// What `$!` says.
+    /// The job's process ID, as reported by `$!`.
     pub(super) id: u32,
-    /// None: for ever.
+    /// The time at which the sleep ends, or `None` if it never does.
     end: Option<Instant>,
 }
 
-/// `$!` of the first job; the shell itself is 1.
+/// Process ID of the first job. The shell itself is 1.
 const FIRST_ID: u32 = 2;
 
 impl Shell {
@@ -32,7 +32,7 @@ impl Shell {
                 Ok(duration) => duration.and_then(|duration| Instant::now().checked_add(duration)),
                 Err(message) => return Err(self.fatal(&message)),
             },
-            // The other way to wait for ever.
+            // The other common way to wait forever.
             ["tail", "-f", "/dev/null"] => None,
             _ => return Err(self.no_background_jobs()),
         };
@@ -41,7 +41,7 @@ impl Shell {
         Ok(0)
     }
 
-    /// `wait`: until the jobs are done, or a signal with a trap comes.
+    /// Runs `wait`: blocks until the jobs finish or a trapped signal arrives.
     pub(super) fn wait_for_jobs(&mut self, ids: &[String]) -> i32 {
         let is_meant = |job: &Job| ids.is_empty() || ids.iter().any(|id| *id == job.id.to_string());
         if !ids.iter().all(|id| self.jobs.iter().any(|job| *id == job.id.to_string())) {
@@ -64,7 +64,7 @@ impl Shell {
         0
     }
 
-    /// Ends a job: `kill $!`. False if there is no such job.
+    /// Terminates a job, as in `kill $!`. Returns `false` if there is no such job.
     pub(super) fn end_job(&mut self, id: u32) -> bool {
         let before = self.jobs.len();
         self.jobs.retain(|job| job.id != id);
@@ -83,7 +83,7 @@ impl Shell {
     }
 }
 
-/// The words of a list that is one simple command and nothing else.
+/// Returns the words of a list that consists of a single simple command.
 fn simple_words(commands: &AndOrList) -> Option<Vec<&str>> {
     let [Command::Simple(command)] = &commands.first.seq[..] else { return None };
     if !commands.additional.is_empty() || command.prefix.is_some() {
@@ -93,7 +93,7 @@ fn simple_words(commands: &AndOrList) -> Option<Vec<&str>> {
     for item in command.suffix.iter().flat_map(|suffix| &suffix.0) {
         match item {
             Item::Word(word) => words.push(&word.value),
-            // Where a sleep's output goes makes no difference.
+            // A sleep has no output, so redirections do not matter.
             Item::IoRedirect(_) => {}
             Item::AssignmentWord(..) | Item::ProcessSubstitution(..) => return None,
         }

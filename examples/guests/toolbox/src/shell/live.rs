@@ -1,8 +1,8 @@
-//! Pipelines whose first stage goes on for ever: `tail -f log | grep error`.
+//! Streaming pipelines, whose first stage never ends: `tail -f log | grep error`.
 //!
-//! Stages run one after the other, so what reads from such a stage would never have its turn. Where a stage treats each
-//! line by itself, it makes no difference whether it sees all lines in one run or each in a run of its own. So it is
-//! run whenever lines have been written to it.
+//! Stages normally run sequentially, so the stages after an endless one would never run. A stage that processes each
+//! line independently gives the same result whether it runs once for all lines or once per line. Such a stage is
+//! therefore run whenever complete lines are written to it.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -13,14 +13,14 @@ use brush_parser::ast::{Command, CommandPrefixOrSuffixItem as Item, CompoundComm
 use super::{Flow, Outcome, Shell};
 use crate::stream::{LineSink, Stream};
 
-/// A stage that runs whenever there is a line for it.
+/// A stage that runs whenever a complete line of input is available.
 struct Live {
     shell: RefCell<Shell>,
     command: Command,
-    /// A line that has begun.
+    /// The incomplete last line.
     begun: RefCell<Vec<u8>>,
     status: Cell<i32>,
-    /// The stage has ended by itself: a loop was left, the shell's end was asked for.
+    /// Whether the stage has terminated by leaving its loop or exiting the shell.
     has_ended: Cell<bool>,
 }
 
@@ -49,7 +49,7 @@ impl Live {
         match outcome {
             Ok(status) => {
                 self.status.set(status);
-                // A loop that was left before its `read` came to the end doesn't want more.
+                // A loop that exited before `read` reached end of input accepts no more input.
                 let is_loop = matches!(self.command, Command::Compound(..));
                 self.has_ended.set(is_loop && !input.was_read_to_end());
             }
@@ -60,7 +60,7 @@ impl Live {
         }
     }
 
-    /// The first stage has ended: a line that has begun is the last one.
+    /// Processes any incomplete last line after the first stage has ended, and returns the exit status.
     fn finish(&self) -> i32 {
         let rest = self.begun.take();
         if !rest.is_empty() {
@@ -70,7 +70,7 @@ impl Live {
     }
 }
 
-/// Whether a pipeline is to be run this way.
+/// Returns whether a pipeline should run in streaming mode.
 pub(super) fn is_live(stages: &[Command]) -> bool {
     stages.split_first().is_some_and(|(first, rest)| goes_on(first) && !rest.is_empty() && rest.iter().all(takes_lines))
 }
@@ -97,12 +97,12 @@ impl Shell {
             subshell.fds.open(1, output);
             subshell.run_command(first)
         })?;
-        // From the front to the back: what one writes last the next one has to see.
+        // Finish the stages in pipeline order, so that each receives the final output of the previous one.
         Ok(lives.iter().rev().fold(0, |_, live| live.finish()))
     }
 }
 
-/// Whether a stage may go on for ever.
+/// Returns whether a stage may run forever.
 fn goes_on(stage: &Command) -> bool {
     match stage {
         Command::Simple(command) => {
@@ -114,7 +114,7 @@ fn goes_on(stage: &Command) -> bool {
     }
 }
 
-/// Whether a stage treats each line by itself.
+/// Returns whether a stage processes each line independently.
 fn takes_lines(stage: &Command) -> bool {
     let command = match stage {
         Command::Simple(command) if command.prefix.is_none() => command,
@@ -134,7 +134,7 @@ fn takes_lines(stage: &Command) -> bool {
         "tr" => flags_are("cCd"),
         "tee" => flags_are("a") && (operands.is_empty() || !args.is_empty() && is_flag(args[0])),
         "grep" | "egrep" | "fgrep" => flags_are("EFGivwxoh") && operands.len() == 1,
-        // Without addresses: a line's number or the last line is nothing of its own.
+        // Only without addresses, because line numbers and `$` depend on the other lines.
         "sed" => {
             flags_are("Er") && matches!(operands[..], [script] if script.trim_matches(['\'', '"']).starts_with('s'))
         }
@@ -142,7 +142,7 @@ fn takes_lines(stage: &Command) -> bool {
     }
 }
 
-/// Whether a condition is `read`.
+/// Returns whether a condition starts with `read`.
 fn reads_first(condition: &CompoundList) -> bool {
     let first = condition.0.first().and_then(|item| item.0.first.seq.first());
     matches!(first, Some(Command::Simple(command)) if command.word_or_name.as_ref().is_some_and(|name| name.value == "read"))

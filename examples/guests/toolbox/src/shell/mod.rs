@@ -1,4 +1,4 @@
-//! The shell: its state, and how a run of it begins and ends.
+//! The shell's state, entry point and exit handling.
 
 mod arith;
 mod builtins;
@@ -33,25 +33,25 @@ pub(crate) use redirect::plain;
 use trap::Traps;
 pub(crate) use variables::Variables;
 
-/// How a command can end otherwise than with a status.
+/// Non-local control flow that ends a command without a normal status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flow {
-    /// The shell ends.
+    /// Exit the shell.
     Exit(i32),
-    /// The function, or the script read by `.`, ends.
+    /// Return from the function, or from the script sourced by `.`.
     Return(i32),
-    /// So many loops end.
+    /// Break out of this many enclosing loops.
     Break(u32),
-    /// So many loops less one end, the next goes on.
+    /// Continue the nth enclosing loop.
     Continue(u32),
-    /// The line that a person typed ends.
+    /// Abort the current line of an interactive shell.
     Abandon(i32),
 }
 
-/// A command's status, or the reason that its surroundings end too.
+/// The exit status of a command, or the control flow that also unwinds the enclosing commands.
 pub(crate) type Outcome = Result<i32, Flow>;
 
-/// A shell. A clone of it is a subshell.
+/// The state of a shell. A clone serves as a subshell.
 #[derive(Clone)]
 pub(crate) struct Shell {
     /// `$0`.
@@ -61,31 +61,31 @@ pub(crate) struct Shell {
     pub(crate) args: Vec<String>,
     /// `$?`.
     pub(crate) status: i32,
-    /// Kept by the shell itself: WASI processes have no working directory to change.
+    /// The working directory. The shell tracks it because a WASI process has none to change.
     pub(crate) cwd: PathBuf,
     pub(crate) fds: Descriptors,
     functions: BTreeMap<String, Rc<ast::FunctionBody>>,
     options: Options,
     traps: Traps,
     jobs: Vec<Job>,
-    /// In so many loops of the running function.
+    /// Number of enclosing loops in the current function.
     loops: u32,
-    /// In so many conditions, where `set -e` doesn't count.
+    /// Number of enclosing conditions, in which `set -e` is ignored.
     conditions: u32,
-    /// In so many functions or scripts read by `.`, where `return` may be used.
+    /// Number of enclosing functions and sourced scripts, in which `return` is allowed.
     returnable: u32,
     is_subshell: bool,
-    /// A person types the lines.
+    /// Whether commands are read from a terminal.
     is_interactive: bool,
     /// Status of the last command substitution, for `x=$(false)`.
     substitution: Option<i32>,
 }
 
 impl Shell {
-    /// A shell with the program's own environment.
+    /// Creates a shell with the process's environment.
     pub(crate) fn from_environment() -> Shell {
         let mut vars = Variables::from_environment();
-        // The node hands the container's working directory over in PWD: WASI itself has no notion of it.
+        // The node passes the container's working directory in PWD, because WASI has no such concept.
         let cwd = vars.value("PWD").filter(|dir| dir.starts_with('/')).map_or_else(current_dir, PathBuf::from);
         // No name is read-only yet.
         let _ = vars.set("PWD", cwd.to_string_lossy().into_owned());
@@ -109,13 +109,13 @@ impl Shell {
         }
     }
 
-    /// Runs the program: an applet, or `sh` with its arguments. The answer is the exit code.
+    /// Runs an applet, or `sh` with its arguments, and returns the exit code.
     pub(crate) fn main(&mut self, args: &[String]) -> i32 {
         let outcome = self.run_program(args);
         self.finish(outcome)
     }
 
-    /// Runs a program by its arguments: `sh`, an applet, or a script in a file. Functions and builtins don't count.
+    /// Runs `sh`, an applet or a script file. Functions and builtins are not considered.
     pub(crate) fn run_program(&mut self, args: &[String]) -> Outcome {
         let Some(path) = args.first() else { return Ok(0) };
         let name = program_name(path);
@@ -125,13 +125,13 @@ impl Shell {
         if let Some(applet) = applets::find(name) {
             let status = applets::run(applet, self, args);
             self.deliver_signals()?;
-            // Other systems would end the writer; here it is part of the shell.
+            // On other systems SIGPIPE would kill the writer. Here the writer is part of the shell.
             return if status == applets::CLOSED { Err(Flow::Exit(status)) } else { Ok(status) };
         }
         self.run_script_file(args)
     }
 
-    /// A copy that can change nothing of this shell, as a child process couldn't.
+    /// Returns a copy that, like a child process, cannot change this shell's state.
     pub(crate) fn subshell(&self) -> Shell {
         let mut copy = self.clone();
         copy.is_subshell = true;
@@ -140,17 +140,17 @@ impl Shell {
         copy
     }
 
-    /// Runs `body` in a subshell and answers with its status.
+    /// Runs `body` in a subshell and returns its status.
     pub(crate) fn in_subshell(&mut self, body: impl FnOnce(&mut Shell) -> Outcome) -> Outcome {
         let mut subshell = self.subshell();
         let outcome = body(&mut subshell);
         let status = subshell.finish(outcome);
-        // The signal that ended the subshell is this shell's to answer as well.
+        // A signal that terminated the subshell must also be handled by this shell.
         self.deliver_signals()?;
         Ok(status)
     }
 
-    /// Ends a run: the EXIT trap, then the exit code.
+    /// Runs the `EXIT` trap and returns the exit code.
     fn finish(&mut self, outcome: Outcome) -> i32 {
         let status = match outcome {
             Ok(status) | Err(Flow::Exit(status) | Flow::Return(status) | Flow::Abandon(status)) => status,
@@ -177,19 +177,19 @@ impl Shell {
         Ok(status)
     }
 
-    /// A path as the shell's working directory makes it.
+    /// Resolves a path against the shell's working directory.
     pub(crate) fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         self.cwd.join(path)
     }
 
-    /// Writes a message to the error output.
+    /// Writes a message to standard error.
     pub(crate) fn complain(&self, message: &str) {
         self.flush();
-        // There is no other place to complain to when this fails.
+        // A failed write to stderr cannot be reported anywhere.
         let _ = writeln!(self.fds.stream(2), "{}: {message}", self.name);
     }
 
-    /// An error that ends a shell that isn't interactive; POSIX: syntax and expansion errors.
+    /// Reports an error that exits a non-interactive shell, as POSIX specifies for syntax and expansion errors.
     pub(crate) fn fatal(&self, message: &str) -> Flow {
         self.complain(message);
         if self.is_interactive { Flow::Abandon(2) } else { Flow::Exit(2) }
@@ -200,10 +200,10 @@ impl Shell {
     }
 }
 
-/// Why a text is no script.
+/// A syntax error in a script.
 struct Mistake {
     message: String,
-    /// More text may make it one.
+    /// Whether more input could make the script valid.
     is_incomplete: bool,
 }
 
@@ -220,12 +220,12 @@ fn parse(text: &str) -> Result<ast::Program, Mistake> {
     })
 }
 
-/// How scripts are read: as POSIX has it, with braces expanded, which people write in manifests as well.
+/// Returns the options for parsing scripts: POSIX syntax, plus brace expansion, which is common in manifests.
 fn parser_options() -> ParserOptions {
     ParserOptions { sh_mode: true, posix_mode: true, enable_extended_globbing: false, ..ParserOptions::default() }
 }
 
-/// How words are read: with the forms of `${ }` that busybox' shell has beside POSIX'.
+/// Returns the options for parsing words, which allow the non-POSIX forms of `${ }` that the busybox shell supports.
 fn word_options() -> ParserOptions {
     ParserOptions { sh_mode: false, ..parser_options() }
 }
@@ -234,7 +234,7 @@ fn current_dir() -> PathBuf {
     std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"))
 }
 
-/// The name that a program goes by: `/bin/sleep` is `sleep`, and the names of other shells are `sh`.
+/// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.
 pub(crate) fn program_name(path: &str) -> &str {
     let is_usual_place = |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
     let name = match path.rsplit_once('/') {

@@ -1,29 +1,29 @@
-//! What `set -e` and its kin switch.
+//! Shell options such as `set -e`.
 
 /// The shell's options.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Options {
-    /// `-e`: a command that fails ends the shell.
+    /// `-e`: exit the shell when a command fails.
     pub(super) errexit: bool,
-    /// `-u`: a parameter that isn't set is an error.
+    /// `-u`: treat an unset parameter as an error.
     pub(super) nounset: bool,
-    /// `-x`: commands are shown.
+    /// `-x`: print commands before running them.
     pub(super) xtrace: bool,
-    /// `-f`: no file names for patterns.
+    /// `-f`: disable pathname expansion.
     pub(super) noglob: bool,
-    /// `-o pipefail`: a pipeline fails when a stage does.
+    /// `-o pipefail`: fail a pipeline if any stage fails.
     pub(super) pipefail: bool,
 }
 
 impl Options {
-    /// Switches an option by its letter. False: no such option.
+    /// Sets an option by its letter. Returns `false` if there is no such option.
     pub(super) fn switch(&mut self, letter: char, is_on: bool) -> bool {
         let option = match letter {
             'e' => &mut self.errexit,
             'u' => &mut self.nounset,
             'x' => &mut self.xtrace,
             'f' => &mut self.noglob,
-            // They make no difference here.
+            // Accepted and ignored.
             'b' | 'h' | 'i' | 'l' | 'm' | 's' | 'v' => return true,
             _ => return false,
         };
@@ -31,7 +31,7 @@ impl Options {
         true
     }
 
-    /// Switches an option by its long name. False: no such option.
+    /// Sets an option by its long name. Returns `false` if there is no such option.
     pub(super) fn switch_named(&mut self, name: &str, is_on: bool) -> bool {
         let letter = match name {
             "errexit" => 'e',
@@ -48,13 +48,13 @@ impl Options {
         self.switch(letter, is_on)
     }
 
-    /// `$-`.
+    /// Returns the value of `$-`.
     pub(super) fn letters(&self) -> String {
         let switches = [(self.errexit, 'e'), (self.noglob, 'f'), (self.nounset, 'u'), (self.xtrace, 'x')];
         switches.into_iter().filter(|(is_on, _)| *is_on).map(|(_, letter)| letter).collect()
     }
 
-    /// Reads options from the beginning of `args`, as `set` and `sh` take them: how many arguments they are.
+    /// Parses the leading options of `args`, as for `set` and `sh`, and returns the number of arguments consumed.
     pub(super) fn read(&mut self, args: &[String]) -> Result<usize, String> {
         let mut at = 0;
         while let Some(arg) = args.get(at) {

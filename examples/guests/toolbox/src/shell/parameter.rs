@@ -1,4 +1,4 @@
-//! `$X`, `${X:-default}`, `${X%pattern}` and their kin.
+//! Parameter expansion: `$X`, `${X:-default}`, `${X%pattern}` and related forms.
 
 use brush_parser::word::{Parameter, ParameterExpr, ParameterTestType, SpecialParameter, SubstringMatchKind};
 
@@ -7,7 +7,7 @@ use super::fields::Fields;
 use super::variables::is_name;
 use super::{Flow, Shell, pattern};
 
-/// What a parameter stands for.
+/// The value of a parameter.
 enum Value {
     Unset,
     One(String),
@@ -150,16 +150,18 @@ impl Shell {
             | E::UppercasePattern { parameter, .. }
             | E::LowercaseFirstChar { parameter, .. }
             | E::LowercasePattern { parameter, .. } => {
-                return Err(self.fatal(&format!("{parameter}: this form of expansion is bash's, not POSIX'")));
+                return Err(
+                    self.fatal(&format!("{parameter}: this form of expansion is a bash extension and not supported"))
+                );
             }
             E::VariableNames { .. } | E::MemberKeys { .. } => {
-                return Err(self.fatal("this form of expansion is bash's, not POSIX'"));
+                return Err(self.fatal("this form of expansion is a bash extension and not supported"));
             }
         }
         Ok(())
     }
 
-    /// Sets a variable; a read-only one ends the shell.
+    /// Sets a variable. Assigning to a read-only variable is a fatal error.
     pub(crate) fn assign(&mut self, name: &str, value: String) -> Result<(), Flow> {
         self.vars.set(name, value).map_err(|message| self.fatal(&message))
     }
@@ -184,7 +186,7 @@ impl Shell {
         }
     }
 
-    /// The word of `${X:-word}`. Outside of quotes its text is split like a value.
+    /// Appends the word of `${X:-word}`. If unquoted, it is subject to field splitting.
     fn push_word(&mut self, word: Option<&str>, fields: &mut Fields, is_quoted: bool) -> Result<(), Flow> {
         let word = word.unwrap_or_default();
         if is_quoted {
@@ -218,7 +220,7 @@ impl Shell {
         Ok(())
     }
 
-    /// The value; with `set -u` a parameter that isn't set ends the shell.
+    /// Returns the value of a parameter. With `set -u`, an unset parameter is a fatal error.
     fn checked_value(&mut self, parameter: &Parameter, is_indirect: bool) -> Result<Value, Flow> {
         let value = self.value(parameter, is_indirect);
         if self.options.nounset && matches!(value, Value::Unset) {
@@ -251,14 +253,14 @@ impl Shell {
                 SpecialParameter::PositionalParameterCount => one(self.args.len()),
                 SpecialParameter::LastExitStatus => Value::One(self.status.to_string()),
                 SpecialParameter::CurrentOptionFlags => Value::One(self.options.letters()),
-                // The container's first process, as `$$` in a Linux container says.
+                // The shell is the container's first process, so `$$` is 1 as in a Linux container.
                 SpecialParameter::ProcessId => one(1),
                 SpecialParameter::LastBackgroundProcessId => {
                     self.jobs.last().map_or(Value::Unset, |job| Value::One(job.id.to_string()))
                 }
                 SpecialParameter::ShellName => Value::One(self.name.clone()),
             },
-            // Arrays don't parse in the POSIX mode; an index that does is of no variable that is set.
+            // Arrays do not parse in POSIX mode, so an indexed variable is never set.
             Parameter::NamedWithIndex { .. } | Parameter::NamedWithAllIndices { .. } => Value::Unset,
         }
     }
@@ -275,7 +277,7 @@ fn bare_name(parameter: &Parameter) -> String {
     }
 }
 
-/// `${X:offset:length}`; negative numbers count from the end.
+/// Evaluates `${X:offset:length}`. Negative numbers count from the end.
 fn substring(text: &[char], offset: i64, length: Option<i64>) -> String {
     let size = text.len() as i64;
     let from_end = |position: i64| if position < 0 { size + position } else { position };
@@ -289,7 +291,7 @@ fn substring(text: &[char], offset: i64, length: Option<i64>) -> String {
     text[start as usize..end as usize].iter().collect()
 }
 
-/// `${X/pattern/replacement}` and its kin.
+/// Evaluates `${X/pattern/replacement}` and its variants.
 fn replace(text: &str, pattern: &str, replacement: &str, kind: &SubstringMatchKind) -> String {
     let text: Vec<char> = text.chars().collect();
     let pattern: Vec<char> = pattern.chars().collect();

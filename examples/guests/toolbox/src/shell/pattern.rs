@@ -1,12 +1,12 @@
-//! Patterns: `*`, `?`, `[a-z]`, and the files whose names match.
+//! Glob patterns (`*`, `?`, `[a-z]`) and pathname expansion.
 
 use std::ops::Range;
 use std::path::Path;
 
-/// Whether the pattern matches the whole text. A backslash makes the next letter mean itself.
+/// Returns whether the pattern matches the whole text. A backslash escapes the next character.
 pub(crate) fn matches(pattern: &[char], text: &[char]) -> bool {
     let (mut p, mut t) = (0, 0);
-    // Where to go on when the letters after the last star don't fit: one letter later.
+    // Backtracking point: if the text after the last star does not match, retry one character later.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         if pattern.get(p) == Some(&'*') {
@@ -30,27 +30,27 @@ pub(crate) fn matches(pattern: &[char], text: &[char]) -> bool {
     }
 }
 
-/// The shortest beginning of the text that matches.
+/// Returns the shortest matching prefix of the text.
 pub(crate) fn shortest_prefix(pattern: &[char], text: &[char]) -> Option<Range<usize>> {
     (0..=text.len()).find(|end| matches(pattern, &text[..*end])).map(|end| 0..end)
 }
 
-/// The longest beginning of the text that matches.
+/// Returns the longest matching prefix of the text.
 pub(crate) fn longest_prefix(pattern: &[char], text: &[char]) -> Option<Range<usize>> {
     (0..=text.len()).rev().find(|end| matches(pattern, &text[..*end])).map(|end| 0..end)
 }
 
-/// The shortest end of the text that matches.
+/// Returns the shortest matching suffix of the text.
 pub(crate) fn shortest_suffix(pattern: &[char], text: &[char]) -> Option<Range<usize>> {
     (0..=text.len()).rev().find(|start| matches(pattern, &text[*start..])).map(|start| start..text.len())
 }
 
-/// The longest end of the text that matches.
+/// Returns the longest matching suffix of the text.
 pub(crate) fn longest_suffix(pattern: &[char], text: &[char]) -> Option<Range<usize>> {
     (0..=text.len()).find(|start| matches(pattern, &text[*start..])).map(|start| start..text.len())
 }
 
-/// The names of files that match, sorted; none when the pattern has no special letters or nothing matches.
+/// Returns the sorted paths that match. The result is empty if the pattern has no wildcards or nothing matches.
 pub(crate) fn files(cwd: &Path, pattern: &str) -> Vec<String> {
     if !has_special_letters(pattern) {
         return Vec::new();
@@ -68,7 +68,7 @@ pub(crate) fn files(cwd: &Path, pattern: &str) -> Vec<String> {
     found
 }
 
-/// The entries of the directory `base` whose names match `part`.
+/// Returns the entries of the directory `base` whose names match `part`.
 fn entries(cwd: &Path, base: &str, part: &str, is_last: bool) -> Vec<String> {
     let join = |name: &str| {
         if base.is_empty() || base.ends_with('/') { format!("{base}{name}") } else { format!("{base}/{name}") }
@@ -114,14 +114,14 @@ fn unescaped(pattern: &str) -> String {
     text
 }
 
-/// Whether the pattern's first element matches the letter: the element's length if so.
+/// Returns the length of the pattern's first element if that element matches the character.
 fn match_one(pattern: &[char], letter: char) -> Option<usize> {
     match pattern {
         ['\\', escaped, ..] => (*escaped == letter).then_some(2),
         ['?', ..] => Some(1),
         ['[', ..] => match bracket(pattern, letter) {
             Some((length, is_in)) => is_in.then_some(length),
-            // An opening bracket without its end means itself.
+            // An unclosed bracket is a literal.
             None => (letter == '[').then_some(1),
         },
         [literal, ..] => (*literal == letter).then_some(1),
@@ -129,7 +129,7 @@ fn match_one(pattern: &[char], letter: char) -> Option<usize> {
     }
 }
 
-/// A bracket expression: its length and whether the letter is in it. None if it has no end.
+/// Returns the length of a bracket expression and whether it matches the character, or `None` if it is unclosed.
 fn bracket(pattern: &[char], letter: char) -> Option<(usize, bool)> {
     let is_negated = matches!(pattern.get(1), Some('!' | '^'));
     let first = if is_negated { 2 } else { 1 };
@@ -161,7 +161,7 @@ fn bracket(pattern: &[char], letter: char) -> Option<(usize, bool)> {
     }
 }
 
-/// `[:alpha:]` and its kin.
+/// Returns whether a character belongs to a class such as `[:alpha:]`.
 pub(crate) fn is_of_class(class: &str, letter: char) -> bool {
     match class {
         "alpha" => letter.is_alphabetic(),
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_as_posix_says() {
+    fn patterns_match_as_in_posix() {
         let cases = [
             ("*", "", true),
             ("a*c", "abbc", true),

@@ -11,7 +11,7 @@ use super::{Flow, Outcome, Shell};
 use crate::stream::Stream;
 
 impl Shell {
-    /// Runs `body` with the descriptors that the redirections make, and puts the old ones back.
+    /// Runs `body` with the redirections applied, then restores the previous descriptors.
     pub(super) fn with_redirects<'a>(
         &mut self,
         redirects: impl IntoIterator<Item = &'a IoRedirect>,
@@ -37,7 +37,7 @@ impl Shell {
         outcome
     }
 
-    /// Changes the descriptors; the inner error is a file that can't be opened.
+    /// Applies the redirections. The inner error describes a file that cannot be opened.
     pub(super) fn redirect<'a>(
         &mut self,
         redirects: impl IntoIterator<Item = &'a IoRedirect>,
@@ -86,7 +86,7 @@ impl Shell {
             }
             Target::Fd(from) => from.to_string(),
             Target::Duplicate(word) => self.expand_text(&word.value)?,
-            Target::ProcessSubstitution(..) => return Err(self.fatal("<( ) is bash's, not POSIX'")),
+            Target::ProcessSubstitution(..) => return Err(self.fatal("<( ) is a bash extension and not supported")),
         };
         if from == "-" {
             self.fds.close(number);
@@ -102,7 +102,7 @@ impl Shell {
     }
 
     fn open_file(&self, path: &str, kind: &Kind) -> Result<Stream, String> {
-        // A container's files need not include the devices that scripts expect.
+        // The container's file system may lack the device files that scripts expect.
         match path {
             "/dev/null" => return Ok(Stream::Null),
             "/dev/stdin" | "/proc/self/fd/0" => return Ok(self.fds.stream(0)),
@@ -127,7 +127,7 @@ impl Shell {
     }
 }
 
-/// An error's text without Rust's `(os error 44)`.
+/// Returns an error's message without Rust's `(os error 44)` suffix.
 pub(crate) fn plain(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "No such file or directory".to_owned(),

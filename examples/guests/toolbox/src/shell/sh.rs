@@ -1,8 +1,8 @@
-//! The command `sh`.
+//! The `sh` command.
 
 use super::{Outcome, Shell, interactive};
 
-/// `sh -c TEXT [NAME [ARG…]]`, `sh FILE [ARG…]`, a script from the input, or lines from a person.
+/// Runs `sh -c TEXT [NAME [ARG…]]`, `sh FILE [ARG…]`, a script from standard input, or an interactive shell.
 pub(crate) fn run(shell: &mut Shell, args: &[String]) -> Outcome {
     let options_end = match shell.options.read(&args[1..]) {
         Ok(count) => 1 + count,
@@ -25,7 +25,7 @@ pub(crate) fn run(shell: &mut Shell, args: &[String]) -> Outcome {
     match operands.next() {
         Some(file) => {
             let is_here = shell.path(&file).is_file();
-            // As POSIX says: a name without a slash is looked for here first, then along PATH.
+            // As in POSIX, a name without a slash is resolved in the working directory first, then in PATH.
             let path = if is_here && !file.contains('/') { format!("./{file}") } else { file };
             let args: Vec<String> = std::iter::once(path).chain(operands).collect();
             shell.run_script_file(&args)

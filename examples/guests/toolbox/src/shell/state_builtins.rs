@@ -37,7 +37,7 @@ pub(super) fn local(shell: &mut Shell, args: &[String]) -> Outcome {
     Ok(0)
 }
 
-/// `NAME` or `NAME=VALUE` for each operand, then what makes the declaration.
+/// Processes each `NAME` or `NAME=VALUE` operand, then applies `mark` to the variable.
 fn declare(shell: &mut Shell, args: &[String], operands: &[&String], mark: fn(&mut Shell, &str)) -> Outcome {
     for operand in operands {
         let (name, value) =
@@ -107,11 +107,11 @@ pub(super) fn read(shell: &mut Shell, args: &[String]) -> Outcome {
     };
     if let Some(prompt) = options.value("p") {
         let mut errors = shell.fds.stream(2);
-        // The prompt is a courtesy; reading goes on without it.
+        // The prompt is optional, so keep reading even if it cannot be written.
         let _ = errors.write_all(prompt.as_bytes());
     }
     let mut input = shell.fds.stream(0);
-    // A letter, and whether a backslash came before it.
+    // Each character, and whether it was escaped by a backslash.
     let mut letters: Vec<(char, bool)> = Vec::new();
     let mut is_complete = false;
     while let Ok(line) = input.read_line() {
@@ -145,7 +145,7 @@ pub(super) fn read(shell: &mut Shell, args: &[String]) -> Outcome {
     Ok(i32::from(!is_complete))
 }
 
-/// At most `count` fields; the last one takes the rest of the line.
+/// Splits a line into at most `count` fields. The last field receives the rest of the line.
 fn split_line(letters: &[(char, bool)], separators: &str, count: usize) -> Vec<String> {
     let is_separator = |(letter, is_escaped): &(char, bool)| !is_escaped && separators.contains(*letter);
     let is_space = |pair: &(char, bool)| is_separator(pair) && pair.0.is_whitespace();
@@ -178,7 +178,7 @@ pub(super) fn getopts(shell: &mut Shell, args: &[String]) -> Outcome {
     };
     let given = if given.is_empty() { shell.args.clone() } else { given.to_vec() };
     let index: usize = shell.vars.value("OPTIND").and_then(|index| index.parse().ok()).unwrap_or(1).max(1);
-    // How far the letters of one argument have been read.
+    // Position within the current argument's option letters.
     let offset: usize = shell.vars.value("_OPTOFFSET").and_then(|offset| offset.parse().ok()).unwrap_or(1);
     let arg = given.get(index - 1).filter(|arg| arg.len() > 1 && arg.starts_with('-') && *arg != "--");
     let Some((arg, letter)) = arg.and_then(|arg| Some((arg, arg[1..].chars().nth(offset - 1)?))) else {

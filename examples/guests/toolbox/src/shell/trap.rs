@@ -1,9 +1,10 @@
-//! Signals and what a script does about them.
+//! Signal handling and traps.
 //!
-//! The module imports the lifecycle interface, so the node leaves the default disposition to the shell: a signal
-//! without a trap ends the whole program at once with 128 + its number, also in a `sleep`. With a trap, the command that
-//! waits is cut short, and the trap runs after it. Where no command waits when a stop signal comes, the next one that
-//! would is cut short: `while [ -z "$stop" ]; do work; sleep 60; done` must not depend on when the signal comes.
+//! The module imports the lifecycle interface, so the node leaves the default disposition to the shell. A signal
+//! without a trap terminates the whole program immediately with 128 + its number, even during `sleep`. A trapped signal
+//! interrupts the waiting command, and the trap runs afterwards. If no command is waiting when a stop signal arrives,
+//! the next wait is interrupted instead, so that `while [ -z "$stop" ]; do work; sleep 60; done` does not depend on the
+//! signal's timing.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +15,7 @@ use husk_guest::{Signal, signals};
 
 use super::{Flow, Outcome, Shell};
 
-/// When a trap runs.
+/// The condition on which a trap runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Condition {
     Exit,
@@ -22,7 +23,7 @@ pub(super) enum Condition {
 }
 
 impl Condition {
-    /// By name or number, with or without SIG; 0 is EXIT.
+    /// Parses a signal name, with or without `SIG`, or a number. 0 means `EXIT`.
     pub(super) fn parse(text: &str) -> Option<Condition> {
         match text.parse::<i32>() {
             Ok(0) => Some(Condition::Exit),
@@ -40,28 +41,28 @@ impl Condition {
     }
 }
 
-/// The traps that are set, and the signals that wait for them.
+/// The installed traps and the pending signals.
 #[derive(Clone, Default)]
 pub(super) struct Traps {
-    /// An empty action ignores the signal.
+    /// The action for each condition. An empty action ignores the signal.
     actions: BTreeMap<Condition, String>,
-    /// Shared with all subshells: they are one process.
+    /// Pending signals, shared with all subshells because they run in the same process.
     pending: Rc<RefCell<VecDeque<Signal>>>,
     is_running_one: bool,
-    /// Shared as well.
+    /// The interruption state, also shared with all subshells.
     cut: Rc<Cell<Cut>>,
-    /// Ended by a signal: the EXIT trap doesn't run.
+    /// Whether a signal terminated the shell, in which case the `EXIT` trap does not run.
     is_killed: bool,
 }
 
-/// Which pause a stop signal cuts short: one, the present or the next.
+/// Tracks the one wait, current or next, that a stop signal interrupts.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Cut {
     #[default]
     Nothing,
-    /// The present one was, and its trap hasn't run yet.
+    /// The current wait was interrupted, and the trap has not run yet.
     Done,
-    /// The next one will be, by this signal.
+    /// This signal will interrupt the next wait.
     Next(Signal),
 }
 
@@ -74,12 +75,12 @@ impl Traps {
         self.actions.remove(&condition);
     }
 
-    /// The lines that `trap` without arguments prints.
+    /// Returns the lines that `trap` prints without arguments.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         self.actions.iter().map(|(condition, action)| format!("trap -- '{action}' {}", condition.name()))
     }
 
-    /// A subshell begins without its parent's actions; what is ignored stays ignored.
+    /// Resets the traps for a subshell. Ignored signals stay ignored.
     pub(super) fn reset_for_subshell(&mut self) {
         self.actions.retain(|_, action| action.is_empty());
         self.is_running_one = false;
@@ -89,12 +90,12 @@ impl Traps {
         self.actions.retain(|_, action| action.is_empty());
     }
 
-    /// Sends a signal to this program itself.
+    /// Sends a signal to this process.
     pub(super) fn raise(&self, signal: Signal) {
         self.pending.borrow_mut().push_back(signal);
     }
 
-    /// Takes what the node has sent, but for what is ignored.
+    /// Queues the signals that the node has sent, except ignored ones.
     fn collect(&self) {
         let mut pending = self.pending.borrow_mut();
         pending.extend(std::iter::from_fn(signals::next));
@@ -108,7 +109,7 @@ impl Traps {
         }
     }
 
-    /// The signal that may cut a pause short. A trap that runs is not disturbed by what other traps are for.
+    /// Returns a pending signal that may interrupt a wait. A running trap is not interrupted by trapped signals.
     fn interrupting(&self) -> Option<Signal> {
         let pending = self.pending.borrow();
         pending
@@ -119,7 +120,7 @@ impl Traps {
 }
 
 impl Shell {
-    /// Acts on the signals that have come. Called between commands.
+    /// Handles pending signals. Called between commands.
     pub(crate) fn deliver_signals(&mut self) -> Result<(), Flow> {
         loop {
             self.traps.collect();
@@ -134,7 +135,7 @@ impl Shell {
                     }
                 }
                 None => {
-                    // In a subshell the signal stays for the shell around it.
+                    // In a subshell, the signal stays pending for the parent shell.
                     if !self.is_subshell {
                         self.traps.is_killed = true;
                     }
@@ -144,7 +145,8 @@ impl Shell {
         }
     }
 
-    /// Waits; without a duration until a signal comes. The error is the exit code of a command that a signal ended.
+    /// Waits for the duration, or indefinitely if it is `None`. If a signal interrupts the wait, returns that signal's
+    /// exit code as the error.
     pub(crate) fn pause(&mut self, duration: Option<Duration>) -> Result<(), i32> {
         self.flush();
         if let Cut::Next(signal) = self.traps.cut.get()
@@ -180,7 +182,7 @@ impl Shell {
         }
     }
 
-    /// Runs a trap's action; `$?` is the same after it as before.
+    /// Runs a trap's action, preserving `$?`.
     fn run_trap(&mut self, action: &str) -> Result<(), Flow> {
         let status = self.status;
         let was_running = std::mem::replace(&mut self.traps.is_running_one, true);

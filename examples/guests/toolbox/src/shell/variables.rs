@@ -1,4 +1,4 @@
-//! Shell variables, and the locals of functions.
+//! Shell variables, including function locals.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ struct Variable {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Variables {
     all: BTreeMap<String, Variable>,
-    /// What each running function's `local` hides.
+    /// For each running function, the variables that its `local` declarations shadow.
     hidden: Vec<Vec<(String, Option<Variable>)>>,
 }
 
@@ -64,7 +64,7 @@ impl Variables {
         self.all.entry(name.to_owned()).or_default().is_readonly = true;
     }
 
-    /// What another program would see, sorted by name.
+    /// Returns the exported variables, sorted by name.
     pub(crate) fn exported(&self) -> impl Iterator<Item = (&str, &str)> {
         self.all
             .iter()
@@ -72,12 +72,12 @@ impl Variables {
             .filter_map(|(name, variable)| Some((name.as_str(), variable.value.as_deref()?)))
     }
 
-    /// All that have a value, sorted by name.
+    /// Returns all variables that have a value, sorted by name.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.all.iter().filter_map(|(name, variable)| Some((name.as_str(), variable.value.as_deref()?)))
     }
 
-    /// Forgets what another program wouldn't see.
+    /// Removes the variables that are not exported.
     pub(crate) fn retain_exported(&mut self) {
         self.all.retain(|_, variable| variable.is_exported);
         self.hidden.clear();
@@ -87,7 +87,7 @@ impl Variables {
         self.all.clear();
     }
 
-    /// Keeps a variable as it is, to be put back by [`Variables::restore`].
+    /// Saves a variable's current state for [`Variables::restore`].
     pub(crate) fn save(&self, name: &str) -> Saved {
         Saved(name.to_owned(), self.all.get(name).cloned())
     }
@@ -109,7 +109,7 @@ impl Variables {
         }
     }
 
-    /// Makes a name the running function's own. False outside of functions.
+    /// Makes a variable local to the running function. Returns `false` outside a function.
     pub(crate) fn make_local(&mut self, name: &str) -> bool {
         let Some(frame) = self.hidden.last_mut() else { return false };
         frame.push((name.to_owned(), self.all.get(name).cloned()));
@@ -117,10 +117,10 @@ impl Variables {
     }
 }
 
-/// A variable as it was.
+/// The saved state of a variable.
 pub(crate) struct Saved(String, Option<Variable>);
 
-/// Whether a text can name a variable.
+/// Returns whether the text is a valid variable name.
 pub(crate) fn is_name(text: &str) -> bool {
     !text.is_empty()
         && !text.starts_with(|first: char| first.is_ascii_digit())
