@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ports_that_are_open_are_reachable() {
+    fn only_open_ports_are_reachable() {
         let pod = pod();
         assert_eq!(pod.remote(Protocol::Tcp, address("127.0.0.1:22")), Err(Refused::NobodyThere));
         let here = "127.9.0.2:80".parse().expect("address");
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_from_the_pods_list() {
+    fn names_resolve_from_pod_host_list() {
         for (name, expected) in [("localhost", Some(1)), ("WEB-0.", Some(1)), ("db", Some(2)), ("example.com", None)] {
             assert_eq!(pod().resolve(name), expected.map(|last| Ipv4Addr::new(127, 9, 0, last)), "{name}");
         }

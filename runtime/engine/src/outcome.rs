@@ -1,4 +1,4 @@
-//! How a guest ended, read from what wasmtime answers (STATE-07).
+//! Maps wasmtime results to container outcomes (STATE-07).
 
 use husk_core::io::{Outcome, Trap};
 use wasmtime::component::ResourceTableError;
@@ -6,14 +6,14 @@ use wasmtime_wasi::I32Exit;
 
 use crate::account::OutOfMemory;
 
-/// How an instance ended, and in words if it wasn't by itself.
+/// How an instance exited, with a description if it trapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ended {
     pub(crate) outcome: Outcome,
     pub(crate) detail: Option<String>,
 }
 
-/// The instance was told to end by a signal, and did so where it was asked.
+/// Error with which the call hook terminates an instance that has received a fatal signal.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("ended by signal {0}")]
 pub(crate) struct Stopped(pub(crate) i32);
@@ -27,12 +27,12 @@ impl Ended {
         Self { outcome: Outcome::Signal(signal), detail: None }
     }
 
-    /// The task that ran it is gone without a word, which only a bug of the node can do.
+    /// Returns the outcome for an instance whose task ended without a result, which indicates a bug in the agent.
     pub(crate) fn lost() -> Self {
         Self { outcome: Outcome::Trap(Trap::Unreachable), detail: Some("the node lost track of this instance".into()) }
     }
 
-    /// From the error that a call into the guest, or its instantiation, ended with.
+    /// Derives the outcome from an error of instantiation or of a call into the guest.
     pub(crate) fn from_error(error: &wasmtime::Error) -> Self {
         if let Some(I32Exit(code)) = error.downcast_ref() {
             return Self::code(*code);
@@ -49,14 +49,14 @@ impl Ended {
     }
 }
 
-/// The reason in the first line, where it happened in those that follow.
+/// Formats an error with the cause on the first line, followed by the backtrace.
 fn in_words(error: &wasmtime::Error) -> String {
     let place = error.downcast_ref::<wasmtime::WasmBacktrace>().map(ToString::to_string);
     let mut words: Vec<String> = error.chain().map(ToString::to_string).collect();
     words.retain(|part| place.as_ref() != Some(part));
     words.reverse();
     if matches!(error.downcast_ref(), Some(ResourceTableError::Full)) {
-        words = vec!["it holds more files, sockets, streams and timers open than it may (husk.guestOpenFiles)".into()];
+        words = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
     }
     let reason = words.join(": ");
     place.map_or(reason.clone(), |place| format!("{reason}\n{place}"))
@@ -76,7 +76,7 @@ fn trap(trap: wasmtime::Trap) -> Trap {
         | Wasm::ArrayOutOfBounds => Trap::Fault,
         Wasm::AllocationTooLarge => Trap::OutOfMemory,
         Wasm::OutOfFuel => Trap::OutOfFuel,
-        // `unreachable`, and whatever else means that the guest broke a rule and was aborted.
+        // `unreachable`, and every other trap, is reported as an abort.
         _ => Trap::Unreachable,
     }
 }

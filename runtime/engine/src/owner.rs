@@ -1,9 +1,11 @@
-//! On whose behalf a guest's files are opened and made (META-06, META-07).
+//! File access under a container's user and groups (META-06, META-07).
 //!
-//! A guest has no user, but its files have an owner, and the kernel asks who wants them. What a guest asks of the file system is done by
-//! threads that wait for the disk in its place, so those threads are who the guest is said to be: they have its user and its groups, and
-//! none of root's capabilities unless they are user 0. Everything else a guest does on the threads that all guests share. No thread is
-//! ever begun from an owner's: those who ask for one are guests, on the shared threads.
+//! A guest is not a process and has no credentials, but the kernel checks the credentials of the thread that accesses a
+//! file. A guest's file system calls run on blocking threads, so each owner gets its own, with the owner's UID and
+//! groups and, unless the UID is 0, no capabilities. Everything else runs on the threads that all guests share.
+//!
+//! No thread is ever spawned from an owner's thread, so none inherits its credentials: blocking threads are requested
+//! by guests, which run on the shared threads.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,21 +17,21 @@ use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
 use crate::threads::Threads;
 
-/// A user and its groups, as the machine knows them.
+/// A host user and its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Owner {
-    /// Owns what the guest makes.
+    /// UID, which owns the files that the guest creates.
     pub user: u32,
-    /// Its group.
+    /// Primary GID.
     pub group: u32,
-    /// More groups whose files the guest may use.
+    /// Supplementary GIDs.
     pub groups: Vec<u32>,
 }
 
-/// Why nobody can act as an owner.
+/// Error returned when the agent cannot switch to an owner's credentials.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "can't use files as user {} and group {}: {source}; only a node that runs as root, with CAP_SETUID and CAP_SETGID, can",
+    "cannot access files as user {} and group {}: {source}; run the agent as root, with CAP_SETUID and CAP_SETGID",
     owner.user, owner.group
 )]
 pub(crate) struct OwnerError {
@@ -38,7 +40,8 @@ pub(crate) struct OwnerError {
 }
 
 impl Owner {
-    /// Makes the calling thread act for this owner from now on. To others the thread stays root's: no user may signal it.
+    /// Sets the calling thread's effective UID and groups. The real UID stays root, so that the user cannot signal the
+    /// thread.
     fn become_this(&self) -> io::Result<()> {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         set_thread_groups(&groups)?;
@@ -47,24 +50,24 @@ impl Owner {
         Ok(())
     }
 
-    /// Whether a thread can.
+    /// Checks on a temporary thread that the credentials can be set.
     fn check(&self) -> io::Result<()> {
         let owner = self.clone();
         let tried = std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.become_this())?;
-        tried.join().unwrap_or_else(|_| Err(io::Error::other("the attempt broke off")))
+        tried.join().unwrap_or_else(|_| Err(io::Error::other("the credential check panicked")))
     }
 }
 
-/// The threads of owners that have containers.
+/// The thread pools of the owners that have containers.
 #[derive(Debug, Default)]
 pub(crate) struct Owners(Mutex<HashMap<Owner, Weak<Threads>>>);
 
-/// An owner's threads; they end with the last that has them.
+/// Handle to an owner's thread pool, which stops when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct ActsAs(Arc<Threads>);
 
 impl Owners {
-    /// Threads that act for an owner.
+    /// Returns the thread pool for an owner, starting it if needed.
     pub(crate) fn of(&self, owner: &Owner) -> Result<ActsAs, OwnerError> {
         let failed = |source| OwnerError { owner: owner.clone(), source };
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -76,8 +79,9 @@ impl Owners {
         let acts = owner.clone();
         let threads = Threads::start(1, move || {
             if let Err(error) = acts.become_this() {
-                // It could a moment ago. A thread that is still root does nothing for this owner, ever.
-                tracing::error!("a thread can't act as user {}: {error}", acts.user);
+                // Unexpected, because the check just succeeded. Park forever: a thread that is still root must never
+                // work for this owner.
+                tracing::error!("cannot switch thread to user {}: {error}", acts.user);
                 loop {
                     std::thread::park();
                 }
@@ -90,7 +94,7 @@ impl Owners {
 }
 
 impl ActsAs {
-    /// Runs a guest: whatever it waits for that is no computation is done by the owner's threads.
+    /// Runs a guest so that its blocking operations use the owner's threads.
     pub(crate) async fn run<T>(&self, guest: impl Future<Output = T>) -> T {
         let mut guest = pin!(guest);
         std::future::poll_fn(|context| {

@@ -1,4 +1,4 @@
-//! What the containers of a pod may use together (RES-12).
+//! Pod-level CPU and memory limits (RES-12).
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use crate::account::{Account, InUse, MemoryUse};
 use crate::engine::Engine;
 use crate::turns::{PodShare, Seat};
 
-/// A pod, as its containers share it. Clones are the same; it is gone when the last of them and the last of its containers is.
+/// The CPU share and memory account of a pod. Clones refer to the same pod, which exists until all clones and all its
+/// containers are dropped.
 #[derive(Clone, Debug)]
 pub struct Pod {
     share: PodShare,
@@ -22,41 +23,42 @@ impl Pod {
         Self { share: engine.turns().pod(cpu), memory }
     }
 
-    /// Of a container that is alone: what changes for it changes for its pod.
+    /// Creates the scheduler entity and memory account for a container that is its own pod. Changes to the container
+    /// also apply to that pod.
     pub(crate) fn of_one(engine: &Engine, cpu: CpuShare, memory_limit: Option<u64>) -> (Seat, Account) {
         let pod = Arc::new(Account::of_pod(engine.memory().clone(), None));
         (engine.turns().seat(cpu), Account::of_container(pod, memory_limit))
     }
 
-    /// A container of it.
+    /// Creates the scheduler entity and memory account for a container in this pod.
     pub(crate) fn container(&self, cpu: CpuShare, memory_limit: Option<u64>) -> (Seat, Account) {
         (self.share.seat(cpu), Account::of_container(self.memory.clone(), memory_limit))
     }
 
-    /// Changes what they may use of the processors together, from now on (RES-11).
+    /// Changes the pod's CPU weight and limit in place (RES-11).
     pub fn change_cpu(&self, cpu: CpuShare) {
         self.share.change(cpu);
     }
 
-    /// Changes how much memory they may hold together, from now on (RES-11).
+    /// Changes the pod's memory limit in place (RES-11).
     ///
     /// # Errors
-    /// They hold more than that. Nothing is changed.
+    /// Fails, leaving the limit unchanged, if current usage exceeds the new limit.
     pub fn change_memory_limit(&self, limit: Option<u64>) -> Result<(), InUse> {
         self.memory.change_limit(limit)
     }
 
-    /// Keeps memory for them that other pods can't have, whether they hold it already or not (RES-10).
+    /// Reserves memory for the pod. Other pods cannot use it, even while it is unused (RES-10).
     pub fn keep_memory(&self, kept: Reservation) {
         self.memory.keep(kept);
     }
 
-    /// What its containers have used of the processors, those that are gone included.
+    /// Returns the CPU usage of the pod's containers, including those that have exited.
     pub fn cpu(&self) -> Usage {
         self.share.usage()
     }
 
-    /// What its containers hold of memory.
+    /// Returns the memory usage of the pod's containers.
     pub fn memory(&self) -> MemoryUse {
         self.memory.usage()
     }

@@ -1,4 +1,4 @@
-//! From a module to its code, in the process that does so: one that an agent has started for it, or a workstation's.
+//! Compilation of a module to native code, either in an agent's worker process or on a workstation.
 
 use std::fs;
 use std::hash::{Hash as _, Hasher};
@@ -17,12 +17,16 @@ use crate::split;
 use crate::target::Target;
 use crate::threads::NICE;
 
-/// Compiles the module of standard input as this word says, within its bounds. What a program does that is started as a
-/// [`Compiler`](crate::Compiler).
-#[must_use = "it is how the process ends"]
+/// Entry point of a [`Compiler`](crate::Compiler) worker process. Compiles the module on stdin with the settings and
+/// limits encoded in the argument.
+#[must_use = "this is the exit code of the process"]
 pub fn compile_as_told(word: &str) -> ExitCode {
     let (code, words) = match Job::of_word(word) {
-        None => (FAILED, "it is started by an agent, to compile a module; use `husk run` or `husk check`".to_owned()),
+        None => (
+            FAILED,
+            "this is an internal command that the agent runs to compile a module; use `husk run` or `husk check`"
+                .to_owned(),
+        ),
         Some(job) => match compile(&job) {
             Ok(()) => return ExitCode::SUCCESS,
             Err((code, words)) => (code, words),
@@ -50,13 +54,13 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
     out.write_all(&code).and_then(|()| out.flush()).map_err(failed)
 }
 
-/// The code of a module or component, as [`wasmtime::Engine::precompile_module`] gives it.
+/// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let of = |binary: &[u8]| match split::is_component(binary) {
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),
     };
-    // What is wrong is said of what is in the file.
+    // Report errors against the original binary, not the rewritten one.
     let or_its_own = |error| of(binary).err().unwrap_or(error);
     match split::split(binary, target) {
         Ok(None) => of(binary),
@@ -65,13 +69,13 @@ pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u
     }
 }
 
-/// The code of a module or component for another machine than this one, or for this one as it would be for any of its kind. What is
-/// wrong with the module is said in the error.
+/// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine. On failure,
+/// returns a message that describes the problem.
 #[cfg(feature = "cross")]
 pub fn compile_for(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
     let mut config = wasmtime_config(&EngineConfig { metering, ..EngineConfig::default() });
     if target == Target::Riscv64 {
-        // RV64GC has no vectors: a module with them is refused, where Cranelift would panic.
+        // RV64GC has no vector instructions. Reject modules that use SIMD, on which Cranelift would panic.
         config.wasm_relaxed_simd(false).wasm_simd(false);
     }
     config.target(target.triple()).map_err(|error| format!("{error:#}"))?;
@@ -79,7 +83,7 @@ pub fn compile_for(target: Target, metering: Metering, module: &[u8]) -> Result<
     precompiled(&engine, target, module).map_err(|error| error.root_cause().to_string())
 }
 
-/// What an engine compiles is the same where this is the same; in hexadecimal digits.
+/// Returns a hexadecimal hash that is equal for engines that generate the same code.
 pub(crate) fn compatibility(engine: &wasmtime::Engine) -> String {
     let mut hasher = Sha256Hasher(Sha256::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
@@ -87,17 +91,17 @@ pub(crate) fn compatibility(engine: &wasmtime::Engine) -> String {
     hex(&hasher.0.finalize()[..16])
 }
 
-/// What follows is bounded, less important than what else the node does, and ends with who ordered it.
+/// Applies the job's resource limits to this process, lowers its priority, and makes it die with its parent.
 fn bound_this_process(job: &Job) -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    // As guests, which it would starve beside otherwise.
+    // Use the same niceness as guests, which the compiler would otherwise starve.
     let _ = rustix::process::nice(NICE);
-    // Where there is too little memory it is this that goes, before any pod and the agent.
+    // Make this process the OOM killer's first choice, ahead of pods and the agent.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     let bounds = [
         (Resource::Data, job.memory, job.memory),
         (Resource::Fsize, MAX_CODE, MAX_CODE),
-        // First a signal that says what it is for.
+        // The soft limit raises SIGXCPU, which identifies the cause, one second before the hard limit.
         (Resource::Cpu, job.seconds, job.seconds + 1),
         (Resource::Core, 0, 0),
     ];
@@ -110,8 +114,8 @@ fn bound_this_process(job: &Job) -> io::Result<()> {
     Ok(())
 }
 
-/// SHA-256 as a [`Hasher`]: wasmtime gives its compatibility as something to be hashed, and a name on disk needs a hash that is
-/// the same in every run.
+/// SHA-256 as a [`Hasher`]. wasmtime exposes its compatibility only as a `Hash` value, and file names need a hash that
+/// is stable across runs.
 struct Sha256Hasher(Sha256);
 
 impl Hasher for Sha256Hasher {

@@ -18,16 +18,16 @@ use crate::outcome::Ended;
 #[cfg(feature = "compile")]
 use crate::precompile::precompiled;
 
-/// The imports of all guests.
+/// The linkers that provide imports to all guests.
 pub(crate) struct Linkers {
     pub(crate) core: wasmtime::Linker<Guest>,
     pub(crate) component: component::Linker<Guest>,
 }
 
-/// A module that can be started.
+/// A compiled and linked module.
 pub(crate) struct Program {
     entry: Entry,
-    /// It imports the lifecycle interface's signals.
+    /// Whether it imports the signal functions of the lifecycle interface.
     pub(crate) handles_signals: bool,
 }
 
@@ -39,8 +39,8 @@ enum Entry {
 }
 
 impl Program {
-    /// Takes a module's code from the cache, or what came with its image, and links it. None if there is nothing that could be used and
-    /// it can be compiled.
+    /// Loads a module's code from the cache or from its image, and links it. Returns `None` if there is no usable code
+    /// and the module should be compiled.
     pub(crate) fn load(
         engine: &wasmtime::Engine,
         linkers: &Linkers,
@@ -54,7 +54,7 @@ impl Program {
         Some(code.and_then(|code| code.link(engine, linkers, file)).map(Arc::new))
     }
 
-    /// Compiles and links a module, and keeps its code. Takes seconds for a big module.
+    /// Compiles, caches and links a module. This takes seconds for a large module.
     #[cfg(feature = "compile")]
     pub(crate) fn compile(
         engine: &wasmtime::Engine,
@@ -69,7 +69,7 @@ impl Program {
         program
     }
 
-    /// The same with what another process wrote into a file.
+    /// Caches and links code that a compiler process wrote to a file.
     pub(crate) fn of_file(
         engine: &wasmtime::Engine,
         linkers: &Linkers,
@@ -90,7 +90,8 @@ impl Program {
         code: &[u8],
         file: &ModuleFile,
     ) -> Result<Arc<Self>, ImageError> {
-        // What is on the disk need not stay in memory; it may be gone from there already, for others that were kept.
+        // Map the cached file so that the code can be paged out. Fall back to the bytes in memory, because a concurrent
+        // store may have evicted the file.
         let kept = cache.and_then(|cache| keep(cache, file, code)).and_then(|kept| Code::open(engine, &kept).ok());
         let code = kept.map_or_else(|| Code::read(engine, code), Ok);
         let code =
@@ -98,7 +99,7 @@ impl Program {
         code.link(engine, linkers, file).map(Arc::new)
     }
 
-    /// Instantiates the module in a store and runs it to its end.
+    /// Instantiates the module in a store and runs it to completion.
     pub(crate) async fn run(&self, store: &mut Store<Guest>) -> Ended {
         match self.call(&mut *store).await {
             Ok(code) => Ended { outcome: Outcome::Code(code), detail: None },
@@ -123,18 +124,19 @@ impl Program {
     }
 }
 
-/// Keeps compiled code, and says where. Without it all goes on, and the module is compiled again some day.
+/// Stores code in the cache and returns its path. A failure is only logged, and the module is compiled again when next
+/// needed.
 fn keep(cache: &Cache, file: &ModuleFile, code: &[u8]) -> Option<PathBuf> {
     let kept = cache.store(&file.digest, code);
-    kept.inspect_err(|error| tracing::warn!("{}: compiled code could not be kept: {error}", file.path.display())).ok()
+    kept.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
 }
 
-/// Gives the system back what compiling took. glibc keeps it for the threads that did that, a hundred MB of a big module, and they
-/// may not compile again for months.
+/// Returns the memory used for compilation to the OS. Otherwise glibc retains it for the compiling threads (about 100
+/// MB for a large module), which may not compile again for months.
 #[cfg(feature = "compile")]
 fn give_back_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: it is given no memory of ours, and any thread may call it at any time.
+    // SAFETY: `malloc_trim` takes no pointers and may be called from any thread at any time.
     unsafe {
         libc::malloc_trim(0);
     }
@@ -150,13 +152,14 @@ impl Code {
         let kept = cache.load(&file.digest)?;
         let code = Self::open(engine, &kept);
         code.inspect_err(|error| {
-            tracing::warn!("{}: compiled code can't be used ({error:#}); it is built again", file.path.display());
+            tracing::warn!("{}: cached code is unusable ({error:#}); recompiling", file.path.display());
             cache.remove(&file.digest);
         })
         .ok()
     }
 
-    /// Code that came with the image. None if there is none to be used, but it can be compiled here.
+    /// Loads the image's precompiled code. Returns `None` if there is no usable code and this build can compile the
+    /// module.
     fn of_image(engine: &wasmtime::Engine, file: &ModuleFile) -> Option<Result<Self, ImageError>> {
         let path = file.path.clone();
         let Some(code) = &file.code else {
@@ -167,39 +170,36 @@ impl Code {
         match opened {
             Ok(code) => Some(Ok(code)),
             Err(error) if cfg!(feature = "compile") => {
-                tracing::warn!(
-                    "{}: the code that came with it can't be used ({error:#}); it is compiled",
-                    path.display()
-                );
+                tracing::warn!("{}: precompiled code is unusable ({error:#}); compiling the module", path.display());
                 None
             }
             Err(error) => Some(Err(ImageError::OtherCode { path, detail: error.root_cause().to_string() })),
         }
     }
 
-    /// Maps code that this node's compiler wrote, or one whose word is taken for it.
+    /// Maps code that was produced by this node's compiler or by a trusted one.
     fn open(engine: &wasmtime::Engine, kept: &Path) -> wasmtime::Result<Self> {
         let kind = wasmtime::Engine::detect_precompiled_file(kept)?;
-        // SAFETY: the file is what this node's compiler wrote, or what came with an image whose signature is trusted: its digest was
-        // checked or made now, only the node's own user can write to the directory, and the node replaces files there but never changes
-        // them.
+        // SAFETY: the file was written by this node's compiler, or came with an image whose signature is trusted. Its
+        // digest has just been verified or computed, only the agent's user can write to the directory, and the agent
+        // replaces files there but never modifies them.
         unsafe {
             match kind {
                 Some(Precompiled::Module) => Module::deserialize_file(engine, kept).map(Self::Core),
                 Some(Precompiled::Component) => Component::deserialize_file(engine, kept).map(Self::Component),
-                None => Err(wasmtime::Error::msg("it is no compiled code")),
+                None => Err(wasmtime::Error::msg("not compiled code")),
             }
         }
     }
 
-    /// Takes code that this node's compiler has just written.
+    /// Loads code that this node's compiler has just produced.
     fn read(engine: &wasmtime::Engine, code: &[u8]) -> wasmtime::Result<Self> {
-        // SAFETY: as above.
+        // SAFETY: the bytes are the output of this node's compiler.
         unsafe {
             match wasmtime::Engine::detect_precompiled(code) {
                 Some(Precompiled::Module) => Module::deserialize(engine, code).map(Self::Core),
                 Some(Precompiled::Component) => Component::deserialize(engine, code).map(Self::Component),
-                None => Err(wasmtime::Error::msg("it is no compiled code")),
+                None => Err(wasmtime::Error::msg("not compiled code")),
             }
         }
     }
@@ -245,7 +245,8 @@ fn core_import_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
     }
 }
 
-/// wasmtime says which import it is about in words only; the component's own list of imports is matched against them.
+/// Converts a link error. wasmtime names the import only in its message, so the message is searched for the component's
+/// import names.
 fn component_import_error(error: &wasmtime::Error, names: &[String], file: &ModuleFile) -> ImageError {
     let words = error.to_string();
     let path = file.path.clone();
@@ -262,7 +263,7 @@ fn component_import_error(error: &wasmtime::Error, names: &[String], file: &Modu
     ImageError::WrongImport { path, import, detail }
 }
 
-/// Whether the linker has an interface of this name, whatever the types in it.
+/// Returns whether the linker has an interface of this name, regardless of its types.
 fn is_provided(import: &str) -> bool {
     const PACKAGES: &[&str] = &["cli", "clocks", "filesystem", "io", "random", "sockets"];
     let Some((name, version)) = import.split_once('@') else { return false };
@@ -273,7 +274,7 @@ fn is_provided(import: &str) -> bool {
     }
 }
 
-/// The first word in backticks.
+/// Returns the first text in backticks.
 fn quoted(text: &str) -> Option<String> {
     text.split('`').nth(1).map(String::from)
 }

@@ -1,4 +1,4 @@
-//! Random bytes. wasmtime-wasi makes all that a guest asks for in one piece of the host's memory, and asks nobody meanwhile.
+//! Limits on random data. wasmtime-wasi generates a whole request in one host allocation, without yielding.
 
 use wasmtime::Caller;
 use wasmtime_wasi::WasiView as _;
@@ -7,12 +7,12 @@ use wasmtime_wasi::p2::bindings::random::random::Host as _;
 use crate::guest::{Guest, memory_of};
 use crate::turns;
 
-/// Bytes that a component may ask for at once; more ends it.
+/// Maximum number of bytes that a component may request in one call. A larger request traps.
 pub(crate) const MOST: u64 = 1 << 20;
-/// A module gets as many as it likes, so many at a time.
+/// Chunk size for core modules, whose requests may have any size.
 const PIECE: usize = 16 << 10;
 
-/// Takes the place of wasmtime-wasi's `random_get` (TERM-04).
+/// Overrides wasmtime-wasi's `random_get` (TERM-04).
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
     linker.func_wrap_async(
         "wasi_snapshot_preview1",
@@ -21,8 +21,7 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
             Box::new(async move {
                 let (memory, guest) = memory_of(&mut caller)?.data_and_store_mut(&mut caller);
                 let wanted = memory.get_mut(at as usize..).and_then(|rest| rest.get_mut(..length as usize));
-                let wanted =
-                    wanted.ok_or_else(|| wasmtime::Error::msg("random_get: the buffer is not in the memory"))?;
+                let wanted = wanted.ok_or_else(|| wasmtime::Error::msg("random_get: buffer is out of bounds"))?;
                 for piece in wanted.chunks_mut(PIECE) {
                     piece.copy_from_slice(&guest.ctx().ctx.random().get_random_bytes(piece.len() as u64)?);
                     turns::pause_if_long().await;

@@ -1,5 +1,5 @@
-//! Removing what guests have written. They choose how deep it is: a removal that calls itself for each folder below, as that of the
-//! standard library, ends for want of open files or of stack.
+//! Removal of directory trees written by guests. Guests control the depth, so a recursive removal like the standard
+//! library's can run out of file descriptors or stack.
 
 use std::ffi::CStr;
 use std::io;
@@ -9,27 +9,27 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags};
 use rustix::io::Errno;
 
-/// Folders that are looked into below each other; what is deeper is moved up first.
+/// Maximum recursion depth. Deeper directories are first moved to the top.
 const DEEP: usize = 32;
-/// So often it is looked again for what somebody else still makes there.
+/// Maximum number of passes over a tree in which another process is still creating files.
 const MOST_ROUNDS: u32 = 8;
 
-/// A folder, and no link that a guest put in its place.
+/// Flags that open a directory, but not a symlink that a guest put in its place.
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Removes a folder with all that is in it, however deep. Links are removed and not followed. What can't be removed keeps nothing else
-/// from it; the error is the first one.
+/// Removes a directory tree of any depth. Symlinks are removed, not followed. Removal continues after a failure, and
+/// the first error is returned.
 pub fn remove_tree(folder: &Path) -> io::Result<()> {
     remove_tree_in(CWD, folder)
 }
 
-/// The same of a folder in one that is open.
+/// Like `remove_tree`, with a path relative to an open directory.
 pub fn remove_tree_in(place: impl AsFd, folder: &Path) -> io::Result<()> {
     let top = open(&place, folder)?;
     remove(top.as_fd(), || rustix::fs::unlinkat(&place, folder, AtFlags::REMOVEDIR))
 }
 
-/// Removes what is in a folder, and then itself, with `unlink`.
+/// Empties a directory, then removes it by calling `unlink`.
 fn remove(top: BorrowedFd<'_>, mut unlink: impl FnMut() -> Result<(), Errno>) -> io::Result<()> {
     let mut removal = Removal { top, moved: 0, removed: 0, error: None };
     let mut rounds = 0;
@@ -37,23 +37,23 @@ fn remove(top: BorrowedFd<'_>, mut unlink: impl FnMut() -> Result<(), Errno>) ->
         let moved = removal.moved;
         (removal.removed, removal.error) = (0, None);
         removal.clear(top, 1);
-        // Each time something is moved up there is less below.
+        // A pass that moves a directory up makes progress, so it does not count.
         rounds += u32::from(removal.moved == moved);
         match unlink() {
             Ok(()) => return Ok(()),
-            // There is what was moved up, or what somebody else still makes.
+            // Directories that were moved up remain, or another process is still creating files.
             Err(Errno::NOTEMPTY | Errno::EXIST) if removal.removed > 0 && rounds < MOST_ROUNDS => {}
             Err(error) => return Err(removal.error.unwrap_or(error).into()),
         }
     }
 }
 
-/// A folder of the engine's own, which goes with all that guests have put into it when this is dropped.
+/// A scratch directory that is removed with all its contents on drop.
 #[derive(Debug)]
 pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Makes one with a name that begins so.
+    /// Creates a scratch directory whose name starts with `prefix`.
     pub(crate) fn new(prefix: &str, place: &Path) -> io::Result<Self> {
         Ok(Self(tempfile::Builder::new().prefix(prefix).tempdir_in(place)?.keep()))
     }
@@ -68,23 +68,23 @@ impl Drop for Scratch {
         if let Err(error) = remove_tree(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(folder = %self.0.display(), %error, "can't remove what a container has left");
+            tracing::warn!(folder = %self.0.display(), %error, "cannot remove scratch directory");
         }
     }
 }
 
 struct Removal<'a> {
     top: BorrowedFd<'a>,
-    /// Folders that were moved up, which names them.
+    /// Number of directories moved to the top, used to name them.
     moved: u64,
-    /// What this round has removed or moved.
+    /// Number of entries removed or moved in this pass.
     removed: u64,
-    /// The first of this round.
+    /// First error of this pass.
     error: Option<Errno>,
 }
 
 impl Removal<'_> {
-    /// Removes what is in a folder.
+    /// Removes the contents of a directory.
     fn clear(&mut self, folder: BorrowedFd<'_>, depth: usize) {
         let entries = match Dir::read_from(folder) {
             Ok(entries) => entries,
@@ -137,15 +137,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn however_deep_it_is_nothing_is_left_and_links_are_not_followed() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn removes_deep_tree_without_following_symlinks() {
+        let place = tempfile::tempdir().expect("temp dir");
         let (tree, outside) = (place.path().join("tree"), place.path().join("outside"));
         fs::create_dir_all(tree.join("deep-1/x")).expect("made");
         fs::create_dir(&outside).expect("made");
         fs::write(outside.join("kept"), "k").expect("written");
         symlink("../outside", tree.join("link")).expect("linked");
         let mut folder = open(CWD, &tree).expect("open");
-        // So deep that a removal that calls itself can't have all of them open.
+        // Deep enough that a recursive removal would run out of file descriptors.
         for _ in 0..5000 {
             for name in [c"deeper", c"empty"] {
                 rustix::fs::mkdirat(&folder, name, Mode::RWXU).expect("made");
@@ -159,13 +159,13 @@ mod tests {
         assert_eq!(remove_tree(&tree).expect_err("gone").kind(), io::ErrorKind::NotFound);
     }
     #[test]
-    fn it_gives_up_where_files_are_made_faster_than_they_are_removed() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn gives_up_when_files_keep_appearing() {
+        let place = tempfile::tempdir().expect("temp dir");
         let top = open(CWD, place.path()).expect("open");
         let mut made = 0;
         let mut unlink = || {
             made += 1;
-            assert!(made < 100, "it goes on for ever");
+            assert!(made < 100, "removal does not terminate");
             fs::write(place.path().join("new"), "").expect("written");
             rustix::fs::unlinkat(CWD, place.path(), AtFlags::REMOVEDIR)
         };
@@ -173,7 +173,7 @@ mod tests {
             remove(top.as_fd(), &mut unlink).expect_err("it is not empty").kind(),
             io::ErrorKind::DirectoryNotEmpty
         );
-        // Once nobody does so any more all of it goes.
+        // Removal succeeds once files are not being created.
         remove_tree(place.path()).expect("removed");
     }
 }

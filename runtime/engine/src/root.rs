@@ -1,8 +1,9 @@
 //! A container's root directory.
 //!
-//! A Linux container sees its image at `/` and may write there, until it ends. Here a container whose image is one file has an
-//! empty, writable `/`, and one whose image is a directory has that at `/`, read-only since all its containers share it, and a
-//! writable `/tmp`. What it writes is gone when it has ended. Its working directory is made if it isn't there, as runc does.
+//! A Linux container sees its image at `/`, with a writable layer that lasts until it exits. In Husk, a container with
+//! a single-file image gets an empty, writable `/`. One with a directory image gets that directory at `/`, read-only
+//! because containers share it, and a writable `/tmp`. Anything written is deleted when the container exits. A missing
+//! working directory is created, as in runc.
 
 use std::fs;
 use std::io;
@@ -21,37 +22,38 @@ use crate::mount::Mount;
 use crate::owner::Owner;
 use crate::remove::{Scratch, remove_tree};
 
-/// Begins the name of an engine's directory; the process id and the boot follow.
+/// Name prefix of an engine's scratch directory. The PID and boot ID follow.
 const PREFIX: &str = "husk-";
 
 const FOLDER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// Why a container has no root directory, or no working directory in it.
+/// Error returned when a container's root or working directory cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RootError {
     #[error(transparent)]
     File(#[from] FileError),
     #[error("{}: root directory of the container: {source}", folder.display())]
     Root { folder: PathBuf, source: io::Error },
-    #[error("{}: can't be given to user {}: {source}", path.display(), owner.user)]
+    #[error("{}: cannot change owner to user {}: {source}", path.display(), owner.user)]
     Owner { path: PathBuf, owner: Owner, source: io::Error },
-    #[error("termination message file {path}: can't be made: {source}")]
+    #[error("termination message file {path}: cannot be created: {source}")]
     LastWords { path: String, source: io::Error },
-    #[error("workingDir {path}: can't be made: {source}")]
+    #[error("workingDir {path}: cannot be created: {source}")]
     WorkingDir { path: String, source: io::Error },
     #[error(
-        "workingDir {path}: not there, and {place} is read-only; mount a volume at it, or make the folder in what is mounted at {place}"
+        "workingDir {path}: does not exist, and {place} is read-only; mount a volume there, or create the directory in the source of {place}"
     )]
     ReadOnly { path: String, place: String },
 }
 
-/// So many directories of engines that are gone may wait to be removed.
+/// Maximum number of abandoned scratch directories for which removal is delayed.
 const MOST_LEFT: usize = 4;
 
-/// A directory for the containers of this engine alone, in `place` or where the system has temporary files. What engines left there
-/// whose process is gone without a chance to clean up is removed beside everything else, after a while: a device that comes back after a
-/// power cut has more urgent work for its disk, and some file systems make new files slowly just after many were removed. It doesn't wait
-/// if that happens again and again.
+/// Creates this engine's scratch directory in `place`, or in the system's temporary directory.
+///
+/// Directories abandoned by engines that died are removed in the background after `removed_after`. A node that boots
+/// after a power failure has more urgent disk I/O, and some file systems create files slowly just after many were
+/// removed. There is no delay if abandoned directories have piled up.
 pub(crate) fn scratch(place: Option<&Path>, removed_after: Duration) -> io::Result<Scratch> {
     let temporary = std::env::temp_dir();
     let place = place.unwrap_or(&temporary);
@@ -71,21 +73,21 @@ pub(crate) fn scratch(place: Option<&Path>, removed_after: Duration) -> io::Resu
     Scratch::new(&format!("{PREFIX}{}-{}-", std::process::id(), boot()), place)
 }
 
-/// Whether it is the directory of an engine in a process that doesn't run any more.
+/// Returns whether `name` is the scratch directory of an engine whose process has exited.
 fn is_abandoned(name: &str) -> bool {
     let parts: Vec<&str> = name.strip_prefix(PREFIX).unwrap_or_default().split('-').collect();
-    // A board gives out the same ids of processes each time it starts.
+    // PIDs repeat from one boot to the next, so the boot ID is checked too.
     let is_of_another_boot = matches!(parts[..], [_, its, _] if its != boot());
     parts[0].parse::<u32>().is_ok() && (is_of_another_boot || !Path::new("/proc").join(parts[0]).exists())
 }
 
-/// Tells this start of the machine from others.
+/// Returns a prefix of the kernel's boot ID.
 fn boot() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().chars().take(8).collect()
 }
 
-/// Adds the root directory to a container's mounts, unless one of them is the root, and makes the working directory. The answer
-/// is what is the container's own; it is removed when that is dropped.
+/// Adds a root directory to a container's mounts unless one is mounted at `/`, and creates the working directory.
+/// Returns the container's scratch directories, which are removed on drop.
 pub(crate) fn add(config: &mut ContainerConfig, folder: &Path) -> Result<Vec<Scratch>, RootError> {
     let files = files::take(config)?;
     let root = add_root(config, folder).map_err(|source| RootError::Root { folder: folder.to_path_buf(), source })?;
@@ -110,7 +112,7 @@ fn add_root(config: &mut ContainerConfig, folder: &Path) -> io::Result<Option<Sc
         return writable(config, folder, "/tmp").map(Some);
     }
     let own = writable(config, folder, "/")?;
-    // So that a listing of the root shows what is mounted in it.
+    // Create mount points so that they appear in a listing of the root.
     for guest in config.mounts.iter().map(|mount| mount.guest.as_str()).chain(["/tmp"]) {
         fs::create_dir_all(own.path().join(inside(guest)))?;
     }
@@ -119,7 +121,7 @@ fn add_root(config: &mut ContainerConfig, folder: &Path) -> io::Result<Option<Sc
 
 fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), RootError> {
     let Some((rest, mount)) = place(path, mounts) else { return Ok(()) };
-    // The container's own directory is made here and now, also where the guest is not to write.
+    // In the container's own scratch directory it can be created even if the guest's mount is read-only.
     if !mount.read_only || own.iter().any(|own| own.path() == mount.host) {
         return make(&mount.host, &rest).map_err(|source| RootError::WorkingDir { path: path.into(), source });
     }
@@ -129,7 +131,7 @@ fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), 
     }
 }
 
-/// The mount that a path is in, and what is left of the path there.
+/// Returns the innermost mount that contains `path`, and the path relative to that mount.
 pub(crate) fn place<'a>(path: &str, mounts: &'a [Mount]) -> Option<(PathBuf, &'a Mount)> {
     let wanted = inside(path);
     let below = |mount: &Mount| wanted.strip_prefix(inside(&mount.guest)).map(Path::to_path_buf).ok();
@@ -137,8 +139,7 @@ pub(crate) fn place<'a>(path: &str, mounts: &'a [Mount]) -> Option<(PathBuf, &'a
     nearest.min_by_key(|(rest, _)| rest.components().count())
 }
 
-/// Makes a directory and those above it. Links are the guests' and may lead anywhere: none is followed, and what is behind one
-/// is left as it is.
+/// Creates a directory and its parents. Guests control symlinks, so none is followed: creation stops at the first one.
 pub(crate) fn make(base: &Path, rest: &Path) -> io::Result<()> {
     let mut folder = rustix::fs::open(base, FOLDER, Mode::empty())?;
     for part in rest {
@@ -155,7 +156,7 @@ pub(crate) fn make(base: &Path, rest: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A directory below another one, by no link.
+/// Opens a directory below `base` without following symlinks.
 pub(crate) fn walk(base: &Path, rest: &Path) -> io::Result<OwnedFd> {
     let mut folder = rustix::fs::open(base, FOLDER, Mode::empty())?;
     for part in rest {
@@ -164,7 +165,8 @@ pub(crate) fn walk(base: &Path, rest: &Path) -> io::Result<OwnedFd> {
     Ok(folder)
 }
 
-/// Gives the folders that are the container's own to whom the guest's files belong. The files in them are mounted from elsewhere.
+/// Changes the owner of a container's scratch directories. Files in them are mounted from elsewhere and keep their
+/// owners.
 pub(crate) fn hand_over(own: &[Scratch], owner: &Owner) -> Result<(), RootError> {
     own.iter().try_for_each(|own| hand_over_one(own.path(), owner))
 }
@@ -186,7 +188,7 @@ fn writable(config: &mut ContainerConfig, folder: &Path, guest: &str) -> io::Res
     Ok(own)
 }
 
-/// A path below a root, whatever `..` is in it.
+/// Converts a path to a relative one by dropping the root and all `.` and `..` components.
 pub(crate) fn inside(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).collect()
 }
@@ -196,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_of_another_boot_is_abandoned_whoever_has_its_number_now() {
+    fn directory_from_earlier_boot_is_abandoned() {
         let name = |boot: &str| format!("{PREFIX}{}-{boot}-AbCdEf", std::process::id());
         assert!(is_abandoned(&name("earlier")));
         assert!(!is_abandoned(&name(&boot())));

@@ -1,4 +1,4 @@
-//! Signals: what comes of one, and the queue that a guest takes them from.
+//! Signal delivery, and the queue from which a guest reads signals.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -8,39 +8,39 @@ use husk_core::signal;
 pub(crate) use husk_core::signal::{KILL, ends_by_default};
 use tokio::sync::{Notify, watch};
 
-/// Signals that wait to be taken. One that waits already isn't queued twice, as on Unix.
+/// Maximum number of pending signals. As on Unix, a signal that is already pending is not queued again.
 const MAX_PENDING: usize = 64;
 
-/// No such signal.
+/// Error returned for an unknown signal name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no signal is called `{0}`; take a name as in `SIGTERM` or `SIGRTMIN+3`")]
+#[error("unknown signal `{0}`; use a name such as `SIGTERM` or `SIGRTMIN+3`")]
 pub struct UnknownSignal(pub String);
 
-/// What came of a signal.
+/// Result of sending a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// The guest handles signals and has it in its queue.
+    /// The guest handles signals, and the signal was queued.
     Queued,
-    /// The guest doesn't handle signals and ends by this one.
+    /// The signal terminates the guest, because it is SIGKILL or is unhandled and fatal by default.
     Ends,
     /// The guest doesn't handle signals, and this one is ignored by default.
     Ignored,
-    /// The container has ended already.
+    /// The container has already exited.
     Gone,
 }
 
-/// Number of a signal by its name: `SIGTERM`, `TERM`, `SIGRTMIN+3` or `15`.
+/// Parses a signal name or number: `SIGTERM`, `TERM`, `SIGRTMIN+3` or `15`.
 pub(crate) fn number(name: &str) -> Result<i32, UnknownSignal> {
     signal::number(name).ok_or_else(|| UnknownSignal(name.to_owned()))
 }
 
-/// How signals reach an instance. Clones are the same.
+/// Handle for sending signals to an instance. Clones refer to the same instance.
 #[derive(Clone, Debug)]
 pub(crate) struct Control {
-    /// It takes signals from its queue.
+    /// Whether the guest reads signals from its queue.
     pub(crate) handles_signals: bool,
     pub(crate) pending: Arc<Pending>,
-    /// Ends it by that signal.
+    /// Terminates the instance with the given signal.
     pub(crate) stop: watch::Sender<Option<i32>>,
 }
 
@@ -49,7 +49,7 @@ impl Control {
         Self { handles_signals, pending: Arc::default(), stop: watch::Sender::new(None) }
     }
 
-    /// Delivers a signal: to its queue, or by the default disposition. KILL ends every guest.
+    /// Queues a signal or applies its default disposition. SIGKILL terminates every guest.
     pub(crate) fn deliver(&self, signal: i32) -> Delivery {
         if signal != KILL {
             if self.handles_signals {
@@ -60,7 +60,7 @@ impl Control {
                 return Delivery::Ignored;
             }
         }
-        // The first signal wins: a guest that ends by TERM doesn't end by the KILL that follows.
+        // The first fatal signal wins, so a SIGKILL after SIGTERM does not change the outcome.
         self.stop.send_if_modified(|stop| {
             let first = stop.is_none();
             stop.get_or_insert(signal);
@@ -70,13 +70,15 @@ impl Control {
     }
 }
 
-/// Waits until something is said, and doesn't hold on to it: who is dropped because of it may look at the same channel, and waits for ever if
-/// somebody wants to say more meanwhile. None if nobody can say anything any more.
+/// Waits until the channel holds a value and returns a clone, or returns `None` if the sender is dropped.
+///
+/// The borrow is released before returning. Otherwise a destructor that reads the same channel would deadlock with a
+/// waiting sender.
 pub(crate) async fn said<T: Clone>(channel: &mut watch::Receiver<Option<T>>) -> Option<T> {
     channel.wait_for(Option::is_some).await.ok().and_then(|said| said.clone())
 }
 
-/// The signals of one instance that were not taken yet.
+/// The pending signals of one instance.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     queue: Mutex<VecDeque<i32>>,
@@ -94,12 +96,12 @@ impl Pending {
         self.arrived.notify_waiters();
     }
 
-    /// Takes the oldest.
+    /// Removes and returns the oldest signal, if any.
     pub(crate) fn take(&self) -> Option<i32> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
 
-    /// Takes the oldest; waits for one.
+    /// Waits for a signal, then removes and returns the oldest.
     pub(crate) async fn wait(&self) -> i32 {
         loop {
             self.ready().await;
@@ -109,10 +111,10 @@ impl Pending {
         }
     }
 
-    /// Waits until there is one to be taken.
+    /// Waits until a signal is pending.
     pub(crate) async fn ready(&self) {
         loop {
-            // Registered before the look, so that a signal between the look and the wait isn't missed.
+            // Register before checking the queue, so that a signal that arrives in between is not missed.
             let mut arrived = pin!(self.arrived.notified());
             arrived.as_mut().enable();
             if !self.queue.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_waiting_signal_is_not_queued_twice() {
+    fn pending_signal_is_not_queued_twice() {
         let pending = Pending::default();
         for signal in [15, 1, 15] {
             pending.push(signal);

@@ -1,4 +1,5 @@
-//! WASI sockets on the pod's address: a newtype round wasmtime-wasi's view that translates addresses and delegates the rest.
+//! WASI sockets on the pod's address: a wrapper around wasmtime-wasi's sockets that translates addresses and delegates
+//! everything else.
 
 use std::future::Future as _;
 use std::net::{SocketAddr, SocketAddrV4};
@@ -18,10 +19,10 @@ use crate::buffers::{BACKLOG, Buffers};
 use crate::guest::Guest;
 use crate::net::{Egress, PodNet, Protocol, Refused};
 
-/// Ports below are root's.
+/// Lowest port that can be bound without privileges.
 const FIRST_UNPRIVILEGED: u16 = 1024;
 
-/// wasmtime-wasi's sockets and what the pod makes of them.
+/// wasmtime-wasi's socket view, together with the pod's network state.
 struct Sockets<'a> {
     inner: WasiSocketsCtxView<'a>,
     net: &'a mut PodNet,
@@ -34,7 +35,7 @@ impl HasData for HasSockets {
     type Data<'a> = Sockets<'a>;
 }
 
-/// Puts the pod's sockets in the place of wasmtime-wasi's own.
+/// Overrides wasmtime-wasi's socket interfaces.
 pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     tcp::add_to_linker::<Guest, HasSockets>(linker, sockets)?;
     udp::add_to_linker::<Guest, HasSockets>(linker, sockets)?;
@@ -64,7 +65,7 @@ impl From<Refused> for SocketError {
 }
 
 impl Sockets<'_> {
-    /// Binds a socket that is about to connect to the pod's address, so that the other end sees who calls. Without this the
+    /// Binds a socket that is about to connect, so that the peer sees the pod's address as the source. Otherwise the
     /// kernel would choose 127.0.0.1.
     fn bind_caller(&mut self, socket: u32, network: u32, remote: SocketAddr) -> SocketResult<()> {
         let handle = || Resource::<TcpSocket>::new_borrow(socket);
@@ -75,7 +76,7 @@ impl Sockets<'_> {
         let here = SocketAddr::new(self.net.address.ip.into(), 0).into();
         {
             let bind = tcp::HostTcpSocket::start_bind(&mut self.inner, handle(), Resource::new_borrow(network), here);
-            // Nothing in a bind waits: the check of the address answers at once, and the rest is one system call.
+            // The bind completes in one poll: the address check is immediate, and the rest is one system call.
             match pin!(bind).poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(bound) => bound?,
                 Poll::Pending => return Err(ErrorCode::InvalidState.into()),
@@ -96,7 +97,8 @@ impl Sockets<'_> {
         self.net.shown_local(socket, address.into()).into()
     }
 
-    /// After the kernel didn't let the node bind `wanted`: the address to bind in its place.
+    /// Returns a substitute address after the kernel denied a bind to a privileged port. Other errors are passed
+    /// through.
     fn instead(
         &mut self,
         socket: u32,
@@ -109,7 +111,7 @@ impl Sockets<'_> {
         if error != ErrorCode::AccessDenied || !(1..FIRST_UNPRIVILEGED).contains(&wanted.port()) {
             return Err(error.into());
         }
-        // Nothing in the kernel keeps two from it, so it is done here.
+        // The kernel cannot detect conflicts on a substituted port, so check here.
         if self.net.address.ports.locate(protocol, wanted).is_some() {
             return Err(ErrorCode::AddressInUse.into());
         }
@@ -123,7 +125,7 @@ impl Sockets<'_> {
         }
     }
 
-    /// Lets other guests reach what this socket is bound to.
+    /// Makes a socket's local address reachable for other guests.
     fn open(&mut self, socket: u32, protocol: Protocol, local: IpSocketAddress) {
         let SocketAddr::V4(at) = local.into() else { return };
         let port = self.net.stands_for.get(&socket).copied().unwrap_or(at.port());
@@ -152,7 +154,7 @@ impl tcp_create_socket::Host for Sockets<'_> {
     fn create_tcp_socket(&mut self, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
         let socket = tcp_create_socket::Host::create_tcp_socket(&mut self.inner, IpAddressFamily::Ipv4)?;
         tcp::HostTcpSocket::set_listen_backlog_size(self, Resource::new_borrow(socket.rep()), BACKLOG)?;
-        // Connections that a listener accepts have its sizes.
+        // Accepted connections inherit the listener's buffer sizes.
         tcp::HostTcpSocket::set_receive_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         tcp::HostTcpSocket::set_send_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         self.made(socket.rep(), family);
@@ -177,7 +179,7 @@ impl ip_name_lookup::Host for Sockets<'_> {
         name: String,
     ) -> SocketResult<Resource<ip_name_lookup::ResolveAddressStream>> {
         let is_address = name.parse::<std::net::IpAddr>().is_ok();
-        // An address in the place of a name is answered with itself, so the pod's own names go that way.
+        // wasmtime-wasi resolves an IP literal to itself, so the pod's own names are passed to it as literals.
         let name = match self.net.address.resolve(&name) {
             Some(ip) => ip.to_string(),
             None if is_address || self.net.address.egress == Egress::Allow => name,
@@ -209,7 +211,7 @@ impl ip_name_lookup::HostResolveAddressStream for Sockets<'_> {
 
 impl tcp::Host for Sockets<'_> {}
 
-/// Methods of a socket that have nothing to do with addresses.
+/// Delegates socket methods that do not involve addresses.
 macro_rules! delegate {
     ($host:path, $socket:ty: $($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
         $(fn $name(&mut self, this: Resource<$socket>, $($argument: $type),*) -> $result {
@@ -218,8 +220,8 @@ macro_rules! delegate {
     };
 }
 
-/// Methods that set the size of a buffer, which WASI lets a host cut down in silence. The kernel keeps twice what it is told, and
-/// megabytes where it is told nothing.
+/// Implements buffer size setters that clamp the size, which WASI permits. The kernel doubles the requested size, and
+/// grows to megabytes if none is set.
 macro_rules! bounded {
     ($host:path, $socket:ty: $($name:ident),*) => {
         $(fn $name(&mut self, this: Resource<$socket>, bytes: u64) -> SocketResult<()> {
@@ -443,7 +445,7 @@ impl udp::HostOutgoingDatagramStream for Sockets<'_> {
                 }
             }
         }
-        // Those before the refused one are sent; the guest is told of it when it sends the rest.
+        // Send the datagrams before the rejected one. The guest gets the error when it retries the rest.
         match refused {
             Some((0, error)) => return Err(error.into()),
             Some((index, _)) => datagrams.truncate(index),

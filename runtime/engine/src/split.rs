@@ -1,9 +1,11 @@
-//! Instructions that move much at once, in pieces (TERM-04).
+//! Splits bulk memory and table instructions into chunks, so that they can be preempted (TERM-04).
 //!
-//! A guest is asked whether it is to end, and lets others run, wherever it loops, calls or is called. `memory.fill` and its like
-//! are one instruction however much they move, and gigabytes take seconds. So modules are changed a little before they are
-//! compiled: what may move more than a [`PIECE`] calls a function, added to the module, that moves it in a loop, a piece at a time.
-//! To the guest it is the same: what is out of bounds traps before anything is moved, and what overlaps is copied as it was.
+//! A guest is preempted only at loops, calls and function entries. `memory.fill` and similar are single instructions
+//! regardless of length, and can take seconds for gigabytes. Modules are therefore rewritten before compilation: an
+//! instruction that may move more than [`PIECE`] becomes a call to an added function that loops over chunks.
+//!
+//! Semantics are preserved. An out-of-bounds range traps before anything is written, and overlapping ranges are copied
+//! correctly.
 
 mod bulk;
 mod mover;
@@ -22,33 +24,34 @@ use self::mover::Mover;
 use self::spaces::Spaces;
 use crate::target::Target;
 
-/// Bytes, or elements of a table, that are moved at once: so few that nobody waits for them, and so many that a loop costs nothing.
+/// Chunk size in bytes or table elements: small enough to add no latency, and large enough that the loop overhead is
+/// negligible.
 const PIECE: u32 = 64 * 1024;
 
-/// Components within components: far more than toolchains make.
+/// Maximum nesting depth of components, far above what toolchains emit.
 const DEEPEST: usize = 100;
 
-/// Sections of a module or component: far more than toolchains make.
+/// Maximum number of sections in a module or component, far above what toolchains emit.
 const MOST_SECTIONS: usize = 1 << 20;
 
-/// Goes into the names of compiled code: change it with what comes out of here.
+/// Version of the rewrite, which is part of the cache key. Increment it whenever the output changes.
 pub(crate) const VERSION: u32 = 1;
 
-/// How instructions are split.
+/// Parameters of the rewrite.
 #[derive(Clone, Copy)]
 struct Cut {
-    /// What is moved at once.
+    /// Chunk size.
     piece: u32,
-    /// One that is known to move no more than this stays as it is.
+    /// Instructions whose length is known not to exceed this are left unchanged.
     little: u32,
 }
 
-/// Why a binary can't be split.
+/// Error returned when a binary cannot be rewritten.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SplitError {
     #[error(transparent)]
     Unreadable(#[from] wasmparser::BinaryReaderError),
-    #[error("it has more parts than a module can have")]
+    #[error("too many sections, types or functions")]
     TooMuch,
     #[error("components are nested more than {DEEPEST} deep")]
     TooDeep,
@@ -56,20 +59,22 @@ pub(crate) enum SplitError {
 
 type Result<T, E = SplitError> = std::result::Result<T, E>;
 
-/// A module or component that does the same in pieces; none if it has nothing to split. What is valid can be split.
+/// Rewrites a module or component, or returns `None` if there is nothing to split. Every valid binary can be rewritten.
 pub(crate) fn split(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>> {
-    // wasmtime 48 copies with vectors what it knows to be 16 to 128 bytes, and Cranelift panics at them for RV64GC, which has none. In the
-    // functions that are added no length is known.
+    // wasmtime 48 uses vector instructions for copies with a known length of 16 to 128 bytes, and Cranelift panics on
+    // them for RV64GC, which has none. In the added functions the length is never known.
     let little = if target == Target::Riscv64 { 0 } else { PIECE };
     let pieces = split_by(binary, Cut { piece: PIECE, little }, 0)?;
     if pieces.is_some() {
-        // What is added is there for whoever names it, so it has to be valid without. Which features there are is the compiler's affair.
+        // Validate the original, because an invalid module could refer to the added functions and become valid. The
+        // compiler decides which features are allowed.
         Validator::new_with_features(WasmFeatures::all()).validate_all(binary)?;
     }
     Ok(pieces)
 }
 
-/// Layer and version of the binary format say it: 1 is a core module, 0x1_000d a component.
+/// Returns whether the header is that of a component. The version and layer field is 1 for a core module and 0x1_000d
+/// for a component.
 pub(crate) fn is_component(binary: &[u8]) -> bool {
     binary.get(6) == Some(&1)
 }
@@ -105,11 +110,11 @@ fn split_by(binary: &[u8], cut: Cut, depth: usize) -> Result<Option<Vec<u8>>> {
     Ok(Some(out))
 }
 
-/// A part of a module or component.
+/// A section of a module or component.
 struct Section<'b> {
     id: u8,
     content: &'b [u8],
-    /// What it is to contain instead.
+    /// Replacement content, if the section was rewritten.
     new: Option<Vec<u8>>,
 }
 
@@ -164,7 +169,7 @@ fn split_module(sections: &mut [Section<'_>], cut: Cut) -> Result<()> {
         match section.id {
             Section::TYPES => section.new = Some(appended(section.content, count, &types)?),
             Section::FUNCTIONS => section.new = Some(appended(section.content, count, &functions)?),
-            // Names are for people only: those that can't be read are no reason to do anything else.
+            // Names are only for debugging, so a malformed name section is ignored.
             Section::CUSTOM if !is_named => {
                 section.new = named(section.content, count, &names).unwrap_or_default();
                 is_named = section.new.is_some();
@@ -175,7 +180,7 @@ fn split_module(sections: &mut [Section<'_>], cut: Cut) -> Result<()> {
     Ok(())
 }
 
-/// A section with more items at its end.
+/// Returns a section's content with `count` items appended.
 fn appended(content: &[u8], count: usize, items: &[u8]) -> Result<Vec<u8>> {
     let mut reader = BinaryReader::new(content, 0);
     let before = reader.read_var_u32()?;
@@ -186,7 +191,7 @@ fn appended(content: &[u8], count: usize, items: &[u8]) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// The custom section with functions' names, with more of them; none if it is another one.
+/// Returns the name section with function names appended, or `None` for any other custom section.
 fn named(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> {
     const FUNCTION_NAMES: u8 = 1;
     let mut reader = BinaryReader::new(content, 0);
@@ -206,12 +211,13 @@ fn named(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> 
     Ok(Some(out))
 }
 
-/// The code of a module with calls where much is moved, and what they call; none if nowhere.
+/// Returns the code section with bulk instructions replaced by calls and the helper functions appended, or `None` if
+/// nothing was replaced.
 fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> Result<Option<Vec<u8>>> {
     let reader = CodeSectionReader::new(BinaryReader::new(content, 0))?;
     let (count, mut at) = (reader.count(), reader.original_position());
     let mut bodies = Vec::new();
-    // Bodies before this are in there.
+    // Offset up to which the input has been copied to `bodies`.
     let mut copied = at;
     for function in reader {
         let function = function?;
@@ -236,7 +242,7 @@ fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> R
     Ok(Some(out))
 }
 
-/// A function with calls where it moves much; none if it doesn't.
+/// Returns a function body with bulk instructions replaced by calls, or `None` if nothing was replaced.
 fn split_body(
     content: &[u8],
     function: &wasmparser::FunctionBody<'_>,
@@ -247,7 +253,8 @@ fn split_body(
     let Range { start, end } = function.range();
     let (mut out, mut copied) = (Vec::new(), start);
     let mut operators = function.get_operators_reader()?;
-    // How much it moves is said right before, if it is known: whoever branches here comes after an operator of another kind.
+    // A known length is a constant directly before the instruction. A branch target would put another operator in
+    // between.
     let mut is_little = false;
     while !operators.eof() {
         let (operator, at) = operators.read_with_offset()?;
@@ -280,7 +287,7 @@ fn sum(count: u32, more: usize) -> Result<u32> {
 const CALL: u8 = 0x10;
 const FUNCTION_TYPE: u8 = 0x60;
 
-/// The functions that are added, in order, with what they take.
+/// The added helper functions in order, with their parameter types.
 #[derive(Default)]
 struct Added {
     all: Vec<(Bulk, [ValType; 3])>,

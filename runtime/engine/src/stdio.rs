@@ -1,5 +1,5 @@
-//! The standard streams of an instance, as WASI sees them. Whoever reads a guest's output can hold the guest up: it waits when
-//! there is no room for more.
+//! The standard streams of an instance, as seen through WASI. Readers apply backpressure: the guest blocks while their
+//! buffers are full.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,49 +15,49 @@ use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, Stream
 
 use crate::terminal;
 
-/// Bytes that a guest may write at once.
+/// Maximum number of bytes that a guest may write at once.
 const WRITE_PERMIT: usize = 64 * 1024;
 
 /// The standard streams of an instance.
 pub(crate) struct Stdio {
-    /// Empty if there is none.
+    /// Standard input, which is empty if `None`.
     pub(crate) stdin: Option<mpsc::Receiver<Bytes>>,
     pub(crate) stdout: Arc<dyn Sink>,
     pub(crate) stderr: Arc<dyn Sink>,
-    /// They are a terminal.
+    /// Whether the streams are a terminal.
     pub(crate) is_terminal: bool,
 }
 
-/// What takes the output of an instance.
+/// A destination for an instance's output.
 #[async_trait::async_trait]
 pub(crate) trait Sink: Send + Sync + 'static {
-    /// Takes output, whether there is room for it or not.
+    /// Accepts output, even if the sink is full.
     fn write(&self, bytes: Bytes);
 
-    /// Bytes of the output that it keeps in memory.
+    /// Returns the number of bytes of output held in memory.
     fn held(&self) -> usize;
 
-    /// Whether there is room.
+    /// Returns whether the sink can accept more output.
     fn room(&self) -> Room {
         Room::Free
     }
 
-    /// Waits until there is room, or nobody reads any more.
+    /// Waits until the sink has capacity or is closed.
     async fn ready(&self) {}
 }
 
-/// Whether a sink has room.
+/// Whether a sink can accept more output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Room {
-    /// It has.
+    /// The sink has capacity.
     Free,
-    /// It has none at the moment.
+    /// The sink is temporarily full.
     Full,
-    /// Nobody reads any more.
+    /// The reader is gone.
     Closed,
 }
 
-/// Nobody is interested.
+/// A sink that discards all output.
 pub(crate) struct Nowhere;
 
 impl Sink for Nowhere {
@@ -68,14 +68,14 @@ impl Sink for Nowhere {
     }
 }
 
-/// Output that somebody reads. Nothing of it is lost while they do, and only what was written before the guest could know that
-/// there is no room waits beside the channel.
+/// A sink that forwards output to a reader, without loss. Only data written before the guest could see that the channel
+/// is full is queued outside it.
 #[derive(Debug)]
 pub(crate) struct Channel {
     sender: mpsc::Sender<Bytes>,
     is_terminal: bool,
     waiting: Mutex<VecDeque<Bytes>>,
-    /// Bytes of the last pieces, the newest first: a channel says how many are in it, and no more.
+    /// Sizes of the most recent chunks, newest first. The channel only reports how many chunks it holds.
     sizes: Mutex<VecDeque<usize>>,
 }
 
@@ -84,7 +84,7 @@ impl Channel {
         Self { sender, is_terminal, waiting: Mutex::default(), sizes: Mutex::default() }
     }
 
-    /// Waits until all is in the channel, or nobody reads any more.
+    /// Waits until all queued output is in the channel, or the reader is gone.
     pub(crate) async fn flush(&self) {
         while !self.waiting().is_empty() {
             let Ok(permit) = self.sender.reserve().await else { return };
@@ -94,7 +94,7 @@ impl Channel {
         }
     }
 
-    /// Takes bytes as they are.
+    /// Writes bytes without terminal processing.
     pub(crate) fn write_raw(&self, bytes: Bytes) {
         let mut waiting = self.waiting();
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -138,12 +138,12 @@ impl Sink for Channel {
 
     async fn ready(&self) {
         self.flush().await;
-        // An error means that nobody reads.
+        // An error means that the reader is gone.
         let _ = self.sender.reserve().await;
     }
 }
 
-/// An output of a guest.
+/// A guest's stdout or stderr.
 pub(crate) struct Output {
     pub(crate) sink: Arc<dyn Sink>,
     pub(crate) is_terminal: bool,
@@ -167,7 +167,7 @@ impl StdoutStream for Output {
 
 struct OutputWriter {
     sink: Arc<dyn Sink>,
-    /// Bytes that are left of what `check_write` has granted.
+    /// Bytes remaining of the permit from `check_write`.
     permit: usize,
 }
 
@@ -180,7 +180,7 @@ impl Pollable for OutputWriter {
 
 impl OutputStream for OutputWriter {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
-        // Nobody else holds a component to what `check_write` has said.
+        // wasmtime-wasi does not enforce the permit from `check_write`.
         self.permit =
             self.permit.checked_sub(bytes.len()).ok_or_else(|| StreamError::trap(crate::buffers::NOT_PERMITTED))?;
         if !bytes.is_empty() {
@@ -205,8 +205,8 @@ impl OutputStream for OutputWriter {
     }
 }
 
-/// The input of a guest: pieces of bytes, until the channel is closed. An empty piece is an end of the input after which more may
-/// follow, as a terminal has it.
+/// A guest's stdin: chunks of bytes until the channel closes. An empty chunk is an end of file after which more data
+/// may follow, as on a terminal.
 pub(crate) struct Input {
     read: Arc<Mutex<Pieces>>,
     is_terminal: bool,
@@ -214,7 +214,7 @@ pub(crate) struct Input {
 
 struct Pieces {
     pieces: mpsc::Receiver<Bytes>,
-    /// Received, and not read yet.
+    /// Data that has been received but not yet read.
     rest: Option<Bytes>,
 }
 
@@ -284,7 +284,7 @@ impl InputStream for InputReader {
     }
 }
 
-/// Streams of WASI 0.3, which no linker here has.
+/// Placeholder for WASI 0.3 streams, which the linkers do not provide.
 struct NotHere;
 
 impl NotHere {

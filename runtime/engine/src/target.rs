@@ -1,33 +1,33 @@
-//! What code can be compiled for: the machines that a node runs on.
+//! Compilation targets: the architectures that nodes run on.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The version of the compiled code's format. Code of another one is refused, for what it calls in the engine differs.
+/// Version of the compiled code format. Code with another version is rejected, because its ABI with the engine differs.
 pub const ENGINE_VERSION: &str = "48";
 
-/// A kind of machine.
+/// A target architecture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target {
-    /// PCs.
+    /// x86-64.
     X86_64,
-    /// Arm with 64 bits.
+    /// 64-bit Arm.
     Aarch64,
-    /// RISC-V with 64 bits (RV64GC).
+    /// 64-bit RISC-V (RV64GC).
     Riscv64,
-    /// 32-bit machines, for which there is no native code: theirs is interpreted.
+    /// 32-bit machines, which have no native backend and use the Pulley interpreter.
     Pulley32,
-    /// Other 64-bit machines, in the same way.
+    /// Other 64-bit machines, which use the Pulley interpreter.
     Pulley64,
 }
 
-/// A name that is no target's.
+/// Error returned for an unknown target name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no target; there are {list}", list = Target::list())]
+#[error("unknown target `{0}`; supported targets: {list}", list = Target::list())]
 pub struct UnknownTarget(pub String);
 
 impl Target {
-    /// All of them, by their names; where there are several, the first is its own.
+    /// Names of all targets. The first name for a target is the canonical one.
     const NAMES: &[(&str, Self)] = &[
         ("x86_64", Self::X86_64),
         ("amd64", Self::X86_64),
@@ -39,7 +39,7 @@ impl Target {
         ("pulley64", Self::Pulley64),
     ];
 
-    /// What this node runs.
+    /// Returns the target of this machine.
     pub const fn here() -> Self {
         if cfg!(target_pointer_width = "32") {
             Self::Pulley32
@@ -54,12 +54,12 @@ impl Target {
         }
     }
 
-    /// Its name.
+    /// Returns the canonical name.
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(_, target)| *target == self).map_or("", |(name, _)| name)
     }
 
-    /// As compilers call it.
+    /// Returns the target triple.
     #[cfg(feature = "cross")]
     pub(crate) fn triple(self) -> &'static str {
         match self {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_has_a_name_that_is_understood() {
+    fn target_names_round_trip() {
         for (name, target) in Target::NAMES {
             assert_eq!(name.parse(), Ok(*target));
             assert_eq!(target.to_string().parse(), Ok(*target));
@@ -104,7 +104,7 @@ mod tests {
         let error = "sparc".parse::<Target>().expect_err("no target").to_string();
         assert_eq!(
             error,
-            "`sparc` is no target; there are x86_64, amd64, aarch64, arm64, riscv64, pulley32, armv7, pulley64"
+            "unknown target `sparc`; supported targets: x86_64, amd64, aarch64, arm64, riscv64, pulley32, armv7, pulley64"
         );
     }
 }

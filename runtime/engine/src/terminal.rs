@@ -1,8 +1,9 @@
-//! A terminal between a person and a guest.
+//! A terminal line discipline for interactive sessions.
 //!
-//! Their own terminal passes every key on as it is; elsewhere it is the kernel of the other side that makes lines of them. WASI has no
-//! such thing, so this is it: keys are shown and can be taken back until the line is ended, ^C and ^\ are signals, ^D is the end of
-//! the input. What a guest can't ask WASI for is not here: keys one by one, input that isn't shown, the size.
+//! The client's terminal is in raw mode, and on Linux the remote kernel would assemble lines. WASI has no terminals, so
+//! this module implements canonical mode: input is echoed and can be edited until the line ends, ^C and ^\ send
+//! signals, and ^D is end of file. Features that a guest cannot request through WASI are omitted: raw mode, disabling
+//! echo, and the window size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,16 +14,16 @@ use tokio::sync::mpsc;
 use crate::signal::Control;
 use crate::stdio::{Channel, Room, Sink};
 
-/// Bytes of a line, as on Linux. Further keys are refused with a bell.
+/// Maximum line length in bytes, as on Linux. Further input is rejected with a bell.
 const MAX_LINE: usize = 4095;
-/// Bytes of lines that the guest has not read yet; more are refused.
+/// Maximum number of bytes in lines that the guest has not read. Further lines are rejected.
 const MAX_WAITING: usize = 64 * 1024;
 
 const BELL: &[u8] = b"\x07";
 const INT: i32 = 2;
 const QUIT: i32 = 3;
 
-/// Output as it is shown: each line begins at the left.
+/// Translates LF to CRLF for display, like `ONLCR`.
 pub(crate) fn shown(bytes: &Bytes) -> Bytes {
     if !bytes.contains(&b'\n') {
         return bytes.clone();
@@ -40,7 +41,7 @@ pub(crate) fn shown(bytes: &Bytes) -> Bytes {
     shown.freeze()
 }
 
-/// Makes lines of keys until there are no more of them, or nobody reads the lines.
+/// Assembles keystrokes into lines until the input ends or the reader of the lines is gone.
 pub(crate) async fn edit(
     mut keys: mpsc::Receiver<Bytes>,
     lines: mpsc::Sender<Bytes>,
@@ -55,7 +56,7 @@ pub(crate) async fn edit(
                 Some(pressed) => {
                     let signals: Vec<i32> = pressed.iter().filter_map(|key| editor.key(*key)).collect();
                     let echo = std::mem::take(&mut editor.echo).freeze();
-                    // Who types without a look at the screen doesn't miss it.
+                    // Drop the echo rather than block if the client is not reading its output.
                     if let Some(screen) = screen.as_ref().filter(|screen| screen.room() == Room::Free) {
                         screen.write_raw(echo);
                     }
@@ -81,15 +82,15 @@ pub(crate) async fn edit(
 #[derive(Debug, Default)]
 struct Editor {
     line: Vec<u8>,
-    /// Lines that are done. An empty one is the end of the input.
+    /// Completed lines. An empty line marks end of file.
     lines: VecDeque<Bytes>,
     waiting: usize,
-    /// What is to be shown.
+    /// Pending echo output.
     echo: BytesMut,
 }
 
 impl Editor {
-    /// Takes a key. The answer is the number of the signal that it stands for.
+    /// Processes a key, and returns the number of the signal that it generates, if any.
     fn key(&mut self, key: u8) -> Option<i32> {
         match key {
             b'\r' | b'\n' => {
@@ -99,16 +100,16 @@ impl Editor {
             }
             0x03 => return self.interrupt(b"^C\r\n", INT),
             0x1c => return self.interrupt(b"^\\\r\n", QUIT),
-            // ^D: what is there is read without an end of line; if there is nothing, that is the end.
+            // ^D submits the line without a newline. On an empty line it signals end of file.
             0x04 => self.end_line(),
             0x7f | 0x08 => self.erase(),
-            // ^U: the whole line.
+            // ^U erases the line.
             0x15 => {
                 while !self.line.is_empty() {
                     self.erase();
                 }
             }
-            // ^W: the last word.
+            // ^W erases the last word.
             0x17 => {
                 while self.line.last().is_some_and(|byte| *byte == b' ') {
                     self.erase();
@@ -130,7 +131,7 @@ impl Editor {
         None
     }
 
-    /// Takes back the last character, which may be several bytes.
+    /// Erases the last character, which may span several bytes.
     fn erase(&mut self) {
         let is_continuation = |byte: u8| byte & 0xc0 == 0x80;
         let Some(mut last) = self.line.pop() else { return };
@@ -139,7 +140,7 @@ impl Editor {
         {
             last = byte;
         }
-        // A control character was shown as two.
+        // A control character is echoed as two characters.
         let width = if last < 0x20 && last != b'\t' { 2 } else { 1 };
         (0..width).for_each(|_| self.show(b"\x08 \x08"));
     }
@@ -175,7 +176,7 @@ impl Editor {
 mod tests {
     use super::*;
 
-    /// The lines, what is shown, the signals.
+    /// Types `keys` and returns the lines, the echo and the signals.
     fn typed(keys: &[u8]) -> (Vec<String>, String, Vec<i32>) {
         let mut editor = Editor::default();
         let signals = keys.iter().filter_map(|key| editor.key(*key)).collect();
@@ -192,14 +193,14 @@ mod tests {
         assert_eq!(typed(b"\x7fabc\x15d\r").0, ["d\n"]);
         assert_eq!(typed(b"sleep\x03ls\r"), (vec!["ls\n".into()], "sleep^C\r\nls\r\n".into(), vec![INT]));
         assert_eq!(typed(b"\x1c").2, [QUIT]);
-        // The end of the input, and what stands in the line until then.
+        // ^D signals end of file, or submits a partial line.
         assert_eq!(typed(b"\x04").0, [""]);
         assert_eq!(typed(b"ab\x04").0, ["ab"]);
         assert_eq!(typed(b"\x1b[A").1, "^[[A");
     }
 
     #[test]
-    fn what_nobody_reads_is_bounded() {
+    fn unread_input_is_bounded() {
         let mut editor = Editor::default();
         for _ in 0..100 {
             (0..10_000).for_each(|_| assert_eq!(editor.key(b'x'), None));
@@ -208,14 +209,14 @@ mod tests {
         }
         assert!(editor.lines.iter().map(Bytes::len).sum::<usize>() <= MAX_WAITING);
         assert!(editor.lines.iter().all(|line| line.len() <= MAX_LINE + 1));
-        // ^D makes empty lines.
+        // Empty lines from ^D count against the limit too.
         let mut editor = Editor::default();
         (0..1_000_000).for_each(|_| assert_eq!(editor.key(0x04), None));
         assert!(editor.lines.len() <= MAX_WAITING);
     }
 
     #[test]
-    fn lines_begin_at_the_left() {
+    fn output_newlines_become_crlf() {
         assert_eq!(shown(&Bytes::from_static(b"a\nb\n\nc")), "a\r\nb\r\n\r\nc");
         assert_eq!(shown(&Bytes::from_static(b"abc")), "abc");
     }

@@ -1,22 +1,23 @@
-//! The threads of guests.
+//! The thread pool that runs guests.
 
 use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Nice value of guest threads: below the control plane, above what the system calls idle.
+/// Nice value of guest threads: lower priority than the control plane, but higher than idle work.
 pub(crate) const NICE: i32 = 5;
 
-/// Turns of a guest thread between looks at timers and sockets. A turn is up to a millisecond, so this is what bounds how late they are
-/// seen while guests compute.
+/// Number of task polls between checks of timers and sockets. A poll lasts up to a millisecond, so this bounds event
+/// latency while guests are CPU-bound.
 const EVENT_INTERVAL: u32 = 1;
 
-/// A runtime of guests' own, so that the node's control plane never waits behind a guest.
+/// A separate Tokio runtime for guests, so that the control plane never waits behind one.
 #[derive(Debug)]
 pub(crate) struct Threads(Option<Runtime>);
 
 impl Threads {
-    /// With so many threads that compute, and as many that wait for disks as are needed. Each calls `begin` first.
+    /// Starts a runtime with `workers` worker threads and on-demand blocking threads. Every thread runs the given hook
+    /// when it starts.
     pub(crate) fn start(workers: usize, begin: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
         Builder::new_multi_thread()
             .worker_threads(workers)
@@ -24,7 +25,8 @@ impl Threads {
             .event_interval(EVENT_INTERVAL)
             .enable_all()
             .on_thread_start(move || {
-                // For the calling thread alone, as Linux has it. Without the right to, guests run at the node's own priority.
+                // On Linux this affects only the calling thread. If it is not permitted, guests run at the agent's
+                // priority.
                 if let Err(error) = rustix::process::setpriority_process(None, NICE) {
                     tracing::debug!("guest thread keeps its priority: {error}");
                 }
@@ -35,14 +37,14 @@ impl Threads {
     }
 
     pub(crate) fn handle(&self) -> &Handle {
-        // Taken in `drop` only.
+        // The runtime is only taken in `drop`.
         self.0.as_ref().map(Runtime::handle).expect("threads live as long as the engine")
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        // Doesn't wait: a guest may have left a thread in a read of a file that never answers.
+        // Do not wait: a thread may be stuck in a guest's file read that never returns.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }

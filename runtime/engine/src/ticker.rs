@@ -1,4 +1,4 @@
-//! A clock for guests that are stopped by time and not by fuel: it ticks while one of them computes, and costs nothing otherwise.
+//! The epoch timer for epoch-based preemption. It ticks only while a guest is running, and is otherwise parked.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::thread::{self, Builder, Thread};
 
 use husk_core::cpu::QUANTUM;
 
-/// Ticks as long as it lives.
+/// Handle to the timer thread, which stops on drop.
 #[derive(Debug)]
 pub(crate) struct Ticker {
     state: Arc<State>,
@@ -21,14 +21,14 @@ struct State {
 }
 
 impl Ticker {
-    /// Starts its thread, which is no guest's: those have no moment to spare.
+    /// Starts the timer on a dedicated thread, because guest threads may all be busy.
     pub(crate) fn start(engine: wasmtime::Engine) -> io::Result<Self> {
         let state = Arc::<State>::default();
         let seen = state.clone();
         let ticking = Builder::new().name("ticker".into()).spawn(move || {
             while !seen.is_over.load(Ordering::Acquire) {
                 if seen.computing.load(Ordering::Acquire) == 0 {
-                    // A wish from before it parks wakes it at once.
+                    // An earlier `unpark` makes this return immediately, so no wake-up is lost.
                     thread::park();
                 } else {
                     thread::sleep(QUANTUM);
@@ -39,14 +39,14 @@ impl Ticker {
         Ok(Self { state, thread: ticking.thread().clone() })
     }
 
-    /// Somebody computes from now on.
+    /// Records that a guest has started running.
     pub(crate) fn enter(&self) {
         if self.state.computing.fetch_add(1, Ordering::AcqRel) == 0 {
             self.thread.unpark();
         }
     }
 
-    /// No more.
+    /// Records that a guest has stopped running.
     pub(crate) fn leave(&self) {
         self.state.computing.fetch_sub(1, Ordering::AcqRel);
     }

@@ -1,8 +1,9 @@
-//! Guests take turns on the threads that they share, as [`husk_core::cpu`] says (RES-02, RES-03, RES-12).
+//! The CPU scheduler, which shares the guest threads according to the policy in [`husk_core::cpu`] (RES-02, RES-03,
+//! RES-12).
 //!
-//! An instance computes only while it has a turn, and there are as many turns as threads. A turn is one slice of fuel after the other;
-//! what it cost, in time of the processor, is what its container is charged for. Whoever waits for something that is no turn, be it a
-//! socket or a year, has none meanwhile and costs nothing.
+//! An instance runs only while it holds a *turn*, and there is one turn per thread. A turn consists of consecutive fuel
+//! slices, and its CPU time is charged to the instance's container. An instance that is blocked, for example on a
+//! socket or a timer, holds no turn and costs nothing.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -20,7 +21,7 @@ use tokio::sync::Notify;
 
 use crate::ticker::Ticker;
 
-/// The turns of a node.
+/// The node's CPU scheduler.
 #[derive(Clone, Debug)]
 pub(crate) struct Turns(Arc<Shared>);
 
@@ -28,22 +29,22 @@ pub(crate) struct Turns(Arc<Shared>);
 struct Shared {
     state: Mutex<State>,
     begun: std::time::Instant,
-    /// Somebody has to wait until a time that is earlier than those before.
+    /// Notifies the timer task that the next wake-up has moved earlier.
     sooner: Notify,
-    /// For guests that are stopped by time.
+    /// The epoch timer, if guests are preempted by epochs.
     ticker: Option<Ticker>,
 }
 
 #[derive(Debug)]
 struct State {
     queue: RunQueue<Arc<Ticket>>,
-    /// Turns that nobody has.
+    /// Number of unassigned turns.
     free: usize,
-    /// When to look again though nobody does anything.
+    /// Time at which the timer task next reschedules.
     look_at: Option<Instant>,
 }
 
-/// What a pod's containers may use together. The pod is gone when the last of them and the last clone of this is.
+/// A pod's CPU share. The pod leaves the run queue when all clones and all its containers are dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct PodShare(Arc<PodSeat>);
 
@@ -53,17 +54,17 @@ struct PodSeat {
     pod: Pod,
 }
 
-/// A container among those that compute. It is gone when this is.
+/// A container's entry in the scheduler, which is removed on drop.
 #[derive(Debug)]
 pub(crate) struct Seat {
     pod: PodShare,
     member: Member,
-    /// It is a pod of its own: what changes changes for both.
+    /// Whether the container is its own pod, so that changes apply to both.
     is_alone: bool,
 }
 
 impl Turns {
-    /// With so many turns at the same time, and somebody on these threads who looks at the clock.
+    /// Creates a scheduler with the given number of concurrent turns, and spawns its timer task on `threads`.
     pub(crate) fn new(turns: usize, threads: &Handle, ticker: Option<Ticker>) -> Self {
         let state = Mutex::new(State { queue: RunQueue::default(), free: turns, look_at: None });
         let shared = Shared { state, begun: std::time::Instant::now(), sooner: Notify::new(), ticker };
@@ -72,13 +73,13 @@ impl Turns {
         turns
     }
 
-    /// A pod.
+    /// Registers a pod.
     pub(crate) fn pod(&self, share: CpuShare) -> PodShare {
         let pod = self.state().queue.add_pod(self.now(), share);
         PodShare(Arc::new(PodSeat { turns: self.clone(), pod }))
     }
 
-    /// A container that is a pod of its own.
+    /// Registers a container that is its own pod.
     pub(crate) fn seat(&self, share: CpuShare) -> Seat {
         let mut seat = self.pod(share).seat(share);
         seat.is_alone = true;
@@ -93,10 +94,11 @@ impl Turns {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives the free turns to those whose they are, before anybody else looks at them. Who asks, being polled, need not be woken.
+    /// Assigns free turns to the next waiting instances while the lock is held. The instance that is being polled, if
+    /// given, is not woken.
     ///
-    /// To wake a task is to put it into a list, and who is cancelled was dropped with all that he had: neither does anything that needs
-    /// `state`.
+    /// This cannot deadlock on `state`: waking a task only enqueues it, and a cancelled ticket's instance has already
+    /// been dropped.
     fn hand_out(&self, state: &mut State, now: Instant, who_asks: Option<&Arc<Ticket>>) {
         while state.free > 0 {
             let Some(turn) = state.queue.next(now) else { break };
@@ -113,7 +115,7 @@ impl Turns {
         }
     }
 
-    /// Looks after those who wait for their next period, while there are threads that have nothing to do.
+    /// Timer task that resumes throttled containers at the start of their next period, when threads are idle.
     async fn look_at_the_clock(self) {
         loop {
             let wait = {
@@ -131,15 +133,15 @@ impl Turns {
 }
 
 impl PodShare {
-    /// A container of the pod.
+    /// Registers a container in this pod.
     pub(crate) fn seat(&self, share: CpuShare) -> Seat {
         let turns = &self.0.turns;
         let member = turns.state().queue.add(turns.now(), self.0.pod, share);
-        let member = member.expect("the pod is there for as long as this is");
+        let member = member.expect("the pod outlives its handle");
         Seat { pod: self.clone(), member, is_alone: false }
     }
 
-    /// The pod may use something else from now on (RES-11).
+    /// Changes the pod's CPU weight and limit (RES-11).
     pub(crate) fn change(&self, share: CpuShare) {
         let (turns, now) = (&self.0.turns, self.0.turns.now());
         let mut state = turns.state();
@@ -147,7 +149,7 @@ impl PodShare {
         turns.hand_out(&mut state, now, None);
     }
 
-    /// What all its containers have used, those that are gone included.
+    /// Returns the CPU usage of all the pod's containers, including those that have exited.
     pub(crate) fn usage(&self) -> Usage {
         self.0.turns.state().queue.usage_of_pod(self.0.pod).unwrap_or_default()
     }
@@ -160,7 +162,7 @@ impl Drop for PodSeat {
 }
 
 impl Seat {
-    /// The container may use something else from now on (RES-11).
+    /// Changes the container's CPU weight and limit (RES-11).
     pub(crate) fn change(&self, share: CpuShare) {
         if self.is_alone {
             self.pod.change(share);
@@ -171,12 +173,12 @@ impl Seat {
         turns.hand_out(&mut state, now, None);
     }
 
-    /// What its instances have used.
+    /// Returns the CPU usage of the container's instances.
     pub(crate) fn usage(&self) -> Usage {
         self.turns().state().queue.usage(self.member).unwrap_or_default()
     }
 
-    /// Runs an instance in its container's turns.
+    /// Runs an instance under the scheduler, charging this container.
     pub(crate) async fn run<F: Future>(&self, guest: F) -> F::Output {
         let guest = std::pin::pin!(guest);
         let ticket = Arc::new(Ticket::default());
@@ -194,18 +196,19 @@ impl Drop for Seat {
     }
 }
 
-/// How one instance is told that it has a turn, and how it is noticed that it wants to go on.
+/// Shared state through which an instance is granted a turn. It is also the instance's waker, to detect that it is
+/// still runnable.
 #[derive(Debug, Default)]
 struct Ticket {
     poll: AtomicU8,
     turn: Mutex<TurnOf>,
 }
 
-/// No poll is under way: who wakes the instance wakes its task.
+/// No poll is in progress, so a wake-up is passed on to the task.
 const AWAY: u8 = 0;
-/// A poll is under way.
+/// A poll is in progress.
 const POLLED: u8 = 1;
-/// It was woken during the poll: it has more to do, be it that its slice was used up.
+/// The instance was woken during the poll, so it is still runnable. This includes yielding at the end of a slice.
 const HAS_MORE: u8 = 2;
 
 #[derive(Debug, Default)]
@@ -219,7 +222,7 @@ enum TurnState {
     #[default]
     Wanted,
     Given,
-    /// Nobody wants it any more.
+    /// The instance was dropped.
     Cancelled,
 }
 
@@ -228,7 +231,7 @@ impl Ticket {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It is the instance's turn. False if it doesn't want any.
+    /// Grants the instance a turn. Returns `false` if it was cancelled.
     fn has_turn(&self, wakes: bool) -> bool {
         let mut turn = self.turn();
         if turn.state == TurnState::Cancelled {
@@ -256,14 +259,14 @@ impl Wake for Ticket {
     }
 }
 
-/// Where an instance is.
+/// Scheduling state of an instance.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// It waits for something.
+    /// Blocked, and not in the run queue.
     Out,
-    /// It waits for a turn.
+    /// In the run queue.
     Waits,
-    /// It has one, of which so much is used.
+    /// Running, with the CPU time used so far in this turn.
     HasTurn(Duration),
 }
 
@@ -271,7 +274,7 @@ struct InTurns<'s, F> {
     seat: &'s Seat,
     guest: Pin<&'s mut F>,
     ticket: Arc<Ticket>,
-    /// The ticket's.
+    /// Waker backed by `ticket`.
     waker: Waker,
     place: Place,
 }
@@ -300,15 +303,15 @@ impl<F: Future> Future for InTurns<'_, F> {
 }
 
 impl<F: Future> InTurns<'_, F> {
-    /// Lets the instance compute until it has nothing to do, has to give up its turn, or has kept others of this thread from theirs, as
-    /// timers and sockets are, for as long as a turn may last.
+    /// Runs the instance until it blocks or is preempted. After one quantum it yields to the runtime in any case, so
+    /// that timers and sockets on this thread are served.
     fn turn(&mut self, context: &Context<'_>) -> Poll<F::Output> {
         let begun = std::time::Instant::now();
         let seat = self.seat;
         let ticker = seat.turns().0.ticker.as_ref();
         POLL.set(Some(begun));
         ticker.inspect(|ticker| ticker.enter());
-        // What it takes to see who is next is charged as well.
+        // Scheduling overhead is charged as well.
         let mut used = used_by_this_thread();
         let mut result = self.slice(&mut used);
         while result.is_none() && begun.elapsed() < QUANTUM {
@@ -322,7 +325,8 @@ impl<F: Future> InTurns<'_, F> {
         })
     }
 
-    /// One slice. None if the instance still has its turn, and more to do. `before` is what this thread had used, and has then.
+    /// Runs one slice. Returns `None` if the instance keeps its turn and is still runnable. `before` holds this
+    /// thread's CPU time and is updated.
     fn slice(&mut self, before: &mut Duration) -> Option<Poll<F::Output>> {
         self.ticket.poll.store(POLLED, Ordering::Release);
         let result = self.guest.as_mut().poll(&mut Context::from_waker(&self.waker));
@@ -361,7 +365,7 @@ impl<F: Future> InTurns<'_, F> {
     fn line_up(&mut self, state: &mut State, now: Instant) {
         self.ticket.turn().state = TurnState::Wanted;
         self.place = Place::Waits;
-        // A container that is gone has no turns: nothing of it is polled any more.
+        // A removed container gets no turns, but its instances are not polled again either.
         state.queue.wait(now, self.seat.member, self.ticket.clone());
     }
 }
@@ -387,12 +391,12 @@ impl<F> Drop for InTurns<'_, F> {
 }
 
 thread_local! {
-    /// When the poll began that this thread is in.
+    /// Start time of the poll in progress on this thread.
     static POLL: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
 }
 
-/// Ends the slice of the instance that calls this if it has lasted for as long as a turn may: slices are measured in fuel, and what the host
-/// does for a guest costs none.
+/// Yields if the calling instance has run for a full quantum. Slices are measured in fuel, which host calls do not
+/// consume.
 pub(crate) async fn pause_if_long() {
     let mut pauses = POLL.get().is_some_and(|begun| begun.elapsed() >= QUANTUM);
     poll_fn(|context| {
@@ -405,7 +409,7 @@ pub(crate) async fn pause_if_long() {
     .await;
 }
 
-/// Time of the processor that the calling thread has used.
+/// Returns the CPU time used by the calling thread.
 fn used_by_this_thread() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))

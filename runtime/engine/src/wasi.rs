@@ -11,18 +11,18 @@ use crate::mount::Mount;
 use crate::net::{Egress, PodAddress};
 use crate::stdio::{Input, Output, Stdio};
 
-/// What an instance is started with.
+/// Settings for an instance's WASI context.
 pub(crate) struct Setting<'a> {
     pub(crate) argv: &'a [String],
     pub(crate) env: &'a [(String, String)],
     pub(crate) working_dir: Option<&'a str>,
     pub(crate) mounts: &'a [Mount],
-    /// None if it has no network.
+    /// The pod's network view, or `None` if networking is disabled.
     pub(crate) address: Option<&'a PodAddress>,
     pub(crate) stdio: Stdio,
 }
 
-/// A directory that can't be given to a guest.
+/// Error returned when a directory cannot be mounted.
 #[derive(Debug, thiserror::Error)]
 #[error("mount {guest}: {}: {source}", host.display())]
 pub(crate) struct MountError {
@@ -31,7 +31,7 @@ pub(crate) struct MountError {
     source: wasmtime::Error,
 }
 
-/// The context of an instance, for modules and components alike.
+/// Builds the WASI context of an instance, for both modules and components.
 pub(crate) fn context(setting: Setting<'_>) -> Result<WasiP1Ctx, MountError> {
     let mut builder = WasiCtxBuilder::new();
     builder.args(setting.argv).envs(setting.env).max_random_size(crate::random::MOST);
@@ -56,13 +56,13 @@ pub(crate) fn context(setting: Setting<'_>) -> Result<WasiP1Ctx, MountError> {
         let allowed = network.is_some_and(|(ip, egress)| is_allowed(ip, egress, address, purpose));
         Box::pin(async move { allowed })
     });
-    // Addresses are resolved as names, too; which names are is decided in `sockets`.
+    // IP literals also go through name lookup. `sockets` decides which names resolve.
     let may = network.is_some();
     builder.allow_tcp(may).allow_udp(may).allow_ip_name_lookup(may);
     Ok(builder.build_p1())
 }
 
-/// The second line of defence behind `sockets`, which has translated the address already.
+/// Checks an address that `sockets` has already translated, as a second line of defence.
 fn is_allowed(ip: Ipv4Addr, egress: Egress, address: SocketAddr, purpose: SocketAddrUse) -> bool {
     let IpAddr::V4(wanted) = address.ip() else { return false };
     let outside = !wanted.is_loopback() && egress == Egress::Allow;
@@ -70,12 +70,14 @@ fn is_allowed(ip: Ipv4Addr, egress: Egress, address: SocketAddr, purpose: Socket
         SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => wanted == ip || (wanted.is_unspecified() && outside),
         SocketAddrUse::TcpListen => wanted == ip,
         SocketAddrUse::TcpConnect | SocketAddrUse::UdpSend => wanted.is_loopback() || outside,
-        // Who may call is decided where the call is made: the node's probes and proxies come from its own addresses.
+        // Access is controlled on the connecting side. The agent's probes and proxies connect from the host's
+        // addresses.
         SocketAddrUse::TcpAccept | SocketAddrUse::UdpReceive => true,
     }
 }
 
-/// An interface as wasmtime-wasi names it. With another version nothing in it would be replaced, which the tests of hostile guests see.
+/// Returns an interface name with the version that wasmtime-wasi uses. With a different version the overrides would
+/// have no effect, which the hostile guest tests detect.
 pub(crate) fn interface(name: &str) -> String {
     format!("wasi:{name}@0.2.12")
 }

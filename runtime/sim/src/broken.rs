@@ -1,29 +1,29 @@
-//! A rule that was broken, and where.
+//! Invariant violations.
 
 use std::fmt;
 
 use husk_core::Instant;
 
-/// A rule that was broken.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// Which rule, in a few words that stay the same.
+    /// Short, stable name of the invariant.
     pub rule: &'static str,
-    /// When.
+    /// Virtual time of the violation.
     pub at: Instant,
-    /// What was seen.
+    /// Description of what was observed.
     pub seen: String,
 }
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at {} a rule is broken: {}: {}", crate::Span(self.at.since_epoch()), self.rule, self.seen)
+        write!(f, "invariant violated at {}: {}: {}", crate::Span(self.at.since_epoch()), self.rule, self.seen)
     }
 }
 
 impl std::error::Error for Broken {}
 
-/// Returns with a broken rule if the condition doesn't hold.
+/// Returns early with a violation if the condition is false.
 macro_rules! rule {
     ($holds:expr, $at:expr, $rule:literal, $($seen:tt)+) => {
         if !$holds {

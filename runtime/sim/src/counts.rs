@@ -1,4 +1,4 @@
-//! How often what happened: what a run of the simulator has covered.
+//! Coverage counters for a simulator run.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -7,23 +7,23 @@ use husk_core::{Action, Input, Instant, Node};
 
 use crate::play::Watch;
 
-/// How often what happened.
+/// Counts of the inputs, actions and events in a run.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
-    /// Facts that were told.
+    /// Number of inputs sent to the core.
     pub facts: u64,
-    /// Orders that were given.
+    /// Number of actions returned by the core.
     pub orders: u64,
-    /// Times that orders were taken: after each fact and each wake-up.
+    /// Number of steps. Actions are drained once after each input and each wake-up.
     pub steps: u64,
-    /// Lives that were played to their end.
+    /// Number of cases run to completion.
     pub cases: u64,
     by_name: HashMap<&'static str, u64>,
     by_reason: HashMap<String, u64>,
 }
 
 impl Counts {
-    /// Adds those of another run.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: Self) {
         self.facts += other.facts;
         self.orders += other.orders;
@@ -37,7 +37,7 @@ impl Counts {
         }
     }
 
-    /// How often that was told, ordered, or recorded as an event.
+    /// Returns the count for an input variant, an action variant or an event reason.
     pub fn of(&self, name: &str) -> u64 {
         self.by_name.get(name).or_else(|| self.by_reason.get(name)).copied().unwrap_or_default()
     }
@@ -73,7 +73,7 @@ impl Watch for Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut line = String::from("facts and orders:");
+        let mut line = String::from("inputs and actions:");
         for (name, count) in &self.by_name.iter().collect::<BTreeMap<_, _>>() {
             line.push_str(&format!(" {name} {count},"));
         }

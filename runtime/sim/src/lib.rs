@@ -1,7 +1,8 @@
-//! Pods in virtual time: what happens to them is written in a [`scenario`], [`play()`] plays the core with it.
+//! Deterministic simulation of pods in virtual time. A [`scenario`] describes what happens to them, and [`play()`]
+//! drives the core with it.
 //!
-//! At every step a referee checks what must always hold. A [`run`](run::run) plays [`random`] lives; one that breaks a rule is made as
-//! small as it gets ([`shrink`]) and [`report`]ed as a manifest and a scenario.
+//! Invariants are checked at every step. A [`run`](run::run) simulates [`random`] cases. A case that violates an
+//! invariant is minimized ([`shrink`]) and [`report`]ed as a manifest and a scenario.
 
 pub mod broken;
 pub mod counts;

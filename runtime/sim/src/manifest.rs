@@ -1,4 +1,4 @@
-//! Pods as a manifest, so that `husk simulate` can play them.
+//! Serializes simulated pods as a manifest for `husk simulate`.
 
 use husk_core::quantity::Quantity;
 use husk_core::spec::{
@@ -9,12 +9,12 @@ use serde_json::{Map, Value, json};
 
 use crate::scenario::Subject;
 
-/// The annotation that says where a pod comes from.
+/// Annotation that records a pod's source.
 const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 
-/// The pods, each a document.
+/// Returns a YAML manifest with one document per pod.
 pub fn manifest(subjects: &[Subject]) -> String {
-    // Fails for maps whose keys aren't scalars: there are none.
+    // Serialization fails only for maps with non-scalar keys, and there are none.
     let documents = subjects.iter().map(|subject| serde_saphyr::to_string(&pod(subject)).unwrap_or_default());
     documents.collect::<Vec<_>>().join("---\n")
 }
@@ -138,7 +138,7 @@ const fn policy(policy: RestartPolicy) -> &'static str {
     }
 }
 
-/// An object without what is empty.
+/// Builds an object, omitting null and empty values.
 fn sparse<const N: usize>(entries: [(&str, Value); N]) -> Value {
     let says_something = |value: &Value| match value {
         Value::Null => false,

@@ -1,4 +1,4 @@
-//! Real sockets of pods, used through the same host functions that guests call.
+//! Tests with real sockets, through the host functions that guests call.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket as HostUdpSocket};
@@ -31,7 +31,7 @@ use crate::signal::Pending;
 use crate::stdio::{Nowhere, Stdio};
 use crate::wasi::{self, Setting};
 
-/// A pod on an address of its own, one per test, so that tests don't meet.
+/// Creates a pod at `ip`. Each test uses its own addresses, so that tests do not interfere.
 fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     let address = Arc::new(PodAddress {
         ip: ip.into(),
@@ -75,7 +75,7 @@ fn borrow<T: 'static>(handle: u32) -> Resource<T> {
     Resource::new_borrow(handle)
 }
 
-/// Calls again until it would not block any more.
+/// Retries `call` while it returns `WouldBlock`.
 async fn again<T>(mut call: impl FnMut() -> SocketResult<T>) -> SocketResult<T> {
     loop {
         match call().map_err(|error| error.downcast().expect("an error code")) {
@@ -148,7 +148,7 @@ fn tcp_address(address: SocketResult<super::IpSocketAddress>) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn two_pods_use_the_same_port_and_reach_each_other_at_their_addresses() {
+async fn pods_share_port_number_and_reach_each_other() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 1, 1]), pod(&ports, [127, 77, 1, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
@@ -159,7 +159,7 @@ async fn two_pods_use_the_same_port_and_reach_each_other_at_their_addresses() {
 
     let call = other.connected("127.77.1.1:8080").await.expect("reaches the other pod");
     let (accepted, _) = one.accepted(&listener).await;
-    assert_eq!(one.remote(&accepted), other.local(&call), "the caller shows its own address");
+    assert_eq!(one.remote(&accepted), other.local(&call), "the source is the client pod's address");
     assert_eq!(other.local(&call).ip(), Ipv4Addr::new(127, 77, 1, 2));
 
     let call = one.connected("127.0.0.1:8080").await.expect("its own localhost");
@@ -167,14 +167,15 @@ async fn two_pods_use_the_same_port_and_reach_each_other_at_their_addresses() {
 }
 
 #[tokio::test]
-async fn another_pods_localhost_and_the_hosts_are_not_reachable() {
+async fn other_pods_and_host_localhost_are_unreachable() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 2, 1]), pod(&ports, [127, 77, 2, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
     let _listener = one.listening(IpAddressFamily::Ipv4, "127.0.0.1:8080").await.expect("listens");
     assert_eq!(refused(other.connected("127.0.0.1:8080").await), ErrorCode::ConnectionRefused);
 
-    // A service of the host, on its localhost and on every address: the second would answer at each pod's address.
+    // A host service on localhost, then on all addresses. The second would otherwise be reachable at every pod's
+    // address.
     for everywhere in ["127.0.0.1:0", "0.0.0.0:0"] {
         let host = TcpListener::bind(everywhere).expect("host's service");
         let port = host.local_addr().expect("bound").port();
@@ -185,7 +186,7 @@ async fn another_pods_localhost_and_the_hosts_are_not_reachable() {
     assert_eq!(refused(one.connected("192.0.2.1:80").await), ErrorCode::AccessDenied);
     assert_eq!(refused(one.bound(IpAddressFamily::Ipv4, "127.77.2.2:9").await), ErrorCode::AddressNotBindable);
 
-    // The node can open a port of its own.
+    // The agent can register a port itself.
     let host = TcpListener::bind("127.0.0.1:0").expect("node's service");
     let SocketAddr::V4(at) = host.local_addr().expect("bound") else { panic!("IPv4") };
     let here = SocketAddrV4::new(Ipv4Addr::new(127, 77, 2, 9), at.port());
@@ -194,13 +195,13 @@ async fn another_pods_localhost_and_the_hosts_are_not_reachable() {
     assert_eq!(
         refused(one.connected(&wanted).await),
         ErrorCode::ConnectionRefused,
-        "nobody listens: the kernel's answer"
+        "the kernel refuses because there is no listener"
     );
     drop(open);
 }
 
 #[tokio::test]
-async fn a_port_is_closed_with_its_socket_and_with_its_guest() {
+async fn port_closes_with_socket_or_guest() {
     let ports = Ports::default();
     let mut caller = pod(&ports, [127, 77, 3, 2]);
     let mut caller = sockets(&mut caller);
@@ -222,7 +223,7 @@ async fn a_port_is_closed_with_its_socket_and_with_its_guest() {
 }
 
 #[tokio::test]
-async fn ipv6_sockets_are_on_the_pods_address_too() {
+async fn ipv6_sockets_use_pod_address() {
     let ports = Ports::default();
     let mut one = pod(&ports, [127, 77, 4, 1]);
     let mut one = sockets(&mut one);
@@ -238,7 +239,7 @@ async fn ipv6_sockets_are_on_the_pods_address_too() {
 }
 
 #[tokio::test]
-async fn the_node_reaches_a_pod_at_its_address() {
+async fn host_reaches_pod_at_its_address() {
     let ports = Ports::default();
     let mut one = pod(&ports, [127, 77, 5, 1]);
     let mut one = sockets(&mut one);
@@ -259,7 +260,7 @@ async fn the_node_reaches_a_pod_at_its_address() {
 }
 
 #[tokio::test]
-async fn datagrams_go_where_connections_go_and_may_be_answered() {
+async fn udp_follows_tcp_rules_and_allows_replies() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 6, 1]), pod(&ports, [127, 77, 6, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
@@ -278,7 +279,7 @@ async fn datagrams_go_where_connections_go_and_may_be_answered() {
         ErrorCode::ConnectionRefused
     );
 
-    // A client on the node has an address that a guest couldn't call, but may answer.
+    // A guest cannot initiate traffic to a client on the host, but can reply to it.
     let host = HostUdpSocket::bind("127.0.0.1:0").expect("bound");
     let host_address = host.local_addr().expect("bound");
     assert_eq!(
@@ -305,7 +306,7 @@ async fn datagrams_go_where_connections_go_and_may_be_answered() {
 }
 
 #[tokio::test]
-async fn names_resolve_from_the_pods_list_alone() {
+async fn only_pod_host_list_resolves() {
     let ports = Ports::default();
     let mut one = pod(&ports, [127, 77, 7, 1]);
     let mut one = sockets(&mut one);
@@ -317,14 +318,14 @@ async fn names_resolve_from_the_pods_list_alone() {
     assert_eq!(refused(one.resolved("example.com")), ErrorCode::NameUnresolvable);
 }
 
-/// Gives up the right to bind ports below 1024. It belongs to the thread, and a test has one of its own.
+/// Drops `CAP_NET_BIND_SERVICE`. Capabilities are per thread, and each test has its own thread.
 fn give_up_low_ports() {
     const VERSION_3: u32 = 0x2008_0522;
     const NET_BIND_SERVICE: u32 = 10;
     let mut header = [VERSION_3, 0];
-    // Effective, permitted and inheritable rights: the lower halves of the three, then the upper.
+    // Effective, permitted and inheritable sets: the three lower halves, then the three upper halves.
     let mut rights = [0_u32; 6];
-    // SAFETY: header and rights have the layout that the calls expect for this version, and live as long as they.
+    // SAFETY: both arrays have the layout that this version of the calls expects, and outlive the calls.
     let answers = unsafe {
         let got = libc::syscall(libc::SYS_capget, header.as_mut_ptr(), rights.as_mut_ptr());
         rights[0] &= !(1 << NET_BIND_SERVICE);
@@ -334,7 +335,7 @@ fn give_up_low_ports() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_root_has_ports_below_1024() {
+async fn unprivileged_node_emulates_low_ports() {
     give_up_low_ports();
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 8, 1]), pod(&ports, [127, 77, 8, 2]));
@@ -351,8 +352,8 @@ async fn a_node_that_is_not_root_has_ports_below_1024() {
 
     let SocketAddr::V4(wanted) = address("127.77.8.1:80") else { panic!("IPv4") };
     let at = ports.locate(super::Protocol::Tcp, wanted).expect("open");
-    TcpStream::connect(at).expect("the node knows where it is");
+    TcpStream::connect(at).expect("the agent can locate the port");
     let first = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").expect("Linux");
     let everybodys = first.trim().parse::<u16>().expect("a port") <= 80;
-    assert_eq!(at == wanted, everybodys, "elsewhere, unless this system lets everybody bind port 80");
+    assert_eq!(at == wanted, everybodys, "substituted unless port 80 is unprivileged on this system");
 }

@@ -1,9 +1,9 @@
-//! The instructions that move as much as they are told.
+//! Bulk memory and table instructions.
 
 use wasm_encoder::InstructionSink;
 use wasmparser::Operator;
 
-/// An instruction that moves as much as it is told.
+/// An instruction whose length is an operand.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Bulk {
     MemoryFill { mem: u32 },
@@ -27,7 +27,7 @@ impl Bulk {
         })
     }
 
-    /// What it is called in the text format, and where a guest was when it trapped in it.
+    /// Returns the name in the text format, which also names the helper function in backtraces.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::MemoryFill { .. } => "memory.fill",
@@ -39,7 +39,7 @@ impl Bulk {
         }
     }
 
-    /// Its second operand is a place as well.
+    /// Returns whether the second operand is a source offset rather than a value.
     pub(super) fn has_source(self) -> bool {
         !matches!(self, Self::MemoryFill { .. } | Self::TableFill { .. })
     }

@@ -1,17 +1,17 @@
-//! The functions that are added: each does what an instruction does, a piece at a time.
+//! Generates the helper functions that perform a bulk instruction in chunks.
 
 use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
 
 use super::bulk::Bulk;
 
-/// The function that does what an instruction does.
+/// Generator of the helper function for one bulk instruction.
 pub(super) struct Mover {
     pub(super) bulk: Bulk,
     pub(super) params: [ValType; 3],
     pub(super) piece: u32,
 }
 
-/// Its parameters.
+/// Indices of the helper function's parameters.
 const TO: u32 = 0;
 const FROM: u32 = 1;
 const COUNT: u32 = 2;
@@ -20,7 +20,7 @@ impl Mover {
     pub(super) fn function(&self) -> Function {
         let mut function = Function::new([]);
         let mut code = function.instructions();
-        // Little is moved at once.
+        // A length of at most one chunk needs no loop.
         code.local_get(COUNT);
         self.constant(&mut code, COUNT, self.piece);
         self.unsigned(&mut code, COUNT, Compare::LessOrEqual);
@@ -42,13 +42,13 @@ impl Mover {
         function
     }
 
-    /// What is read may be what is written, under another index as well: an import can be given twice. Then the end that isn't overwritten
-    /// before it is read comes first; otherwise it doesn't matter.
+    /// Returns whether source and destination may overlap, in which case the copy direction matters. They can overlap
+    /// under different indices too, because the same memory or table can be imported twice.
     fn may_overlap(&self) -> bool {
         matches!(self.bulk, Bulk::MemoryCopy { .. } | Bulk::TableCopy { .. }) && self.of(TO) == self.of(FROM)
     }
 
-    /// The last element is there, or nothing is moved.
+    /// Emits code that traps before anything is written if the last element is out of bounds.
     fn trap_if_out_of_bounds(&self, code: &mut InstructionSink<'_>) {
         self.trap_if_beyond_all(code, TO);
         if self.bulk.has_source() {
@@ -67,7 +67,7 @@ impl Mover {
                 self.last(code, FROM);
                 code.table_get(from).drop();
             }
-            // What is read can't be written, so the last one can as well be moved first.
+            // The source is immutable, so writing the last element first is safe and serves as the bounds check.
             Bulk::MemoryInit { .. } | Bulk::TableInit { .. } => {
                 self.last(code, FROM);
                 self.constant(code, COUNT, 1);
@@ -81,7 +81,7 @@ impl Mover {
         }
     }
 
-    /// Moves pieces from the start until no more than one is left.
+    /// Emits a loop that moves chunks from the start until at most one chunk remains.
     fn upwards(&self, code: &mut InstructionSink<'_>) {
         code.loop_(BlockType::Empty);
         code.local_get(TO).local_get(FROM);
@@ -99,7 +99,7 @@ impl Mover {
         code.end();
     }
 
-    /// Moves pieces from the end until no more than one is left.
+    /// Emits a loop that moves chunks from the end until at most one chunk remains.
     fn downwards(&self, code: &mut InstructionSink<'_>) {
         code.loop_(BlockType::Empty);
         self.less_to_do(code);
@@ -128,7 +128,7 @@ impl Mover {
         code.br_if(0);
     }
 
-    /// Where the end of a place would be beyond all numbers the instruction itself traps.
+    /// Emits code that runs the original instruction, which then traps, if the end of the range overflows.
     fn trap_if_beyond_all(&self, code: &mut InstructionSink<'_>, place: u32) {
         self.last(code, place);
         code.local_get(place);
@@ -147,7 +147,7 @@ impl Mover {
         self.bulk.encode(code);
     }
 
-    /// The count as a number of a place's type, which is never the smaller one.
+    /// Emits the count, extended to the type of the given offset, which is never narrower.
     fn count_as(&self, code: &mut InstructionSink<'_>, place: u32) {
         code.local_get(COUNT);
         if (self.of(place), self.of(COUNT)) == (ValType::I64, ValType::I32) {
@@ -155,7 +155,7 @@ impl Mover {
         }
     }
 
-    /// The place of the last element.
+    /// Emits the offset of the last element.
     fn last(&self, code: &mut InstructionSink<'_>, place: u32) {
         code.local_get(place);
         self.count_as(code, place);

@@ -1,4 +1,4 @@
-//! What a module has: how much of it, and how it is indexed.
+//! The index spaces of a module.
 
 use wasm_encoder::ValType;
 use wasmparser::{BinaryReader, ElementItems, SectionLimited, TypeRef};
@@ -6,18 +6,18 @@ use wasmparser::{BinaryReader, ElementItems, SectionLimited, TypeRef};
 use super::bulk::Bulk;
 use super::{Result, Section, SplitError, sum};
 
-/// What a module has, as far as these instructions are concerned.
+/// The parts of a module's index spaces that bulk instructions depend on.
 #[derive(Default)]
 pub(super) struct Spaces {
     pub(super) types: u32,
     pub(super) functions: u32,
-    /// By what each is indexed.
+    /// Index type of each memory.
     memories: Vec<ValType>,
-    /// By what each is indexed, and what is in it.
+    /// Index type and element type of each table.
     tables: Vec<(ValType, Option<ValType>)>,
-    /// Bytes of each.
+    /// Length of each data segment, in bytes.
     data: Vec<usize>,
-    /// Items of each.
+    /// Length of each element segment.
     elements: Vec<u32>,
 }
 
@@ -76,8 +76,8 @@ impl Spaces {
         self.tables.push((index_type(table.table64), reference(table.element_type)));
     }
 
-    /// What an instruction takes: to where, from where or with what, how much. None for one that isn't valid here, or can't move
-    /// more than a piece.
+    /// Returns an instruction's operand types: destination, source or value, and length. Returns `None` if it is
+    /// invalid in this module, or its segment is too short to need splitting.
     pub(super) fn params(&self, bulk: Bulk, piece: u32) -> Option<[ValType; 3]> {
         let memory = |index: u32| self.memories.get(index as usize).copied();
         let table = |index: u32| self.tables.get(index as usize).map(|table| table.0);
@@ -106,7 +106,8 @@ fn index_type(is_64: bool) -> ValType {
     if is_64 { ValType::I64 } else { ValType::I32 }
 }
 
-/// None for what this engine has no tables of: it collects no garbage, so there are functions only.
+/// Converts a table's element type. Returns `None` for anything but function references, because this engine has no GC
+/// support.
 fn reference(element: wasmparser::RefType) -> Option<ValType> {
     use wasmparser::{AbstractHeapType, HeapType, UnpackedIndex};
     let heap_type = match element.heap_type() {

@@ -5,12 +5,12 @@ use wasmtime::{Engine, Instance, Module, Ref, Store, Trap};
 
 use super::*;
 
-/// So small that everything that happens with big ones happens here.
+/// A tiny chunk size, so that small inputs exercise every case of large ones.
 const TINY: u32 = 5;
 const SLOTS: u64 = 40;
 
-/// What is called, and what it does with where to (0), where from (1) and how much (2). `$a` and `$t` are indexed by the first
-/// type, `$b` and `$u` by 32 bits.
+/// Export name and body of each operation, with the parameters destination (0), source (1) and length (2). `$a` and
+/// `$t` use the index type under test; `$b` and `$u` use `i32`.
 const OPERATIONS: [(&str, &str); 10] = [
     ("fill", "(memory.fill $a {0} (i32.wrap_i64 (local.get 1)) {2})"),
     ("copy within", "(memory.copy $a $a {0} {1} {2})"),
@@ -24,7 +24,7 @@ const OPERATIONS: [(&str, &str); 10] = [
     ("table init", "(table.init $t $e {0} (i32.wrap_i64 (local.get 1)) (i32.wrap_i64 (local.get 2)))"),
 ];
 
-/// A module with all of them, what moves being as different as can be.
+/// Returns a module with all operations, and with varied contents so that a wrong copy shows.
 fn everything(index: &str) -> String {
     let place = |number: usize| match index {
         "i64" => format!("(local.get {number})"),
@@ -54,7 +54,7 @@ fn everything(index: &str) -> String {
 }
 
 static ENGINE: LazyLock<Engine> = LazyLock::new(Engine::default);
-/// The modules, by how they are indexed, as they are and in pieces.
+/// The original and the split module for each index type.
 static MODULES: LazyLock<[[Module; 2]; 2]> = LazyLock::new(|| {
     ["i32", "i64"].map(|index| {
         let whole = wat::parse_str(everything(index)).expect("text");
@@ -65,7 +65,7 @@ static MODULES: LazyLock<[[Module; 2]; 2]> = LazyLock::new(|| {
     })
 });
 
-/// A module at work.
+/// An instantiated module.
 struct Life(Store<()>, Instance);
 
 impl Life {
@@ -108,7 +108,7 @@ fn count() -> impl Strategy<Value = u64> {
 
 proptest! {
     #[test]
-    fn in_pieces_is_as_at_once(
+    fn split_module_behaves_like_original(
         is_64 in any::<bool>(),
         steps in proptest::collection::vec((0..OPERATIONS.len(), place(), place(), count()), 1..12),
     ) {
@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_the_bytes_nothing_panics(at in any::<proptest::sample::Index>(), byte in any::<u8>(), length in any::<proptest::sample::Index>()) {
+    fn corrupt_input_does_not_panic(at in any::<proptest::sample::Index>(), byte in any::<u8>(), length in any::<proptest::sample::Index>()) {
         let mut binary = wat::parse_str(everything("i64")).expect("text");
         let at = at.index(binary.len());
         binary[at] = byte;
@@ -141,7 +141,7 @@ proptest! {
 }
 
 #[test]
-fn what_moves_little_stays_as_it_is() {
+fn small_constant_lengths_are_not_split() {
     let module = |count: &str| {
         let text =
             format!(r#"(module (memory 1) (func (param i32) (memory.fill (i32.const 0) (i32.const 0) {count})))"#);
@@ -151,13 +151,14 @@ fn what_moves_little_stays_as_it_is() {
     assert!(module("(i32.const 65537)").is_some());
     assert!(module("(i32.const -1)").is_some());
     assert!(module("(local.get 0)").is_some());
-    // In code that is never reached the operands may be anything.
+    // In unreachable code the operands can have any type.
     assert!(module("(local.get 0) unreachable").is_some());
     assert_eq!(pieces_of("(module (memory 1) (func))"), None);
     assert!(split(b"short", crate::Target::X86_64).is_err());
 }
 
-/// The text's binary, in pieces if there is anything to split. Both are valid.
+/// Returns the split binary for a module's text, or `None` if there is nothing to split. Asserts that both binaries are
+/// valid.
 fn pieces_of(text: &str) -> Option<Vec<u8>> {
     let whole = wat::parse_str(text).expect("text");
     wasmtime::Module::validate(&ENGINE, &whole).expect("valid");
@@ -203,7 +204,7 @@ fn modules_of_all_kinds_are_split() {
 }
 
 #[test]
-fn segments_that_are_little_stay_as_they_are() {
+fn small_segments_are_not_split() {
     let with = |bytes: usize| {
         let data = "x".repeat(bytes);
         pieces_of(&format!(
@@ -215,7 +216,7 @@ fn segments_that_are_little_stay_as_they_are() {
 }
 
 #[test]
-fn what_no_toolchain_makes_is_refused() {
+fn excessive_nesting_and_counts_are_rejected() {
     let component = [b"\0asm", &[0x0d, 0, 1, 0][..]].concat();
     let mut nested = component.clone();
     for _ in 0..10_000 {
@@ -229,13 +230,13 @@ fn what_no_toolchain_makes_is_refused() {
     let sections = |section: &[u8], count: usize| [module.clone(), section.repeat(count)].concat();
     assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS), crate::Target::X86_64), Ok(None)));
     assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS + 1), crate::Target::X86_64), Err(SplitError::TooMuch)));
-    // As many functions as there are numbers, and one more.
+    // The function count overflows `u32`.
     let functions = [Section::FUNCTIONS, 5, 0xff, 0xff, 0xff, 0xff, 0x0f];
     assert!(matches!(split(&sections(&functions, 2), crate::Target::X86_64), Err(SplitError::TooMuch)));
 }
 
 #[test]
-fn nobody_can_name_what_is_added() {
+fn module_cannot_reference_added_functions() {
     let text = r#"(module (memory 1)
         (func (param i32) (memory.fill (i32.const 0) (i32.const 0) (local.get 0))) (export "x" (func 0)))"#;
     let mut binary = wat::parse_str(text).expect("text");
@@ -248,9 +249,9 @@ fn nobody_can_name_what_is_added() {
     );
 }
 
-/// Two imports can be the same memory, or table, under two indices.
+/// Two imports can refer to the same memory or table under different indices.
 #[test]
-fn what_overlaps_under_two_names_is_copied_as_it_was() {
+fn overlapping_copy_between_aliased_imports_is_correct() {
     let text = r#"(component
         (core module $owner
             (memory (export "m") 1) (table (export "t") 40 funcref)
@@ -306,13 +307,13 @@ fn modules_within_components_are_split() {
     let whole = wat::parse_str(text).expect("text");
     let pieces = split(&whole, crate::Target::X86_64).expect("readable").expect("something to split");
     wasmtime::component::Component::from_binary(&ENGINE, &pieces).expect("valid");
-    // Nothing is left that isn't.
+    // Both nested modules were rewritten.
     let found = |binary: &[u8]| binary.windows(2).filter(|two| *two == [CALL, 1]).count();
     assert_eq!((found(&whole), found(&pieces)), (0, 2));
 }
 
 #[test]
-fn a_trap_says_in_which_instruction_the_guest_was() {
+fn backtrace_names_the_bulk_instruction() {
     let text = r#"(module (memory 1)
         (func $clear (export "clear") (param i32) (memory.fill (i32.const 9) (i32.const 0) (local.get 0))))"#;
     let pieces = pieces_of(text).expect("something to split");
@@ -327,7 +328,7 @@ fn a_trap_says_in_which_instruction_the_guest_was() {
 
 #[cfg(feature = "cross")]
 #[test]
-fn a_processor_without_vectors_gets_code_for_small_copies_and_an_error_for_vectors() {
+fn riscv64_compiles_small_copies_and_rejects_simd() {
     let compile = |fields: &str, body: &str| {
         let module = wat::parse_str(format!("(module {fields} (func {body}))")).expect("a module");
         crate::compile_for(crate::Target::Riscv64, crate::Metering::Fuel, &module).map(drop)

@@ -1,4 +1,4 @@
-//! The simulator as a program: `cargo xtask sim` starts it.
+//! The simulator binary, run by `cargo xtask sim`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,10 +11,10 @@ use husk_sim::report::Report;
 use husk_sim::run::{Outcome, run};
 use pico_args::Arguments;
 
-/// Steps of a run that doesn't say, and of a long one.
+/// Default number of steps, and the number with `--long`.
 const STEPS: u64 = 10_000_000;
 const LONG: u64 = 1_000_000_000;
-/// Time between two lines about the progress.
+/// Interval between progress lines.
 const PROGRESS: Duration = Duration::from_secs(30);
 
 fn main() -> Result<ExitCode> {
@@ -26,10 +26,10 @@ fn main() -> Result<ExitCode> {
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out")?;
     let left = arguments.finish();
     if !left.is_empty() {
-        bail!("can't use {left:?}: `cargo xtask sim --help` says what there is");
+        bail!("unexpected arguments {left:?}; see `cargo xtask sim --help`");
     }
     let threads = threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    // A panic of the core is reported with its seed.
+    // Silence the default hook: a panic in the core is reported with its seed.
     std::panic::set_hook(Box::new(|_| {}));
 
     let begun = Instant::now();
@@ -45,16 +45,16 @@ fn main() -> Result<ExitCode> {
     println!("{counts}");
     println!("{}", rate(&counts, begun.elapsed()));
     let Some((seed, broken)) = failed else {
-        println!("no rule was broken, from seed {seed} on");
+        println!("no invariant violations, starting at seed {seed}");
         return Ok(ExitCode::SUCCESS);
     };
     eprintln!("seed {seed}: {broken}");
     let report = Report::of(seed, broken);
     let folder = out.unwrap_or_else(|| PathBuf::from("sim")).join(seed.to_string());
     let (pods, scenario) = report.write(&folder).with_context(|| format!("can't write {}", folder.display()))?;
-    eprintln!("as small as it gets: {}", report.broken);
-    eprintln!("again:      cargo xtask sim --seed {seed}");
-    eprintln!("in detail:  husk simulate {} --scenario {}", pods.display(), scenario.display());
+    eprintln!("minimized: {}", report.broken);
+    eprintln!("reproduce:  cargo xtask sim --seed {seed}");
+    eprintln!("inspect:    husk simulate {} --scenario {}", pods.display(), scenario.display());
     Ok(ExitCode::FAILURE)
 }
 
@@ -62,5 +62,5 @@ fn rate(counts: &Counts, took: Duration) -> String {
     let Counts { steps, cases, facts, orders, .. } = counts;
     let rate = *steps as f64 / took.as_secs_f64().max(0.001);
     let took = took.as_secs();
-    format!("{steps} steps ({facts} facts, {orders} orders) in {cases} lives, {took} s, {rate:.0} steps/s")
+    format!("{steps} steps ({facts} inputs, {orders} actions) in {cases} cases, {took} s, {rate:.0} steps/s")
 }

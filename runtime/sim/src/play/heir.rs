@@ -1,4 +1,4 @@
-//! Another node that takes over by records, and has to order the same from then on.
+//! A second node, restored from the first node's records, that must return the same actions from then on.
 
 use husk_core::io::PodUid;
 use husk_core::record::{Interruption, PodRecord};
@@ -7,13 +7,13 @@ use husk_core::{Action, Input, Instant, Node, NodeConfig};
 use crate::broken::{Broken, rule};
 use crate::referee::check_record;
 
-/// A node made from the records of another.
+/// A node restored from the records of another.
 pub(super) struct Heir {
     node: Node,
 }
 
 impl Heir {
-    /// Takes over at this instant.
+    /// Restores a node from the records of `node` at this instant.
     pub(super) fn of<'a>(
         node: &Node,
         now: Instant,
@@ -29,7 +29,7 @@ impl Heir {
         }
         records.sort_by_key(PodRecord::accepted);
         let mut heir = Self { node: Node::new(config.clone()) };
-        // What the node has is known before anybody could get a place that isn't his.
+        // Send the node's capacity first, so that no pod is admitted that does not fit.
         for input in circumstances {
             heir.node.handle(now, input);
         }
@@ -37,13 +37,13 @@ impl Heir {
             heir.node.handle(now, Input::Restored { record: Box::new(record), after: Interruption::Handover });
         }
         let order = heir.node.poll_action();
-        rule!(order.is_none(), now, "who takes over has nothing to do", "it orders {order:?}");
+        rule!(order.is_none(), now, "restored node has no pending actions", "it returned {order:?}");
         let (own, heirs) = (node.next_wake(), heir.node.next_wake());
-        rule!(own == heirs, now, "who takes over wakes at the same time", "{own:?}, the heir {heirs:?}");
+        rule!(own == heirs, now, "restored node wakes at the same time", "{own:?}, restored {heirs:?}");
         Ok(heir)
     }
 
-    /// It is told the same.
+    /// Sends the input that the original node received, or advances time if there is none.
     pub(super) fn tell(&mut self, now: Instant, input: Option<Input>) {
         match input {
             Some(input) => self.node.handle(now, input),
@@ -51,21 +51,21 @@ impl Heir {
         }
     }
 
-    /// It has to order the same.
+    /// Checks that the restored node returns the same action as the original.
     pub(super) fn check(&mut self, now: Instant, action: Option<&Action>, node: &Node) -> Result<(), Broken> {
         let own = self.node.poll_action();
-        rule!(own.as_ref() == action, now, "who takes over orders the same", "{action:?}, the heir {own:?}");
+        rule!(own.as_ref() == action, now, "restored node returns the same actions", "{action:?}, restored {own:?}");
         if let Some(Action::StatusChanged { pod }) = action {
             let (status, heirs) = (node.status(pod), self.node.status(pod));
-            rule!(status == heirs, now, "who takes over shows the same", "{status:?}, the heir {heirs:?}");
+            rule!(status == heirs, now, "restored node reports the same status", "{status:?}, restored {heirs:?}");
         }
         Ok(())
     }
 
-    /// And it has to want to be woken at the same time.
+    /// Checks that the restored node has the same next wake-up as the original.
     pub(super) fn check_wake(&self, now: Instant, node: &Node) -> Result<(), Broken> {
         let (wake, heirs) = (node.next_wake(), self.node.next_wake());
-        rule!(wake == heirs, now, "who takes over wakes at the same time", "{wake:?}, the heir {heirs:?}");
+        rule!(wake == heirs, now, "restored node wakes at the same time", "{wake:?}, restored {heirs:?}");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Plays the core in virtual time: from wake-up to wake-up, without waiting.
+//! Drives the core in virtual time, jumping from one wake-up to the next.
 
 mod heir;
 mod records;
@@ -19,53 +19,54 @@ use crate::referee::Referee;
 use crate::scenario::{Cause, Scenario, Subject};
 use crate::world::{Due, Told, World};
 
-/// Far more than any pod needs in a day of virtual time: more than that is an endless loop.
+/// Step limit that detects endless loops. It is far more than any pod needs in a day of virtual time.
 const MOST_STEPS: u64 = 5_000_000;
-/// Steps from one look at all pods to the next: so many, and so many more for each pod, since a look costs as much as there are pods.
+/// Steps between full invariant checks: a base number plus a number per pod, because the cost of a check grows with the
+/// pods.
 const CHECK_ALL: (u64, u64) = (64, 8);
 
-/// Looks on while pods are played.
+/// An observer of a simulation.
 pub trait Watch {
-    /// Something happened.
+    /// Called for each input to the core.
     fn input(&mut self, now: Instant, input: &Input);
-    /// Something was ordered.
+    /// Called for each action from the core.
     fn action(&mut self, now: Instant, action: &Action);
-    /// All orders of a step are out and the node is like that.
+    /// Called after all actions of a step have been drained.
     fn settled(&mut self, now: Instant, node: &Node);
 }
 
-/// How it came to an end.
+/// How a simulation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Nothing more will happen after this instant.
+    /// Nothing happens after this instant.
     Over(Instant),
-    /// More would have happened, but only so much was asked for.
+    /// The simulation reached its time limit.
     Cut(Instant),
 }
 
-/// When a play is over.
+/// The condition that ends a simulation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stop {
-    /// All pods are gone.
+    /// All pods have been removed.
     Gone,
-    /// Nothing more happens.
+    /// No inputs or timers are pending.
     Rest,
 }
 
-/// Plays pods until they are gone or nothing more will happen, or until `until`.
+/// Simulates pods until they are all removed, nothing is pending, or `until` is reached.
 ///
 /// # Errors
-/// The core broke a rule that always holds.
+/// Fails if the core violates an invariant.
 pub fn play(subjects: &[Subject], scenario: &Scenario, until: Duration, watch: &mut impl Watch) -> Result<End, Broken> {
-    // Where nothing but the pods is of interest, what is left of them isn't.
+    // A scenario without `facts` only concerns the pods, so it ends when they are removed.
     let stop = if scenario.facts.is_empty() { Stop::Gone } else { Stop::Rest };
     play_until(subjects, scenario, until, stop, watch, InMemory::default())
 }
 
-/// Plays pods until nothing more will happen, or until `until`.
+/// Simulates pods until nothing is pending or `until` is reached.
 ///
 /// # Errors
-/// The core broke a rule that always holds.
+/// Fails if the core violates an invariant.
 pub fn play_out(
     subjects: &[Subject],
     scenario: &Scenario,
@@ -75,10 +76,10 @@ pub fn play_out(
     play_until(subjects, scenario, until, Stop::Rest, watch, InMemory::default())
 }
 
-/// The same with records that are kept elsewhere.
+/// Like `play_out`, with a custom store for pod records.
 ///
 /// # Errors
-/// The core, or who keeps the records, broke a rule that always holds.
+/// Fails if the core or the record store violates an invariant.
 pub fn play_with(
     subjects: &[Subject],
     scenario: &Scenario,
@@ -133,13 +134,13 @@ struct Play<'s, W, R> {
     heir: Option<Heir>,
     now: Instant,
     steps: u64,
-    /// Facts that were told.
+    /// Number of inputs sent so far.
     facts: u64,
     records: R,
     keeps_records: bool,
     gone: HashSet<PodUid>,
     slack: Duration,
-    /// Steps from one look at all pods to the next.
+    /// Number of steps between full invariant checks.
     check_every: u64,
     watch: &'s mut W,
 }
@@ -174,7 +175,7 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
             self.hand_over()?;
         }
         let now = self.now;
-        Err(Broken { rule: "nothing goes on without a pause", at: now, seen: format!("{MOST_STEPS} steps and no end") })
+        Err(Broken { rule: "simulation terminates", at: now, seen: format!("still running after {MOST_STEPS} steps") })
     }
 
     fn step(&mut self) -> Result<(), Broken> {
@@ -190,9 +191,9 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
                 let busy = self.drain()?;
                 let next = self.node.next_wake();
                 let later = next.is_none_or(|next| next > self.now);
-                rule!(later, self.now, "what is due is done", "the next wake-up is {next:?}");
+                rule!(later, self.now, "due timers are handled", "the next wake-up is {next:?}");
                 let had_to = busy || shut_down != self.node.is_shut_down();
-                rule!(had_to, self.now, "no wake-up is for nothing", "woken at {wake:?}, nothing was due");
+                rule!(had_to, self.now, "no spurious wake-ups", "woken at {wake:?}, nothing was due");
                 Ok(())
             }
             Some(Due::Answer(input)) => {
@@ -237,18 +238,23 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
         self.drain().map(drop)
     }
 
-    /// What was answered is answered: a second time changes nothing.
+    /// Sends a duplicate of an input and checks that it has no effect.
     fn tell_again(&mut self, input: Input) -> Result<(), Broken> {
         let (about, wake) = (format!("{input:?}"), self.node.next_wake());
         self.node.handle(self.now, input);
         let order = self.node.poll_action();
-        rule!(order.is_none(), self.now, "an answer counts once", "{about} led to {order:?}");
+        rule!(order.is_none(), self.now, "duplicate inputs are ignored", "{about} led to {order:?}");
         let again = self.node.next_wake();
-        rule!(wake == again, self.now, "an answer counts once", "{about} turned wake-up {wake:?} into {again:?}");
+        rule!(
+            wake == again,
+            self.now,
+            "duplicate inputs are ignored",
+            "{about} turned wake-up {wake:?} into {again:?}"
+        );
         Ok(())
     }
 
-    /// Somebody looks before anything is due: nothing must happen.
+    /// Sends a no-op input just before the next wake-up, and checks that it has no effect.
     fn look_early(&mut self, next: Instant) -> Result<(), Broken> {
         if !self.scenario.trials.looks(self.steps) || self.subjects.is_empty() {
             return Ok(());
@@ -258,7 +264,7 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
         let subject = &self.subjects[which];
         let pod = PodUid::from(subject.id.as_str());
         let Some((_, container)) = subject.spec.all_containers().next() else { return Ok(()) };
-        // Nobody has that attempt, so only the look itself counts.
+        // No instance has this attempt number, so the input only makes the core re-evaluate the pod.
         let instance = InstanceRef { pod: pod.clone(), container: container.name.as_str().into(), attempt: u32::MAX };
         let wake = self.node.next_wake();
         if wake.is_some_and(|wake| wake <= just_before) {
@@ -270,15 +276,15 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
             order.is_none(),
             just_before,
             "nothing is due before the wake-up",
-            "{order:?} at a look at {pod}, the next wake-up was {wake:?}; it is {:?}",
+            "{order:?} after an early poll of {pod}; next wake-up {wake:?}; status {:?}",
             self.node.status(&pod)
         );
         let again = self.node.next_wake();
-        rule!(wake == again, just_before, "a look changes no timer", "{pod}: {wake:?} became {again:?}");
+        rule!(wake == again, just_before, "an early poll changes no timer", "{pod}: {wake:?} became {again:?}");
         Ok(())
     }
 
-    /// Takes all orders. Returns true if there were any.
+    /// Drains and performs all actions. Returns `true` if there were any.
     fn drain(&mut self) -> Result<bool, Broken> {
         let mut any = false;
         loop {
@@ -312,18 +318,19 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
         Ok(any)
     }
 
-    /// Another node takes over, at every so many-th step.
+    /// Restores a second node from the records, at the interval that the scenario specifies.
     fn hand_over(&mut self) -> Result<(), Broken> {
         let every = u64::from(self.scenario.trials.hand_over_every);
         if every == 0 || !self.steps.is_multiple_of(every) {
             return Ok(());
         }
         self.heir = None;
-        // A shortage and a shutdown are told to each node by its shell, and are no part of any record.
+        // Pressure and shutdown are reported to a node by its driver, and are not part of any record.
         if self.referee.is_pressed() {
             return Ok(());
         }
-        // The heir learns what the node has, which is a reason to look at who waits; so this one looks as well.
+        // The restored node receives the node's capacity, which makes it retry pending pods. Send the same input to the
+        // original.
         if let Some(input) = self.world.now() {
             self.tell(input)?;
         }
@@ -333,14 +340,14 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
         Ok(())
     }
 
-    /// The agent ends, or the board, and goes on from what was persisted.
+    /// Simulates an agent restart or a reboot, and restores the node from the persisted records.
     fn restart(&mut self, cause: Cause, takes: Duration) -> Result<(), Broken> {
         self.heir = None;
         let after = Interruption::from(cause);
         let records = self.records.reopen(self.now, after)?;
         let back = match cause {
             Cause::AgentRestart => self.now + takes,
-            // Without a clock that runs on a battery time goes on from the last record.
+            // Without a battery-backed clock, time resumes from the newest record.
             Cause::Reboot => records.iter().map(PodRecord::saved_at).max().unwrap_or(self.now),
         };
         self.world.lose_everything(self.now + takes - back);

@@ -1,4 +1,4 @@
-//! Where records of pods are while no agent runs.
+//! Storage for pod records across simulated restarts.
 
 use std::collections::HashMap;
 
@@ -8,20 +8,20 @@ use husk_core::record::{Interruption, PodRecord};
 
 use crate::broken::{Broken, rule};
 
-/// Keeps the records of pods.
+/// A store for pod records.
 pub trait Records {
-    /// The record of a pod has to be kept, in place of an earlier one.
+    /// Stores a pod's record, replacing any earlier one.
     fn keep(&mut self, now: Instant, pod: &PodUid, record: Vec<u8>, urgency: Urgency);
-    /// Nothing is left of a pod.
+    /// Deletes a pod's record.
     fn forget(&mut self, now: Instant, pod: &PodUid);
-    /// The agent ends and begins anew: what there is, in the order in which pods were accepted.
+    /// Simulates a restart, and returns the stored records in the order in which the pods were accepted.
     ///
     /// # Errors
-    /// A record can't be read.
+    /// Fails if a record cannot be read.
     fn reopen(&mut self, now: Instant, after: Interruption) -> Result<Vec<PodRecord>, Broken>;
 }
 
-/// Nothing is ever lost.
+/// An in-memory store that never loses a record.
 #[derive(Default)]
 pub(super) struct InMemory(HashMap<PodUid, Vec<u8>>);
 
@@ -39,7 +39,7 @@ impl Records for InMemory {
         for (pod, bytes) in &self.0 {
             match PodRecord::from_bytes(bytes) {
                 Ok(record) => records.push(record),
-                Err(error) => rule!(false, now, "a record can be read", "that of {pod}: {error}"),
+                Err(error) => rule!(false, now, "a record can be read", "record of {pod}: {error}"),
             }
         }
         records.sort_by_key(PodRecord::accepted);

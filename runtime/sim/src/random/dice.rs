@@ -1,13 +1,13 @@
-//! Drawing: a small generator of random numbers that never changes, so that a seed means the same for ever.
+//! A small random number generator whose algorithm is fixed, so that seeds stay reproducible.
 
 use std::time::Duration;
 
 use crate::span::Span;
 
-/// Spans that are drawn. Few and round, so that things happen at the same time.
+/// Durations to draw from, in milliseconds. They are few and round, so that events often coincide.
 const MILLIS: [u64; 14] = [0, 0, 1, 50, 500, 1000, 1000, 2000, 5000, 10_000, 30_000, 61_000, 300_000, 660_000];
 
-/// Draws.
+/// A seeded random number generator.
 pub(super) struct Dice(u64);
 
 impl Dice {
@@ -15,7 +15,7 @@ impl Dice {
         Self(seed)
     }
 
-    /// SplitMix64.
+    /// Returns the next SplitMix64 value.
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -24,38 +24,38 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// A number less than the bound.
+    /// Returns a number below `bound`.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
 
-    /// True once in so many times.
+    /// Returns `true` with probability `1 / times`.
     pub(super) fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
 
-    /// One of these; there must be some.
+    /// Returns a random element of a non-empty slice.
     pub(super) fn pick<'t, T>(&mut self, these: &'t [T]) -> &'t T {
         let place = self.below(these.len() as u64);
         &these[usize::try_from(place).unwrap_or_default()]
     }
 
-    /// Once in so many times, one of these.
+    /// Returns a random element with probability `1 / times`, and otherwise `None`.
     pub(super) fn maybe<T: Clone>(&mut self, times: u64, these: &[T]) -> Option<T> {
         self.one_in(times).then(|| self.pick(these).clone())
     }
 
-    /// A span of time.
+    /// Returns a random duration.
     pub(super) fn span(&mut self) -> Span {
         Span::millis(*self.pick(&MILLIS))
     }
 
-    /// A span of time that isn't longer than that.
+    /// Returns a random duration of at most `seconds`.
     pub(super) fn span_up_to(&mut self, seconds: u64) -> Span {
         Span(self.span().0.min(Duration::from_secs(seconds)))
     }
 
-    /// A time within so many seconds, mostly a whole second.
+    /// Returns a random time in the first `within` seconds, usually a whole second.
     pub(super) fn time(&mut self, within: u64) -> Span {
         match self.one_in(3) {
             true => Span::millis(self.below(within * 1000)),

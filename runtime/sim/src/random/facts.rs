@@ -1,4 +1,4 @@
-//! What happens to pods and to the node.
+//! Random scenario events for pods and the node.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use super::pods::{CODES, CPU, MEMORY};
 use crate::scenario::{Amounts, Cause, Change, Fact, NodeScript, Scenario, Subject, TrapName, Trials, What};
 use crate::span::Span;
 
-/// What there is time for after the last pod was deleted.
+/// Seconds allowed for termination after the last pod is deleted.
 const AFTERWARDS: u64 = 100_000;
 
 impl Dice {
-    /// What happens to some pods in so many seconds; at the end all are deleted.
+    /// Generates a scenario that lasts `seconds`, and then deletes all pods.
     pub(super) fn scenario(&mut self, subjects: &[Subject], seconds: u64) -> Scenario {
         let pods = subjects.iter().map(|subject| (subject.id.clone(), self.pod_script(subject, seconds))).collect();
         let bounded = self.one_in(2);
@@ -37,7 +37,7 @@ impl Dice {
     }
 
     fn trials(&mut self, pods: usize) -> Trials {
-        // A handover costs as much as there are pods.
+        // The cost of a handover grows with the number of pods.
         let rarely = u32::try_from(pods).unwrap_or(u32::MAX).saturating_mul(8);
         Trials {
             hand_over_every: self.maybe(4, &[7, 61, 301]).map_or(0, |every: u32| every.max(rarely)),

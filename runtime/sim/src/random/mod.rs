@@ -1,4 +1,4 @@
-//! Random lives: pods of all shapes and what happens to them, from a seed.
+//! Generates random test cases from a seed: varied pods, and a scenario for them.
 
 mod dice;
 mod facts;
@@ -10,16 +10,16 @@ use husk_core::spec::{PodMeta, PodSpec};
 use self::dice::Dice;
 use crate::scenario::{Scenario, Subject};
 
-/// Pods, and what happens to them.
+/// A set of pods and their scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Case {
     /// The pods.
     pub subjects: Vec<Subject>,
-    /// What happens.
+    /// The scenario.
     pub scenario: Scenario,
 }
 
-/// The case of a seed; always the same.
+/// Generates the case for a seed. The result is deterministic.
 pub fn case(seed: u64) -> Case {
     let mut dice = Dice::new(seed);
     let count = match dice.below(100) {
@@ -31,7 +31,7 @@ pub fn case(seed: u64) -> Case {
     let seconds = *dice.pick(&[60, 300, 300, 900, 900, 3600, 20_000]);
     let mut pods: Vec<(PodMeta, PodSpec)> = Vec::new();
     for n in 0..count {
-        // Some have the name of another, and have to wait for its end.
+        // Some pods reuse another pod's name, and must wait for it to be removed.
         let name = match dice.one_in(12) && n > 0 {
             true => dice.pick(&pods).0.name.clone(),
             false => format!("p{n}"),

@@ -1,4 +1,4 @@
-//! Pods of all shapes.
+//! Random pod specs.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ use super::dice::Dice;
 const POLICIES: [RestartPolicy; 4] =
     [RestartPolicy::Always, RestartPolicy::Always, RestartPolicy::OnFailure, RestartPolicy::Never];
 
-/// Amounts that are asked for: cpu, memory.
+/// CPU and memory quantities for requests and limits.
 pub(super) const CPU: [&str; 4] = ["100m", "250m", "500m", "1"];
 pub(super) const MEMORY: [&str; 4] = ["8Mi", "16Mi", "32Mi", "64Mi"];
 
-/// Exit codes that mean something somewhere.
+/// Exit codes that have a special meaning.
 pub(super) const CODES: [i32; 8] = [0, 0, 1, 2, 42, 137, 143, 255];
 
 impl Dice {
@@ -135,7 +135,7 @@ impl Dice {
         }
     }
 
-    /// What regular init containers can't have.
+    /// Adds the fields that regular init containers cannot have.
     fn with_probes_and_hooks(&mut self, container: ContainerSpec) -> ContainerSpec {
         let resize_policy = match (container.resources == Resources::default(), self.one_in(4)) {
             (false, true) => BTreeMap::from([("memory".to_owned(), ResizeRestartPolicy::RestartContainer)]),
@@ -174,7 +174,8 @@ impl Dice {
     }
 }
 
-/// A hook may not sleep longer than the pod has grace, and a pod that never restarts can't be restarted for a resize.
+/// Adjusts a spec to pass validation. A hook cannot sleep for longer than the grace period, and a pod that never
+/// restarts cannot restart for a resize.
 fn as_validated(mut spec: PodSpec) -> PodSpec {
     let grace = spec.termination_grace_period_seconds.unwrap_or_default();
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
