@@ -1,6 +1,6 @@
-//! kill -9 at moments that nobody chose, while clients write and look: what they were told stays true.
+//! Sends SIGKILL at random times while clients read and write. Every response that a client received must remain true.
 //!
-//! `HUSK_KILLS` says how often (20), `HUSK_SEED` repeats what was asked and for how long.
+//! `HUSK_KILLS` sets the number of kills (default 20). `HUSK_SEED` reproduces the requests and the delays.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,15 +13,15 @@ use crate::client::ask;
 use crate::world::{World, is_ready, shell};
 
 const KILLS: usize = 20;
-/// Clients that write at once, each to names of its own.
+/// Number of concurrent writers. Each uses its own object names.
 const CLIENTS: usize = 3;
-/// Names of each client: so many pods, and so many ConfigMaps.
+/// Number of pod names, and of ConfigMap names, per client.
 const NAMES: usize = 5;
-/// An agent lives for so long at most, in milliseconds, and as briefly as this when it is killed as it starts.
+/// Maximum time in milliseconds until the agent is killed. The next constant applies to kills during startup.
 const LIFE: u64 = 800;
 const START: u64 = 150;
 
-/// Randomness that can be repeated: SplitMix64.
+/// A reproducible random number generator (SplitMix64).
 struct Dice(u64);
 
 impl Dice {
@@ -43,7 +43,7 @@ enum Kind {
     ConfigMap,
 }
 
-/// What a client was told of a name.
+/// State of an object according to the responses that a client received.
 #[derive(Clone, Debug, PartialEq)]
 enum Known {
     Nothing,
@@ -59,11 +59,11 @@ enum Request {
     Look,
 }
 
-/// Writes until the agent is gone.
+/// A client that writes until the agent is killed.
 struct Client {
     dice: Dice,
     objects: BTreeMap<(Kind, String), Known>,
-    /// What it was not told the end of: it happened, or it didn't.
+    /// The request that received no response. It may or may not have taken effect.
     in_flight: Option<((Kind, String), Request)>,
     requests: u64,
 }
@@ -74,7 +74,7 @@ impl Kind {
         format!("/api/v1/namespaces/default/{resource}/{name}").trim_end_matches('/').to_owned()
     }
 
-    /// What is changed about an object, and how it is recognised.
+    /// Returns the patch that sets an object's mark, which identifies the last write.
     fn marked(self, mark: &Value) -> Value {
         match self {
             Self::Pod => json!({"metadata": {"labels": {"mark": mark}}}),
@@ -105,7 +105,8 @@ impl Kind {
     }
 }
 
-/// One that crashes, one that is slow to end, and some that prepare something once.
+/// Returns a pod spec with an init container. Depending on the name, the app container crashes, ignores SIGTERM or
+/// sleeps.
 fn spec(name: &str) -> Value {
     let mut spec = match name.as_bytes().last() {
         Some(b'0') => shell("sleep 0.2; exit 1"),
@@ -131,9 +132,9 @@ impl Client {
         while self.request(socket).is_some() {}
     }
 
-    /// One request. None if its end was not told.
+    /// Sends one request. Returns `None` if no response arrived.
     fn request(&mut self, socket: &Path) -> Option<()> {
-        let place = usize::try_from(self.dice.below(2 * NAMES as u64)).expect("it is small");
+        let place = usize::try_from(self.dice.below(2 * NAMES as u64)).expect("it fits");
         let ((kind, name), known) = self.objects.iter().nth(place).expect("a name");
         let (key, kind, path) = ((*kind, name.clone()), *kind, kind.path(name));
         self.requests += 1;
@@ -151,7 +152,7 @@ impl Client {
             Request::Delete => ask(socket, "DELETE", &path, Some(&json!({}))),
             Request::Look => ask(socket, "GET", &path, None),
         }?;
-        // Half of an answer is none.
+        // A truncated response counts as no response.
         let object: Value = serde_json::from_str(&answer.body).ok()?;
         let known = match (answer.code, &request) {
             (404, Request::Look) => Known::Nothing,
@@ -165,24 +166,24 @@ impl Client {
         Some(())
     }
 
-    /// How many objects it knows to be there.
+    /// Returns the number of objects that this client expects to exist.
     fn known(&self) -> usize {
         self.objects.values().filter(|known| **known != Known::Nothing).count()
     }
 
-    /// Compares what it was told with what there is, which it knows from then on.
+    /// Compares the expected state with the actual objects, then adopts the actual state.
     fn compare(&mut self, there: &BTreeMap<(Kind, String), Value>) {
         let in_flight = self.in_flight.take();
         for (key, known) in &mut self.objects {
             let request = in_flight.as_ref().filter(|(of, _)| of == key).map(|(_, request)| request);
             let now = there.get(key).map_or(Known::Nothing, |object| key.0.known(object));
-            assert!(may_follow(known, request, &now), "{key:?} was {known:?}, then {request:?}, and is {now:?}");
+            assert!(may_follow(known, request, &now), "{key:?} was {known:?}; {request:?} cannot give {now:?}");
             *known = now;
         }
     }
 }
 
-/// Whether what was known, and maybe asked for, can have led to this.
+/// Returns whether `now` can result from the known state and the request that was in flight, if any.
 fn may_follow(known: &Known, request: Option<&Request>, now: &Known) -> bool {
     let was_carried_out = match (known, request, now) {
         (Known::Nothing, Some(Request::Create { mark }), Known::There { mark: new, .. }) => new == mark,
@@ -197,20 +198,20 @@ fn may_follow(known: &Known, request: Option<&Request>, now: &Known) -> bool {
     was_carried_out || now == known
 }
 
-/// What somebody has seen of a pod.
+/// Observations of one pod.
 struct Seen {
     ip: Value,
     restarts: BTreeMap<String, i64>,
-    /// How often it had been set up when that was over.
+    /// Number of init container runs at the time it was first observed to have completed.
     setups: Option<usize>,
 }
 
-/// All pods that were ever seen, by uid.
+/// Observations of every pod so far, by UID.
 #[derive(Default)]
 struct Reader(BTreeMap<String, Seen>);
 
 impl Reader {
-    /// Looks until the agent is gone.
+    /// Polls the pods until the agent is killed.
     fn read(&mut self, socket: &Path, data: &Path) {
         while let Some(pods) = list(socket, Kind::Pod) {
             pods.iter().for_each(|pod| self.look(pod, data));
@@ -223,7 +224,7 @@ impl Reader {
         let status = &pod["status"];
         let fresh = Seen { ip: Value::Null, restarts: BTreeMap::new(), setups: None };
         let seen = self.0.entry(uid.to_owned()).or_insert(fresh);
-        assert!(seen.ip.is_null() || seen.ip == status["podIP"], "it was {}: {pod}", seen.ip);
+        assert!(seen.ip.is_null() || seen.ip == status["podIP"], "IP changed from {}: {pod}", seen.ip);
         seen.ip = status["podIP"].clone();
         let lists = [&status["initContainerStatuses"], &status["containerStatuses"]];
         for container in lists.into_iter().filter_map(Value::as_array).flatten() {
@@ -233,12 +234,12 @@ impl Reader {
             seen.restarts.insert(name.to_owned(), count);
         }
         let is_set_up = status["initContainerStatuses"][0]["state"]["terminated"]["exitCode"] == 0;
-        assert!(is_set_up || seen.setups.is_none() || is_over(pod), "it was set up: {pod}");
-        // Who is deleted takes its volumes along.
+        assert!(is_set_up || seen.setups.is_none() || is_over(pod), "init status regressed: {pod}");
+        // The volumes of a deleted pod may be gone already.
         let count = std::fs::read_to_string(data.join(format!("pods/{uid}/volumes/data/count")));
         if let (true, Ok(count)) = (is_set_up, count) {
             let count = count.lines().count();
-            assert_eq!(*seen.setups.get_or_insert(count), count, "it was set up again: {pod}");
+            assert_eq!(*seen.setups.get_or_insert(count), count, "init container ran again: {pod}");
         }
     }
 }
@@ -254,7 +255,7 @@ fn list(socket: &Path, kind: Kind) -> Option<Vec<Value>> {
 }
 
 fn everything(socket: &Path) -> BTreeMap<(Kind, String), Value> {
-    let of = |kind| list(socket, kind).expect("an answer").into_iter().map(move |object| (kind, object));
+    let of = |kind| list(socket, kind).expect("a response").into_iter().map(move |object| (kind, object));
     let named =
         |(kind, object): (Kind, Value)| ((kind, object["metadata"]["name"].as_str().unwrap().to_owned()), object);
     of(Kind::Pod).chain(of(Kind::ConfigMap)).map(named).collect()
@@ -269,7 +270,7 @@ fn from_environment(name: &str) -> Option<u64> {
 fn kills_at_random_moments_lose_nothing() {
     let now = || u64::from(SystemTime::now().duration_since(UNIX_EPOCH).expect("now").subsec_nanos());
     let seed = from_environment("HUSK_SEED").unwrap_or_else(now);
-    let kills = from_environment("HUSK_KILLS").map_or(KILLS, |kills| usize::try_from(kills).expect("not so many"));
+    let kills = from_environment("HUSK_KILLS").map_or(KILLS, |kills| usize::try_from(kills).expect("it fits"));
     println!("HUSK_SEED={seed}");
     let mut dice = Dice(seed);
     let mut world = World::configured("crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n");
@@ -294,11 +295,11 @@ fn kills_at_random_moments_lose_nothing() {
         let there = everything(&socket);
         clients.iter_mut().for_each(|client| client.compare(&there));
         let known: usize = clients.iter().map(Client::known).sum();
-        assert_eq!(known, there.len(), "nothing else is there: {:?}", there.keys());
+        assert_eq!(known, there.len(), "unexpected objects: {:?}", there.keys());
         there.iter().filter(|((kind, _), _)| *kind == Kind::Pod).for_each(|(_, pod)| reader.look(pod, &data));
-        println!("kill {kill}: {} objects are as they were", there.len());
+        println!("kill {kill}: {} objects are consistent", there.len());
     }
-    // And all of them go on.
+    // All remaining pods become ready, except those that crash.
     let stay = |(key, known): (&(Kind, String), &Known)| {
         let is_to_run = key.0 == Kind::Pod && matches!(known, Known::There { .. }) && !key.1.ends_with('0');
         is_to_run.then(|| key.1.clone())

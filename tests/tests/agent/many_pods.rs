@@ -1,4 +1,4 @@
-//! Many pods at once: all begin, all end, and nothing of them stays.
+//! Many pods at once: all of them start and stop, and no resources leak.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::world::{PODS, World, is_ready, shell};
 
 const MANY: usize = 200;
 
-/// What a process holds that only it can let go of.
+/// Resources that the agent holds: open files and directories on disk.
 #[derive(Debug, PartialEq)]
 struct Held {
     files: usize,
@@ -34,7 +34,7 @@ fn pods(world: &World) -> Option<Vec<Value>> {
     world.get(PODS)?.ok()["items"].as_array().cloned()
 }
 
-/// A pod that uses what pods use: volumes of two kinds and a probe.
+/// Returns the spec of a typical pod, with two kinds of volume. Every tenth pod has a probe.
 fn busy(n: usize) -> Value {
     let mut spec = shell("echo up > /data/up; sleep 100000");
     spec["volumes"] =
@@ -49,19 +49,19 @@ fn busy(n: usize) -> Value {
 }
 
 #[test]
-fn two_hundred_pods_begin_and_end_and_leave_nothing() {
+fn two_hundred_pods_start_and_stop_without_leaks() {
     let mut world = World::new(&[]);
     let settings = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"colour": "red"},
     });
     world.send("POST", "/api/v1/namespaces/default/configmaps", &settings).ok();
-    // One first: what stays for good after it, as a compiled module does, belongs to no pod.
+    // Warm up with one pod. Anything that outlives it, such as a compiled module, is not a per-pod leak.
     world.create("first", &busy(0));
     world.running("first");
     world.delete("first");
     world.gone("first");
     let has_no_pod = |held: &Held| held.folders.iter().all(|folder| !folder.starts_with("pods/"));
-    let before = world.until("nothing of it is left", |world| Some(held(world)).filter(has_no_pod));
+    let before = world.until("its directory is removed", |world| Some(held(world)).filter(has_no_pod));
     let few = threads(&world);
     for n in 0..MANY {
         world.create(&format!("p{n}"), &busy(n));
@@ -71,19 +71,19 @@ fn two_hundred_pods_begin_and_end_and_leave_nothing() {
     let addresses: BTreeSet<_> = all.iter().filter_map(|pod| pod["status"]["podIP"].as_str()).collect();
     assert_eq!(addresses.len(), MANY, "each has its own address");
     assert_eq!(held(&world).folders.iter().filter(|folder| folder.starts_with("pods/")).count(), MANY);
-    // Containers are no threads.
+    // Containers do not get a thread each.
     assert!(threads(&world) < MANY, "{} threads", threads(&world));
     for n in 0..MANY {
         world.delete(&format!("p{n}"));
     }
     world.until("all are gone", |world| pods(world).filter(Vec::is_empty));
-    // Threads that wait for work stay for a while.
+    // Idle worker threads linger for a while.
     let is_back = |now: &Held| now.folders == before.folders && now.files <= before.files;
-    world.until("nothing is held any more", |world| Some(held(world)).filter(is_back));
-    world.until("threads are few", |world| Some(threads(world)).filter(|now| *now <= few));
+    world.until("all resources are released", |world| Some(held(world)).filter(is_back));
+    world.until("idle threads have exited", |world| Some(threads(world)).filter(|now| *now <= few));
     world.kill();
     let boot = Boot { id: "a test".into(), uptime: std::time::Duration::ZERO };
-    let opened = Store::open(&world.path("data/state.redb"), Options::new(boot)).expect("nobody has it");
+    let opened = Store::open(&world.path("data/state.redb"), Options::new(boot)).expect("the store is unlocked");
     assert!(opened.set_aside.is_none() && opened.unreadable.is_empty());
     assert_eq!(opened.records.iter().map(|record| record.uid().clone()).collect::<Vec<_>>(), []);
     assert_eq!(opened.store.list(husk_store::Scope { resource: "pods", namespace: None }).objects.len(), 0);

@@ -10,7 +10,8 @@ use tempfile::TempDir;
 
 use crate::world::{World, shell};
 
-/// Begins a command for which the folder that `HUSK_TEST_RUN` names is `/run`, and for nobody else; it is root there.
+/// Wrapper that runs a command as root in a private mount namespace, with the directory `HUSK_TEST_RUN` mounted at
+/// `/run`.
 const WITH_RUN: &[&str] = &[
     "unshare",
     "--map-root-user",
@@ -20,11 +21,11 @@ const WITH_RUN: &[&str] = &[
     "mount --bind \"$HUSK_TEST_RUN\" /run && exec \"$0\" \"$@\"",
 ];
 
-/// What is `/run` for an agent: a folder in memory.
+/// A tmpfs directory that serves as the agent's `/run`.
 struct Run(TempDir);
 
 impl Run {
-    /// None where there is none, or nobody may mount one.
+    /// Returns `None` if there is no tmpfs or mounting is not permitted.
     fn new() -> Option<Self> {
         let mounts = fs::read_to_string("/proc/mounts").expect("Linux");
         let folder = mounts.contains(" /dev/shm tmpfs rw").then(|| tempfile::tempdir_in("/dev/shm").ok()).flatten();
@@ -46,7 +47,7 @@ impl Run {
         world
     }
 
-    /// What an agent has in memory, of which there is one.
+    /// Returns the agent's directory below `/run`, and asserts that there is at most one.
     fn agent(&self) -> Option<PathBuf> {
         let mut agents = fs::read_dir(self.0.path().join("husk-memory")).ok()?.map(|agent| agent.expect("read").path());
         let agent = agents.next();
@@ -54,9 +55,9 @@ impl Run {
         agent
     }
 
-    /// Volumes of a pod.
+    /// Returns the directory of a pod's memory volumes.
     fn volumes(&self, pod: &Value) -> PathBuf {
-        self.agent().expect("an agent's folder").join(uid(pod))
+        self.agent().expect("the agent's directory").join(uid(pod))
     }
 }
 
@@ -82,7 +83,7 @@ fn with_memory(script: &str, limit: &str) -> Value {
 
 // spec: META-05
 #[test]
-fn a_volume_in_memory_is_on_no_disk_and_goes_on_with_the_agent() {
+fn memory_volume_is_off_disk_and_survives_restart() {
     let Some(run) = Run::new() else { return };
     let mut world = run.world();
     world.start();
@@ -94,8 +95,8 @@ fn a_volume_in_memory_is_on_no_disk_and_goes_on_with_the_agent() {
     assert!(!on_disk(&world, &pod).exists());
     world.kill();
     world.start();
-    world.until("another one", |_| (lines(&volume) == "line\nline\n").then_some(()));
-    // Nothing is left, be it that the pod goes, or that it went while nobody was there.
+    world.until("a second line", |_| (lines(&volume) == "line\nline\n").then_some(()));
+    // The volume is removed both when its pod is deleted and when the pod disappeared while the agent was down.
     world.delete("web");
     world.gone("web");
     world.until("its memory is free", |_| (!volume.exists()).then_some(()));
@@ -109,7 +110,7 @@ fn a_volume_in_memory_is_on_no_disk_and_goes_on_with_the_agent() {
 }
 
 #[test]
-fn a_link_that_somebody_laid_before_leads_to_nothing_that_is_removed() {
+fn cleanup_does_not_follow_planted_symlink() {
     let Some(run) = Run::new() else { return };
     let mut world = run.world();
     let home = world.path("home");
@@ -125,9 +126,9 @@ fn a_link_that_somebody_laid_before_leads_to_nothing_that_is_removed() {
     assert_eq!(left, ["somebody"]);
 }
 
-// What `husk run` leaves when it is killed is found by the next one on the disk; in memory nobody would look for it.
+// The next `husk run` cleans up on disk after a killed one, but nothing would clean up leftovers in memory.
 #[test]
-fn a_run_leaves_nothing_in_memory() {
+fn killed_run_leaves_nothing_in_memory() {
     let Some(run) = Run::new() else { return };
     let mut world = run.world();
     let manifest = world.path("pod.json");
@@ -151,10 +152,10 @@ fn a_run_leaves_nothing_in_memory() {
 
 // spec: RES-06
 #[test]
-fn volumes_in_memory_that_hold_too_much_end_their_pod() {
+fn memory_volumes_over_limit_evict_their_pod() {
     let much = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done";
     let fill = |place: &str| format!("{much}; n=0; while true; do {place}; n=$((n+1)); sleep 0.02; done");
-    // It is so where they are on the disk as well.
+    // The limits also apply when the volumes fall back to the disk.
     let run = Run::new();
     let mut world = run.as_ref().map_or_else(|| World::without_agent(&[]), Run::world);
     world.start();

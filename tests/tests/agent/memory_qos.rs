@@ -1,4 +1,4 @@
-//! What is kept of the node's memory for pods that don't hold it yet, by configuration.
+//! `memoryReservationPolicy`: node memory that is reserved for pods that requested it but do not use it yet.
 
 use std::fs;
 
@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 
 use crate::world::{World, shell};
 
-/// Takes all that it gets.
+/// A module that allocates memory until it is killed.
 const HOG: &str = r#"(module (memory (export "memory") 1)
     (func (export "_start") (loop $l (drop (memory.grow (i32.const 16))) (br $l))))"#;
 
-/// An agent whose pods have 64 MiB together, and of whose memory nothing has to be left beyond that.
+/// Starts an agent with 64 MiB of allocatable memory and no eviction threshold.
 fn small(policy: &str) -> World {
     let own = "evictionHard: {memory.available: 0%}";
     let mut world = World::configured(own);
-    let node = world.get("/api/v1/nodes/edge-7").expect("an answer").ok();
+    let node = world.get("/api/v1/nodes/edge-7").expect("a response").ok();
     let capacity = node["status"]["capacity"]["memory"].as_str().expect("an amount");
     let reserved = husk_core::quantity::Quantity::parse(capacity).expect("a quantity").value() - (64 << 20);
     world.kill();
@@ -23,7 +23,7 @@ fn small(policy: &str) -> World {
     world
 }
 
-/// What ends one who takes all.
+/// Runs a memory hog until it is OOM-killed, and returns the termination message.
 fn end_of_a_hog(world: &mut World) -> String {
     fs::write(world.path("hog.wat"), HOG).expect("written");
     let image = world.path("hog.wat").display().to_string();
@@ -43,7 +43,7 @@ fn guaranteed() -> Value {
 
 // spec: RES-10
 #[test]
-fn what_guaranteed_pods_request_is_kept_for_them() {
+fn memory_is_reserved_for_guaranteed_pods() {
     let mut world = small("TieredReservation");
     world.create("guaranteed", &guaranteed());
     world.running("guaranteed");
@@ -54,11 +54,11 @@ fn what_guaranteed_pods_request_is_kept_for_them() {
     world.delete("hog");
     world.until("it is gone", |world| world.pod("hog").is_none().then_some(()));
     let message = end_of_a_hog(&mut world);
-    assert!(!message.contains("kept for other pods"), "nobody is there: {message}");
+    assert!(!message.contains("kept for other pods"), "no other pod exists: {message}");
 }
 
 #[test]
-fn nothing_is_kept_unless_that_is_configured() {
+fn policy_none_reserves_no_memory() {
     let mut world = small("None");
     world.create("guaranteed", &guaranteed());
     world.running("guaranteed");

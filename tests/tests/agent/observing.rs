@@ -1,4 +1,4 @@
-//! How the agent shows itself to those who watch it: checks, events of the node, its lease, figures.
+//! Observability of the agent: health checks, node events, the node lease and metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,16 +13,16 @@ use crate::world::{World, shell};
 const NODE_EVENTS: &str = "/api/v1/namespaces/default/events?fieldSelector=involvedObject.kind%3DNode";
 
 fn node_events(world: &World) -> BTreeMap<String, Value> {
-    let list = world.get(NODE_EVENTS).expect("an answer").ok();
+    let list = world.get(NODE_EVENTS).expect("a response").ok();
     let events = list["items"].as_array().expect("items").iter();
     events.map(|event| (event["reason"].as_str().expect("a reason").to_owned(), event.clone())).collect()
 }
 
 #[test]
-fn checks_are_told_by_name() {
+fn health_checks_are_listed_by_name() {
     let mut world = World::new(&[]);
     world.until("it is ready", |world| world.get("/readyz").filter(|answer| answer.code == 200));
-    let ready = world.get("/readyz?verbose").expect("an answer");
+    let ready = world.get("/readyz?verbose").expect("a response");
     let wanted = "[+]ping ok\n[+]syncloop ok\n[+]store ok\n[+]restore ok\n[+]shutdown ok\nreadyz check passed\n";
     assert_eq!((ready.code, ready.body.as_str()), (200, wanted));
     for (path, wanted) in [
@@ -31,11 +31,11 @@ fn checks_are_told_by_name() {
         ("/livez", "ok"),
         ("/readyz/store", "ok"),
     ] {
-        let answer = world.get(path).expect("an answer");
+        let answer = world.get(path).expect("a response");
         assert_eq!((answer.code, answer.body.as_str()), (200, wanted), "{path}");
     }
-    assert_eq!(world.get("/readyz/etcd").expect("an answer").code, 404);
-    // A node that shuts down is not ready, and lives.
+    assert_eq!(world.get("/readyz/etcd").expect("a response").code, 404);
+    // A node that is shutting down is live but not ready.
     let mut deaf = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
     deaf["terminationGracePeriodSeconds"] = 1000.into();
     world.create("deaf", &deaf);
@@ -44,7 +44,7 @@ fn checks_are_told_by_name() {
     let ending = |world: &World| world.get("/readyz").filter(|answer| answer.code == 500);
     let answer = world.until("it is not ready any more", ending);
     assert!(answer.body.contains("[-]shutdown failed: the node shuts down\n"), "{answer:?}");
-    assert_eq!(world.get("/livez").expect("an answer").code, 200);
+    assert_eq!(world.get("/livez").expect("a response").code, 200);
 }
 
 // spec: NODE-01
@@ -55,7 +55,7 @@ fn the_node_has_events_and_a_lease() {
     for reason in ["Starting", "NodeReady"] {
         let event = first.get(reason).unwrap_or_else(|| panic!("no {reason}: {first:?}"));
         assert_eq!((&event["type"], &event["source"]["component"]), (&json!("Normal"), &json!("kubelet")));
-        // As upstream: the uid in it is the node's name.
+        // As in upstream, the UID in the reference is the node's name.
         let about = json!({"kind": "Node", "apiVersion": "v1", "name": "edge-7", "uid": "edge-7"});
         assert_eq!(event["involvedObject"], about);
     }
@@ -86,7 +86,7 @@ fn the_node_has_events_and_a_lease() {
 }
 
 #[test]
-fn a_record_that_cannot_be_read_is_told_and_costs_no_other_pod() {
+fn unreadable_record_is_reported_and_spares_other_pods() {
     let mut world = World::new(&[]);
     let keeps = |name: &str| {
         let mut spec = shell("echo line >> /data/lines; cat /data/lines; sleep 100000");
@@ -110,17 +110,18 @@ fn a_record_that_cannot_be_read_is_told_and_costs_no_other_pod() {
     world.start();
     world.event("edge-7", "StateUnreadable", "pod of-nobody: ");
     assert_eq!(world.running("web")["metadata"]["uid"], before["metadata"]["uid"]);
-    // It begins anew, and has what it wrote: its volumes go with its object.
+    // The pod restarts and keeps its data, because its volumes belong to its API object.
     assert_eq!(world.running("lost")["metadata"]["uid"], lost["metadata"]["uid"]);
     world.until("it has its volume", |world| world.written_by("lost", "app").filter(|log| log == "line\nline\n"));
 }
 
-/// A sample: its labels and its value.
+/// The labels and value of a sample.
 type Sample = (BTreeMap<String, String>, f64);
 
-/// Reads figures as Prometheus does, and is no less strict about it. By family: its type and its samples, each with its suffix.
+/// Parses metrics at least as strictly as Prometheus. Returns the type and samples of each family; each sample has its
+/// name suffix.
 fn figures(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)> {
-    let body = text.strip_suffix("# EOF\n").expect("it ends as it should");
+    let body = text.strip_suffix("# EOF\n").expect("the EOF marker");
     let mut families: BTreeMap<String, (String, Vec<(String, Sample)>)> = BTreeMap::new();
     let (mut family, mut seen) = (String::new(), BTreeSet::new());
     for line in body.lines() {
@@ -134,7 +135,7 @@ fn figures(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)> {
             assert!(seen.insert(line.rsplit_once(' ').expect("a value").0.to_owned()), "{line} twice");
             let (series, value) = line.rsplit_once(' ').expect("a value");
             let (name, labels) = series.split_once('{').map_or((series, ""), |(name, rest)| (name, rest));
-            let suffix = name.strip_prefix(&*family).unwrap_or_else(|| panic!("{line} is not of {family}"));
+            let suffix = name.strip_prefix(&*family).unwrap_or_else(|| panic!("{line} is not in family {family}"));
             let labels = labels.strip_suffix('}').unwrap_or(labels);
             let label = |label: &str| {
                 let (name, value) = label.split_once("=\"").unwrap_or_else(|| panic!("{line}"));
@@ -148,9 +149,9 @@ fn figures(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)> {
     families
 }
 
-/// Labels of what is said of a container.
+/// Labels of per-container metrics.
 const CONTAINER: &[&str] = &["container", "namespace", "pod"];
-/// Under the names and with the labels of a kubelet, as its documentation lists them.
+/// Names, types and labels of the kubelet's metrics, as its documentation lists them.
 const OF_A_KUBELET: [(&str, &str, &[&str]); 25] = [
     ("container_cpu_cfs_periods", "counter", CONTAINER),
     ("container_cpu_cfs_throttled_periods", "counter", CONTAINER),
@@ -178,12 +179,12 @@ const OF_A_KUBELET: [(&str, &str, &[&str]); 25] = [
     ("pod_memory_working_set_bytes", "gauge", &["namespace", "pod"]),
     ("prober_probe", "counter", &["container", "namespace", "pod", "pod_uid", "probe_type", "result"]),
 ];
-/// The same.
+/// Name, type and labels of the kubelet's probe duration metric.
 const PROBE_TIMES: (&str, &str, &[&str]) =
     ("prober_probe_duration_seconds", "histogram", &["container", "namespace", "pod", "probe_type"]);
 
 #[test]
-fn figures_are_read_as_prometheus_reads_them_and_are_a_kubelets() {
+fn metrics_parse_strictly_and_match_the_kubelet() {
     let mut world = World::new(&[]);
     let mut spec = shell("sleep 100000");
     spec["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["true"]}, "periodSeconds": 1});
@@ -192,7 +193,7 @@ fn figures_are_read_as_prometheus_reads_them_and_are_a_kubelets() {
     let lost = json!({"containers": [{"name": "app", "image": "busybox", "env": [
         {"name": "A", "valueFrom": {"configMapKeyRef": {"name": "missing", "key": "a"}}}]}]});
     world.create("lost", &lost);
-    let text = world.until("all of them", |world| {
+    let text = world.until("all metrics exist", |world| {
         let text = world.get("/metrics")?.body;
         let is_measured = text.contains("container_cpu_usage_seconds_total{");
         (text.contains("CreateContainerConfigError") && is_measured).then_some(text)
@@ -214,13 +215,13 @@ fn figures_are_read_as_prometheus_reads_them_and_are_a_kubelets() {
             assert!(*value >= 0.0, "{name} {value}");
         }
     }
-    // Buckets hold what those before them hold, and the last one all.
+    // Buckets are cumulative, and the last one equals the count.
     let (_, samples) = &families["kubelet_pod_start_duration_seconds"];
     let of =
         |suffix: &str| samples.iter().filter(|(s, _)| s == suffix).map(|(_, (_, value))| *value).collect::<Vec<_>>();
     let buckets = of("_bucket");
     assert!(buckets.is_sorted() && buckets.last() == of("_count").last(), "{samples:?}");
-    // What is neither a kubelet's nor any process's is nobody's.
+    // Every other metric has the prefix `process_` or `husk_`.
     for name in families.keys() {
         let is_known = OF_A_KUBELET.iter().chain([&PROBE_TIMES]).any(|(known, ..)| known == name);
         assert!(is_known || name.starts_with("process_") || name.starts_with("husk_"), "{name}");

@@ -1,4 +1,4 @@
-//! A device without any network: what is on it starts, and goes on.
+//! A node without a network: pods with local images start and are restored.
 
 use std::process::Command;
 
@@ -8,9 +8,9 @@ use crate::husk::command;
 use crate::static_pods::write;
 use crate::world::{World, restarts, sleeper};
 
-/// A machine that has nothing but itself.
+/// Wrapper that runs a command in a network namespace with only a loopback interface.
 const ALONE: &[&str] = &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
-/// Not even that.
+/// Wrapper that runs a command in a network namespace whose loopback interface is down.
 const CUT_OFF: &[&str] = &["unshare", "--map-root-user", "--net"];
 
 const WEB: &str = "apiVersion: v1
@@ -36,7 +36,7 @@ spec:
   - {name: own, image: 'registry.example/sensor:1'}
 ";
 
-/// A device with an image of its own; none where no network can be taken away.
+/// Prepares a node with an imported image. Returns `None` if network namespaces are unavailable.
 fn device(under: &'static [&'static str]) -> Option<World> {
     let mut world = World::without_agent(&[]);
     world.under = under;
@@ -53,14 +53,14 @@ fn device(under: &'static [&'static str]) -> Option<World> {
     Some(world)
 }
 
-/// Those of the test's network, or none: those of another one are seen by who is in it.
+/// Returns the network interfaces in the agent's network namespace.
 fn networks(world: &World) -> String {
     std::fs::read_to_string(format!("/proc/{}/net/dev", world.pid())).expect("it runs")
 }
 
 // spec: NODE-05
 #[test]
-fn what_is_on_a_device_without_a_network_starts_and_goes_on() {
+fn offline_node_starts_and_restores_pods() {
     let Some(mut world) = device(ALONE) else { return };
     write(&world, "web.yaml", WEB);
     world.start();
@@ -78,7 +78,7 @@ fn what_is_on_a_device_without_a_network_starts_and_goes_on() {
 
 // spec: NODE-05
 #[test]
-fn a_device_without_even_a_loopback_runs_what_needs_none() {
+fn node_without_loopback_runs_pods_without_sockets() {
     let Some(mut world) = device(CUT_OFF) else { return };
     write(&world, "quiet.yaml", QUIET);
     world.start();

@@ -1,4 +1,4 @@
-//! Probes of all protocols, against servers that are in another process than the agent: in this one.
+//! Probes over every protocol, against servers in the test process instead of the agent.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
@@ -10,7 +10,7 @@ use crate::husk::container;
 use crate::servers::{HealthService, Server, Speaks};
 use crate::world::World;
 
-/// Where nobody listens.
+/// Returns a port on which nothing listens.
 fn closed_port() -> u16 {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr()).expect("a port").port()
 }
@@ -25,7 +25,8 @@ fn tcp(port: u16) -> Value {
     json!({"tcpSocket": {"host": "127.0.0.1", "port": port}})
 }
 
-/// A pod that is ready when this says so. Each has its own: what a pod may say is bounded (NODE-02), and probes of a second say much.
+/// Creates a pod with this readiness probe. Each probe gets its own pod, because events are rate-limited per pod
+/// (NODE-02) and a probe that runs every second emits many.
 fn create(world: &World, name: &str, mut action: Value) {
     action["periodSeconds"] = 1.into();
     let container = json!({
@@ -43,7 +44,7 @@ const HTTP2: (&str, &str) = ("protocol", "HTTP2");
 
 // spec: PROBE-09, PROBE-10, PROBE-11, PROBE-12
 #[tokio::test(flavor = "multi_thread")]
-async fn http_in_all_its_versions_and_tcp() {
+async fn http_https_and_tcp_probes() {
     let (old, new) = (Server::start(Speaks::Http1).await, Server::start(Speaks::Http2).await);
     let old_tls = Server::start(Speaks::Tls(&["http/1.1"])).await;
     let new_tls = Server::start(Speaks::Tls(&["h2"])).await;
@@ -86,7 +87,7 @@ async fn http_in_all_its_versions_and_tcp() {
         let seen = server.seen();
         assert!(seen.iter().all(|request| request.version == version), "{seen:?}");
     }
-    // A server that goes is missed, and one that comes back isn't any more.
+    // The pod becomes unready when the server stops, and ready when it returns.
     let address = new.address;
     drop(new);
     world.event("http2", "Unhealthy", "connect: connection refused");
@@ -115,7 +116,7 @@ async fn grpc_with_and_without_tls() {
         ("needs-tls", grpc(TLS, &[]), TLS, Speaks::Tls(&["h2"])),
     ] {
         create(&world, name, action);
-        // It asks the address of the pod, so that is where the server is.
+        // A gRPC probe always connects to the pod's IP, so the server listens there.
         let pod = world.pod_until(name, |pod| pod["status"]["podIP"].is_string());
         let ip: Ipv4Addr = pod["status"]["podIP"].as_str().and_then(|ip| ip.parse().ok()).expect("an address");
         let (server, reporter) = HealthService::start((ip, port).into(), speaks).await;

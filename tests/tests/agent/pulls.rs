@@ -1,4 +1,4 @@
-//! Images from a real registry: the agent, its pods, and `husk image pull`.
+//! Image pulls from a real registry, by the agent and by `husk image pull`.
 
 use std::path::Path;
 use std::process::Output;
@@ -9,7 +9,7 @@ use crate::husk::command;
 use crate::registry::{Artifact, Image, PASSWORD, Registry, Setting, Tokens, USER, digest, pem};
 use crate::world::World;
 
-/// A configuration in which these registries speak without TLS.
+/// Returns a configuration that allows plain HTTP for these registries.
 pub(crate) fn insecure(hosts: &[&str], more: &str) -> String {
     let registries: Vec<Value> = hosts.iter().map(|host| json!({"host": host, "insecure": true})).collect();
     let husk = json!({ "registries": registries });
@@ -20,7 +20,7 @@ pub(crate) fn insecure(hosts: &[&str], more: &str) -> String {
     format!("husk: {husk}\n")
 }
 
-/// A pod of one container with an image.
+/// Returns the spec of a pod with one container that uses the image.
 pub(crate) fn pod_of(image: &str, policy: &str) -> Value {
     let mut container = json!({"name": "app", "image": image});
     if !policy.is_empty() {
@@ -29,7 +29,7 @@ pub(crate) fn pod_of(image: &str, policy: &str) -> Value {
     json!({"terminationGracePeriodSeconds": 1, "containers": [container]})
 }
 
-/// Waits until a pod waits for this reason. What is said of it.
+/// Waits until the pod's container is waiting for this reason, and returns the message.
 pub(crate) fn waits(world: &mut World, pod: &str, reason: &str) -> String {
     let waiting = |pod: &Value| pod["status"]["containerStatuses"][0]["state"]["waiting"].clone();
     let pod = world.pod_until(pod, |pod| waiting(pod)["reason"] == reason);
@@ -40,7 +40,7 @@ fn image_id(pod: &Value) -> &str {
     pod["status"]["containerStatuses"][0]["imageID"].as_str().unwrap_or_default()
 }
 
-/// `husk image …` on the agent's data.
+/// Runs `husk image` on the agent's data directory.
 pub(crate) fn image(world: &World, args: &[&str]) -> Output {
     let mut command = command();
     command.arg("image").args(args).arg("--data-dir").arg(&world.data).env("HOME", world.path("."));
@@ -64,7 +64,7 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 // spec: STATE-02
 // spec: STATE-05
 #[test]
-fn what_is_missing_is_pulled_once_and_is_there_when_the_registry_is_gone() {
+fn image_is_pulled_once_and_used_offline() {
     let Some(mut registry) = Registry::start() else { return };
     let pushed = Image::sleeper("one");
     registry.push("team/app", "1.0", &pushed);
@@ -76,7 +76,7 @@ fn what_is_missing_is_pulled_once_and_is_there_when_the_registry_is_gone() {
     world.event("app", "Pulling", &format!("Pulling image \"{name}\""));
     let pulled = world.event("app", "Pulled", "Successfully pulled image");
     assert!(pulled.contains(" including waiting). Image size: ") && pulled.ends_with(" bytes."), "{pulled}");
-    // Nobody asks for what is there.
+    // An image that is present causes no request.
     let asked = registry.requests("GET");
     world.create("again", &pod_of(&name, "IfNotPresent"));
     world.running("again");
@@ -86,7 +86,7 @@ fn what_is_missing_is_pulled_once_and_is_there_when_the_registry_is_gone() {
     world.kill();
     world.start();
     world.running("app");
-    // A device without its registry starts what it has, even if it would rather have the newest.
+    // If the registry is unreachable, even `imagePullPolicy: Always` falls back to the local image.
     world.create("newest", &pod_of(&name, "Always"));
     world.running("newest");
     let tried = world.event("newest", "Failed", "Failed to pull image");
@@ -98,7 +98,7 @@ fn what_is_missing_is_pulled_once_and_is_there_when_the_registry_is_gone() {
 
 // spec: STATE-02
 #[test]
-fn always_takes_the_newest_and_latest_is_always() {
+fn always_pulls_newest_and_latest_implies_always() {
     let Some(registry) = Registry::start() else { return };
     let mut world = World::configured(&insecure(&[&registry.host], ""));
     for (n, word) in ["old", "new"].into_iter().enumerate() {
@@ -109,17 +109,17 @@ fn always_takes_the_newest_and_latest_is_always() {
             world.create(&pod, &pod_of(&registry.name("app"), policy));
             let expected = [Image::sleeper("old"), Image::sleeper("new")][newest].digest();
             let seen = world.running(&pod);
-            // The first pod has brought it; the name means the newest one as soon as somebody has asked for that.
+            // `IfNotPresent` keeps the first image until another pod's pull updates the tag.
             assert!(image_id(&seen).ends_with(&expected), "{pod}: {seen:?}");
         }
     }
-    // What is the same is not fetched again: two images, with a configuration and a layer each.
+    // Unchanged blobs are not fetched again: there are two images, each with a config and a layer.
     assert_eq!(registry.requests("GET /v2/app/blobs/"), 4, "{}", registry.log());
 }
 
 // spec: STATE-02
 #[test]
-fn a_failed_pull_says_why_and_backs_off() {
+fn failed_pull_reports_cause_and_backs_off() {
     let Some(registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
     let mut world = World::configured(&insecure(&[&registry.host], ""));
@@ -133,10 +133,10 @@ fn a_failed_pull_says_why_and_backs_off() {
     world.create("name", &pod_of(&registry.name("nothing:1"), ""));
     let message = waits(&mut world, "name", "ImagePullBackOff");
     assert!(message.contains(&format!("has no {}", registry.name("nothing:1"))), "{message}");
-    // It is there once it is: the next try finds it.
+    // Once the tag exists, the next attempt succeeds.
     registry.push("app", "2", &Image::sleeper("app"));
     world.running("tag");
-    // What the registry has is not what was pushed.
+    // The registry serves a corrupt blob.
     let spoilt = Image::sleeper("spoilt");
     registry.push("app", "spoilt", &spoilt);
     registry.damage(&digest(spoilt.layer()));
@@ -146,11 +146,11 @@ fn a_failed_pull_says_why_and_backs_off() {
         message.contains(&format!("blob {}", digest(spoilt.layer()))) && message.contains("it was damaged"),
         "{message}"
     );
-    // Nobody listens there.
+    // Nothing listens on this port.
     world.create("away", &pod_of("127.0.0.1:9/app:1", ""));
     let message = waits(&mut world, "away", "ImagePullBackOff");
     assert!(message.contains("registry 127.0.0.1:9 can't be reached") && message.contains("refused"), "{message}");
-    // It speaks without TLS, and nobody said that it may.
+    // The registry uses plain HTTP and is not configured as insecure.
     let other = registry.host.replace("127.0.0.1", "localhost");
     world.create("tls", &pod_of(&format!("{other}/app:1"), ""));
     let message = waits(&mut world, "tls", "ImagePullBackOff");
@@ -160,7 +160,7 @@ fn a_failed_pull_says_why_and_backs_off() {
 
 // spec: STATE-02
 #[test]
-fn what_is_no_image_for_this_node_is_refused() {
+fn non_wasm_images_are_rejected() {
     let Some(registry) = Registry::start() else { return };
     let linux = Image::docker(vec![0x1f, 0x8b, 8, 0]);
     registry.push("linux", "1", &linux);
@@ -185,14 +185,14 @@ fn what_is_no_image_for_this_node_is_refused() {
     }
     world.create("both", &pod_of(&registry.name("many:both"), ""));
     assert!(image_id(&world.running("both")).ends_with(&wasm.digest()));
-    // Nothing is left of what was refused.
+    // Rejected images leave nothing in the store.
     let left: Value = serde_json::from_slice(&image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
     assert_eq!(left.as_array().map(Vec::len), Some(1), "{left}");
 }
 
 // spec: STATE-02
 #[test]
-fn an_image_is_found_by_its_digest_and_by_that_of_its_index() {
+fn image_resolves_by_manifest_or_index_digest() {
     let Some(mut registry) = Registry::start() else { return };
     let (wasm, arm) = (Image::sleeper("wasm"), Image::docker(b"arm".to_vec()));
     registry.push("app", "wasm", &wasm);
@@ -237,20 +237,20 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     let words = "Unable to retrieve some image pull secrets (missing); attempting to pull the image may not succeed.";
     world.event("wrong", "FailedToRetrieveImagePullSecret", words);
 
-    // All that fit are tried.
+    // All matching secrets are tried.
     world.send("POST", SECRETS, &secret("right", &format!("https://{}/team", registry.host), PASSWORD)).ok();
     world.create("right", &with_secrets(&["wrong", "right"]));
     world.running("right");
     assert!(!world.log().contains("hunter2") && !world.log().contains(PASSWORD), "{}", world.log());
 
-    // The node's own, for all pods, also for what comes by `husk image pull`.
+    // The node's credentials apply to all pods and to `husk image pull`.
     registry.push("team/own", "1", &Image::sleeper("own"));
     let file = world.path("docker.json");
     let config = json!({"auths": {&registry.host: {"auth": "ZmlzaGVyOnN3b3JkZmlzaA=="}}});
     std::fs::write(&file, config.to_string()).expect("written");
     world.configure(&insecure(&[&registry.host], &format!("\"registryCredentials\": {file:?}")));
     world.signal("HUP");
-    world.until("it was read", |world| world.log().contains("husk.registryCredentials").then_some(()));
+    world.until("the file is reloaded", |world| world.log().contains("husk.registryCredentials").then_some(()));
     world.create("own", &pod_of(&registry.name("team/own:1"), ""));
     world.running("own");
 
@@ -268,10 +268,10 @@ fn credentials_come_from_the_pod_and_from_the_node() {
 
 // spec: STATE-02
 #[test]
-fn a_registry_may_want_a_token_of_somebody_else() {
+fn registry_with_token_server() {
     let Some(mut registry) = Registry::start() else { return };
     registry.push("team/app", "1", &Image::sleeper("app"));
-    let (tokens, folder) = (Tokens::start(), tempfile::tempdir().expect("a folder"));
+    let (tokens, folder) = (Tokens::start(), tempfile::tempdir().expect("a directory"));
     registry.restart(tokens.setting(folder.path()));
     let name = registry.name("team/app:1");
     let mut world = World::configured(&insecure(&[&registry.host], ""));
@@ -283,13 +283,13 @@ fn a_registry_may_want_a_token_of_somebody_else() {
     spec["imagePullSecrets"] = json!([{"name": "key"}]);
     world.create("app", &spec);
     world.running("app");
-    // For nothing but what is needed; and the password is no business of the registry.
+    // Only the pull scope is requested, and the password is not sent to the registry.
     let asked = tokens.asked();
     assert!(asked.iter().all(|path| path.contains("scope=repository%3Ateam%2Fapp%3Apull&service=test")), "{asked:?}");
     assert_eq!(registry.requests("GET /v2/team/app/manifests/1 HTTP/1.1\" 401"), 0, "{}", registry.log());
 }
 
-/// A certificate for loopback and its key, as files.
+/// Writes a certificate for the loopback address and its key, and returns both paths.
 fn certificate(folder: &Path) -> [std::path::PathBuf; 2] {
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let [certificate, key] = ["cert.pem", "key.pem"].map(|name| folder.join(name));
@@ -300,10 +300,10 @@ fn certificate(folder: &Path) -> [std::path::PathBuf; 2] {
 
 // spec: STATE-02
 #[test]
-fn a_private_registry_has_certificates_of_its_own() {
+fn private_registry_with_custom_ca() {
     let Some(mut registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let tls = certificate(folder.path());
     let ca = tls[0].clone();
     registry.restart(Setting { tls: Some(tls), ..Setting::default() });
@@ -311,7 +311,7 @@ fn a_private_registry_has_certificates_of_its_own() {
     let mut world = World::new(&[]);
     world.create("stranger", &pod_of(&name, ""));
     let message = waits(&mut world, "stranger", "ImagePullBackOff");
-    // A system without any certificates says so.
+    // A system without any CA certificates reports the same remedy.
     assert!(message.contains("husk.registries[].caFile"), "{message}");
     assert_eq!(world.end(), Some(0), "{}", world.log());
 
@@ -328,7 +328,7 @@ fn a_private_registry_has_certificates_of_its_own() {
 
 // spec: STATE-02
 #[test]
-fn who_takes_signed_bundles_only_asks_no_registry() {
+fn required_signatures_disable_pulls() {
     let Some(registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
     let asked = registry.requests("GET");
@@ -367,7 +367,7 @@ fn image_volumes_are_pulled_as_well() {
     world.until("it has read", |world| world.written_by("reader", "app").filter(|text| text.contains("hello")));
 }
 
-/// A tar of plain files.
+/// Returns a tar archive of regular files.
 fn tar_of(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut tar = Vec::new();
     for (name, content) in files {

@@ -1,4 +1,4 @@
-//! A data folder on a file system that is read-only: from the start on, and since an error of the disk.
+//! A data directory on a read-only file system, either from the start or after a disk error.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use serde_json::json;
 use crate::static_pods::{MANIFEST, write};
 use crate::world::{PODS, World, restarts, shell};
 
-/// More than two looks at the disks of volumes.
+/// A duration longer than two health checks of the volumes' disks.
 const VOLUMES_LOOKED_AT: Duration = Duration::from_secs(12);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// Begins a command for which the folder that `HUSK_TEST_PLACE` names is read-only, and for nobody else.
+/// Wrapper that runs a command in a private mount namespace in which the directory `HUSK_TEST_PLACE` is read-only.
 const READ_ONLY: &[&str] = &[
     "unshare",
     "--map-root-user",
@@ -23,18 +23,18 @@ const READ_ONLY: &[&str] = &[
     "mount --bind \"$HUSK_TEST_PLACE\" \"$HUSK_TEST_PLACE\" && mount -o remount,bind,ro \"$HUSK_TEST_PLACE\" && exec \"$0\" \"$@\"",
 ];
 
-/// A disk in a file, with a file system that becomes read-only when something is wrong with it.
+/// An ext4 file system on a loop device, which becomes read-only after an error.
 struct Disk {
     image: PathBuf,
     place: PathBuf,
 }
 
 impl Disk {
-    /// None where nobody may mount one.
+    /// Creates and mounts the file system. Returns `None` if that is not permitted.
     fn new(world: &World) -> Option<Self> {
         let disk = Self { image: world.path("disk.img"), place: world.data.clone() };
         fs::File::create(&disk.image).and_then(|file| file.set_len(32 << 20)).expect("a file");
-        fs::create_dir(&disk.place).expect("a folder");
+        fs::create_dir(&disk.place).expect("a directory");
         let is_made = done(Command::new("mkfs.ext4").arg("-q").arg(&disk.image)) && disk.mount();
         husk_prerequisites::LOOP_DEVICE.check(is_made).then_some(disk)
     }
@@ -43,7 +43,7 @@ impl Disk {
         done(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.place]))
     }
 
-    /// As the kernel does when it finds an error on it.
+    /// Aborts the file system, as the kernel does when it detects an error.
     fn fail(&self) {
         assert!(done(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.place)));
         let error = fs::write(self.place.join("try"), "").expect_err("it is read-only");
@@ -57,7 +57,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Whatever still uses it.
+        // Unmount lazily, because it may still be in use.
         let _ = Command::new("umount").arg("--lazy").arg(&self.place).output();
     }
 }
@@ -72,9 +72,9 @@ fn can_be_read_only(place: &Path) -> bool {
 }
 
 #[test]
-fn a_read_only_folder_is_told_at_the_start_and_left_as_it_is() {
+fn read_only_data_directory_fails_startup_untouched() {
     let mut world = World::without_agent(&[]);
-    fs::create_dir(&world.data).expect("a folder");
+    fs::create_dir(&world.data).expect("a directory");
     if !can_be_read_only(&world.data) {
         return;
     }
@@ -91,8 +91,8 @@ fn a_read_only_folder_is_told_at_the_start_and_left_as_it_is() {
         fs::remove_file(world.path("log")).expect("read");
     };
     read_only(&mut world);
-    assert_eq!(fs::read_dir(&world.data).expect("a folder").count(), 0);
-    // The same for one that was in use.
+    assert_eq!(fs::read_dir(&world.data).expect("a directory").count(), 0);
+    // The same holds for a directory that has been used before.
     world.start();
     world.create("web", &shell("sleep 100000"));
     let before = world.running("web");
@@ -104,7 +104,7 @@ fn a_read_only_folder_is_told_at_the_start_and_left_as_it_is() {
 }
 
 #[test]
-fn a_disk_that_becomes_read_only_ends_no_pod_and_loses_nothing() {
+fn disk_turning_read_only_stops_no_pod() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
     world.start();
@@ -120,23 +120,23 @@ fn a_disk_that_becomes_read_only_ends_no_pod_and_loses_nothing() {
     let (web, beacon) = (world.running("web"), world.running("beacon-edge-7"));
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kept"}, "data": {"a": "1"}});
     world.send("POST", CONFIG_MAPS, &config).ok();
-    // What a guest writes is its own to sync: here it was written long ago.
+    // Guests must sync their own writes. Simulate data that was written long ago.
     assert!(done(Command::new("sync").arg("-f").arg(&world.data)));
     disk.fail();
-    // What is asked for is refused with the reason, and nobody is told that all is well.
+    // Writes are rejected with the cause, and the readiness check fails.
     let mut late = config.clone();
     late["metadata"]["name"] = "late".into();
-    let refused = world.until("it is refused", |world| {
+    let refused = world.until("a write is rejected", |world| {
         Some(world.send("POST", CONFIG_MAPS, &late)).filter(|answer| answer.code >= 500)
     });
     assert!(refused.body.contains("Read-only file system"), "{refused:?}");
     let answer = world.until("it is not ready", |world| world.get("/readyz").filter(|answer| answer.code == 500));
     assert!(answer.body.contains("[-]store failed") && answer.body.contains("Read-only file system"), "{answer:?}");
-    assert_eq!(world.get("/livez").expect("an answer").code, 200);
-    assert_eq!(world.get(&format!("{CONFIG_MAPS}/late")).expect("an answer").code, 404);
-    // Without anybody who writes as well.
+    assert_eq!(world.get("/livez").expect("a response").code, 200);
+    assert_eq!(world.get(&format!("{CONFIG_MAPS}/late")).expect("a response").code, 404);
+    // The failure is also reported when no client writes.
     world.event("edge-7", "StateNotWritten", "Read-only file system");
-    // So long at most until a disk of a volume counts as failed.
+    // Wait long enough for a volume's disk to be declared failed, if it were going to be.
     std::thread::sleep(VOLUMES_LOOKED_AT);
     let ticks = |world: &World| world.written_by("web", "app").map_or(0, |log| log.lines().count());
     let before = ticks(&world);
@@ -144,7 +144,7 @@ fn a_disk_that_becomes_read_only_ends_no_pod_and_loses_nothing() {
     for (name, before) in [("web", &web), ("beacon-edge-7", &beacon)] {
         assert_eq!(world.running(name)["status"]["containerStatuses"], before["status"]["containerStatuses"]);
     }
-    // The device is started again with a disk that was put right.
+    // Restart the node with a repaired disk.
     world.kill();
     disk.mount_again();
     world.start();
@@ -155,8 +155,8 @@ fn a_disk_that_becomes_read_only_ends_no_pod_and_loses_nothing() {
     }
     let uid = web["metadata"]["uid"].as_str().expect("a uid");
     let lines = fs::read_to_string(world.data.join(format!("pods/{uid}/volumes/data/lines"))).expect("its volume");
-    assert_eq!(lines.lines().count(), 2, "one of each life");
-    let kept = world.get(&format!("{CONFIG_MAPS}/kept")).expect("an answer").ok();
+    assert_eq!(lines.lines().count(), 2, "one line per run");
+    let kept = world.get(&format!("{CONFIG_MAPS}/kept")).expect("a response").ok();
     assert_eq!(kept["data"]["a"], "1");
     world.send("POST", CONFIG_MAPS, &late).ok();
     world.delete("web");

@@ -1,4 +1,4 @@
-//! What pods refer to, as clients create and change it: pods wait for it, and follow it.
+//! Objects that pods reference. Pods wait for them to be created and pick up changes to them.
 
 use serde_json::{Value, json};
 
@@ -14,12 +14,12 @@ fn put(world: &World, kind: &str, name: &str, data: &Value) {
     };
 }
 
-/// Waits until the last line of a pod's container is this.
+/// Waits until this is the last line in the log of the pod's container.
 fn says(world: &mut World, pod: &str, line: &str) {
     world.until(line, |world| (world.written_by(pod, "app")?.lines().last()? == line).then_some(()));
 }
 
-/// Waits until a container waits for this reason. What it says about it.
+/// Waits until the container is waiting for this reason, with a message that contains the text.
 fn waits(world: &mut World, pod: &str, reason: &str, says: &str) {
     world.pod_until(pod, |pod| {
         let waiting = &pod["status"]["containerStatuses"][0]["state"]["waiting"];
@@ -29,7 +29,7 @@ fn waits(world: &mut World, pod: &str, reason: &str, says: &str) {
 
 // spec: META-04
 #[test]
-fn a_pod_goes_on_when_what_it_waits_for_is_created() {
+fn pod_starts_once_referenced_objects_exist() {
     let mut world = World::new(&[]);
     let mut spec = shell("echo $A $B; sleep 1000");
     spec["containers"][0]["env"] = json!([
@@ -42,7 +42,7 @@ fn a_pod_goes_on_when_what_it_waits_for_is_created() {
     waits(&mut world, "web", "CreateContainerConfigError", "couldn't find key a in ConfigMap default/conf");
     put(&world, "ConfigMap", "conf", &json!({"a": "1"}));
     waits(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
-    // It waits on after a crash, too.
+    // The pod still waits after an agent crash.
     world.kill();
     world.start();
     waits(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
@@ -62,7 +62,7 @@ fn a_pod_goes_on_when_what_it_waits_for_is_created() {
 
 // spec: META-02, META-05
 #[test]
-fn files_of_a_running_pod_follow_objects_and_labels() {
+fn volume_files_follow_objects_and_labels() {
     let mut world = World::new(&[]);
     put(&world, "ConfigMap", "conf", &json!({"a": "0", "b": "0"}));
     put(&world, "Secret", "key", &json!({"k": "b2xk"}));
@@ -91,7 +91,7 @@ fn files_of_a_running_pod_follow_objects_and_labels() {
     let after = world.running("web");
     assert_eq!(before["status"]["containerStatuses"], after["status"]["containerStatuses"], "nothing was restarted");
 
-    // What has changed while no agent was there is seen by the next one.
+    // Updates still arrive after the agent has been down.
     world.kill();
     world.start();
     says(&mut world, "web", "1 new app=\"shop\"");
@@ -101,7 +101,7 @@ fn files_of_a_running_pod_follow_objects_and_labels() {
 
 // spec: META-05
 #[test]
-fn files_of_a_volume_change_all_at_once() {
+fn volume_files_are_updated_atomically() {
     let mut world = World::new(&[]);
     put(&world, "ConfigMap", "conf", &json!({"a": "0", "b": "0"}));
     let mut spec = shell("sleep 1000");
@@ -111,7 +111,7 @@ fn files_of_a_volume_change_all_at_once() {
     let pod = world.running("web");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
     let folder = world.data.join(format!("pods/{uid}/volumes/conf"));
-    // Who opens the folder has all of the old files or all of the new ones, and finds every file at any time.
+    // A reader of `..data` gets either all old or all new files, and every file exists at all times.
     let both = || {
         let current = folder.join(std::fs::read_link(folder.join("..data")).expect("a link"));
         let read = |name: &str| std::fs::read_to_string(current.join(name));
@@ -122,7 +122,7 @@ fn files_of_a_volume_change_all_at_once() {
         put(&world, "ConfigMap", "conf", &json!({"a": value, "b": value}));
         world.until("the new files", |_| {
             assert!(folder.join("a").exists() && folder.join("b").exists());
-            // A folder that goes while it is read was the old one.
+            // A directory that disappears while it is read was the old one.
             let (a, b) = both()?;
             assert_eq!(a, b);
             (a == value).then_some(())
@@ -132,7 +132,7 @@ fn files_of_a_volume_change_all_at_once() {
 
 // spec: META-04
 #[test]
-fn a_variable_comes_from_a_file() {
+fn file_key_ref_sets_a_variable() {
     let mut world = World::new(&[]);
     let mut spec = shell("echo $GREETING ${OTHER-none}; sleep 1000");
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
@@ -155,7 +155,7 @@ fn a_variable_comes_from_a_file() {
 
 // spec: META-05
 #[test]
-fn a_pod_whose_volume_holds_too_much_is_evicted() {
+fn pod_is_evicted_when_volume_exceeds_limit() {
     let mut world = World::new(&[]);
     // 2 MiB.
     let much = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done

@@ -1,10 +1,10 @@
-//! Running containers get other resources, in place (RES-11).
+//! In-place resizing of running containers (RES-11).
 
 use serde_json::{Value, json};
 
 use crate::world::{PODS, World};
 
-/// Grows beyond 8 MiB when it is told to.
+/// Script that grows beyond 8 MiB once `/data/go` exists.
 const GROWS: &str = "while [ ! -e /data/go ]; do sleep 0.1; done; x=0123456789abcdef; \
                      while [ ${#x} -lt 4000000 ]; do x=$x$x; done; echo grown; while true; do sleep 1; done";
 
@@ -26,8 +26,8 @@ fn resources(cpu: &str, memory: &str) -> Value {
 }
 
 fn resize(world: &World, resources: &Value) {
-    let mut pod = world.pod("web").expect("it is there");
-    // Whoever changes it meanwhile changes its status.
+    let mut pod = world.pod("web").expect("the pod exists");
+    // Drop the precondition. The only concurrent writes are status updates.
     pod["metadata"]["resourceVersion"].take();
     pod["spec"]["containers"][0]["resources"] = resources.clone();
     world.send("PUT", &format!("{PODS}/web/resize"), &pod).ok();
@@ -44,7 +44,7 @@ fn condition<'a>(pod: &'a Value, kind: &str) -> &'a Value {
 
 // spec: RES-11
 #[test]
-fn a_container_has_more_at_once_and_is_not_restarted() {
+fn resize_applies_without_restart() {
     let mut world = World::new(&[]);
     world.create("web", &pod(&json!(null)));
     let before = world.running("web");
@@ -52,13 +52,13 @@ fn a_container_has_more_at_once_and_is_not_restarted() {
     resize(&world, &resources("500m", "64Mi"));
     let after = world.pod_until("web", |pod| app(pod)["resources"] == resources("500m", "64Mi"));
     assert_eq!(app(&after)["containerID"], app(&before)["containerID"]);
-    // It would be killed for this by what it had.
+    // Under the old limit, this would get the container OOM-killed.
     world.husk_says(&["exec", "web", "--", "touch", "/data/go"]);
     world.until("it has grown", |world| {
         let log = world.get(&format!("{PODS}/web/log"))?;
         (log.code == 200 && log.body.contains("grown")).then_some(())
     });
-    // Less than what it holds can't be taken from it: that is said, and what it has stays.
+    // A limit below the current usage is reported as an error, and the old limit stays in effect.
     resize(&world, &resources("500m", "8Mi"));
     let refused = world.pod_until("web", |pod| condition(pod, "PodResizeInProgress")["reason"] == "Error");
     let message = condition(&refused, "PodResizeInProgress")["message"].as_str().unwrap_or_default();
@@ -73,7 +73,7 @@ fn a_container_has_more_at_once_and_is_not_restarted() {
 
 // spec: RES-11
 #[test]
-fn a_container_that_wants_to_is_restarted_for_it() {
+fn resize_policy_restarts_container() {
     let mut world = World::new(&[]);
     world.create("web", &pod(&json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}])));
     let before = world.running("web");

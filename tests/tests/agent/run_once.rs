@@ -34,7 +34,7 @@ fn never_policy_is_not_rerun_after_an_immediate_crash() {
     let mut world = World::new(&[]);
     for name in ["one", "two", "three"] {
         let uid = world.create(name, &migration(&world, name))["metadata"]["uid"].clone();
-        // Not through the API, which shows a status only once it is on the disk.
+        // Do not poll the API, which reports a status only once it is on disk.
         world.until("the container has run", |world| (runs(world, name) > 0).then_some(()));
         world.kill();
         world.start();

@@ -1,4 +1,4 @@
-//! The agent as a service of systemd: what it tells it, and the unit that `husk install` writes.
+//! The agent as a systemd service: its notifications, and the unit that `husk install` writes.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -10,10 +10,10 @@ use husk_prerequisites::{SYSTEMD_ANALYZE, find_program};
 use crate::husk::{BAD_INPUT, command, output};
 use crate::world::{World, shell};
 
-/// Nothing takes so long.
+/// Timeout for a notification.
 const STUCK: Duration = Duration::from_secs(60);
 
-/// systemd, as far as the agent knows it. It reads all the time: who tells it something waits for that.
+/// A mock of systemd's notification socket. It reads continuously, because senders block otherwise.
 struct Manager(Receiver<String>);
 
 impl Manager {
@@ -31,24 +31,24 @@ impl Manager {
         Self(told)
     }
 
-    /// What it is told next.
+    /// Waits for the next notification.
     fn told(&self) -> String {
-        self.0.recv_timeout(STUCK).expect("it is told something")
+        self.0.recv_timeout(STUCK).expect("a notification")
     }
 
-    /// What it was told so far.
+    /// Returns the notifications received so far.
     fn heard(&self) -> Vec<String> {
         self.0.try_iter().collect()
     }
 }
 
 #[test]
-fn systemd_is_told_that_it_is_ready_well_and_ending() {
+fn systemd_gets_ready_watchdog_and_stopping() {
     let mut world = World::without_agent(&[]);
     let manager = Manager::of(&mut world, "300000");
     world.launch();
     assert_eq!(manager.told(), "READY=1");
-    assert_eq!(world.get("/readyz").map(|answer| answer.code), Some(200), "it is: it answers");
+    assert_eq!(world.get("/readyz").map(|answer| answer.code), Some(200), "READY=1 implies readiness");
     for _ in 0..5 {
         assert_eq!(manager.told(), "WATCHDOG=1");
     }
@@ -56,24 +56,24 @@ fn systemd_is_told_that_it_is_ready_well_and_ending() {
     slow["terminationGracePeriodSeconds"] = 20.into();
     world.create("slow", &slow);
     world.running("slow");
-    // It reloads without stopping: nothing of that concerns systemd.
+    // A reload does not stop the agent, so systemd is not notified.
     world.signal("HUP");
-    world.until("it has looked", |world| world.log().contains("the configuration is as it was").then_some(()));
+    world.until("the reload is logged", |world| world.log().contains("the configuration is as it was").then_some(()));
     assert!(manager.heard().iter().all(|told| told == "WATCHDOG=1"));
     world.signal("TERM");
     while manager.told() != "STOPPING=1" {}
-    // The maximum time for ordinary and for critical pods, and a minute.
+    // The maximum shutdown time of regular and critical pods, plus one minute.
     assert_eq!(
         std::iter::repeat_with(|| manager.told()).find(|told| told != "WATCHDOG=1").as_deref(),
         Some("EXTEND_TIMEOUT_USEC=240000000")
     );
-    // It still lives while its pods end.
+    // The watchdog is still fed while the pods terminate.
     assert_eq!(manager.told(), "WATCHDOG=1");
     assert_eq!(world.end(), Some(0), "{}", world.log());
 }
 
 #[test]
-fn without_a_watchdog_nobody_is_fed() {
+fn no_keep_alive_without_watchdog() {
     let mut world = World::without_agent(&[]);
     let manager = Manager::of(&mut world, "");
     world.start();
@@ -83,21 +83,21 @@ fn without_a_watchdog_nobody_is_fed() {
 }
 
 #[test]
-fn an_agent_that_hangs_does_not_say_that_it_is_well() {
+fn hung_agent_stops_feeding_watchdog() {
     let mut world = World::without_agent(&[]);
     let manager = Manager::of(&mut world, "300000");
     world.start();
     assert_eq!(manager.told(), "READY=1");
     assert_eq!(manager.told(), "WATCHDOG=1");
     world.signal("STOP");
-    // What it said before may still come.
+    // Drain notifications that were sent earlier.
     while manager.0.recv_timeout(Duration::from_secs(1)).is_ok() {}
     world.signal("CONT");
     assert_eq!(manager.told(), "WATCHDOG=1");
 }
 
 #[test]
-fn what_is_installed_is_a_unit_that_starts_the_agent() {
+fn installed_unit_starts_the_agent() {
     let mut world = World::without_agent(&[]);
     world.configure("husk: {nodeName: installed}\n");
     let (units, config) = (world.path("my units"), world.path("config.yaml").display().to_string());
@@ -116,19 +116,19 @@ fn what_is_installed_is_a_unit_that_starts_the_agent() {
         let about_it: Vec<&str> = complaints.lines().filter(|line| line.contains("husk")).collect();
         assert!(verified.status.success() && about_it.is_empty(), "{complaints}");
     }
-    // What it starts is an agent.
-    let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("it starts something");
+    // The unit's command line starts a working agent.
+    let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("an ExecStart line");
     let mut words = line.split(' ');
     let mut agent = Command::new(words.next().expect("a program"));
     agent.args(words).env("HUSK_SOCKET", world.path("husk.sock")).env("HUSK_DATA_DIR", &world.data);
     world.launch_as(agent);
     world.answers();
-    assert_eq!(world.get("/api/v1/nodes/installed").expect("an answer").code, 200);
+    assert_eq!(world.get("/api/v1/nodes/installed").expect("a response").code, 200);
     assert_eq!(world.end(), Some(0), "{}", world.log());
 }
 
 #[test]
-fn a_mistake_in_the_configuration_is_told_before_anything_is_installed() {
+fn install_rejects_invalid_configuration() {
     let mut world = World::without_agent(&[]);
     world.configure("maxPods: many\n");
     let mut install = command();

@@ -1,4 +1,4 @@
-//! The node is shut down while much goes on, and somebody loses patience with it.
+//! Node shutdown under load, and shutdowns that are interrupted.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::world::{PODS, World, is_ready, restarts, shell, sleeper};
 
 const MANY: usize = 30;
 
-/// A pod that writes its name when it is told to end, and takes a moment to do so.
+/// Returns a pod that, on SIGTERM, waits a second and then appends its name to a shared file.
 fn writer(world: &World, name: &str) -> Value {
     let mut spec =
         shell(&format!("trap 'sleep 1; echo {name} >> /shared/order; exit 0' TERM; while true; do sleep 1; done"));
@@ -25,9 +25,9 @@ fn all_ready(world: &World) -> Option<Vec<Value>> {
 
 // spec: TERM-10
 #[test]
-fn a_node_under_load_ends_its_pods_in_order_and_lets_no_second_agent_in() {
+fn loaded_node_stops_in_order_and_rejects_second_agent() {
     let mut world = World::new(&[]);
-    std::fs::create_dir(world.path("shared")).expect("a folder");
+    std::fs::create_dir(world.path("shared")).expect("a directory");
     let mut critical = writer(&world, "critical");
     critical["priority"] = 2_000_000_000.into();
     world.create("critical", &critical);
@@ -57,7 +57,7 @@ fn a_node_under_load_ends_its_pods_in_order_and_lets_no_second_agent_in() {
 
 // spec: TERM-07, TERM-10
 #[test]
-fn a_shutdown_that_is_cut_short_is_one_all_the_same() {
+fn interrupted_shutdown_completes_after_restart() {
     let mut world = World::configured("shutdownGracePeriod: 30s\n");
     let mut deaf = shell("trap '' TERM; while true; do sleep 1; done");
     deaf["terminationGracePeriodSeconds"] = 600.into();
@@ -72,7 +72,7 @@ fn a_shutdown_that_is_cut_short_is_one_all_the_same() {
     world.delete("leaving");
     world.pod_until("leaving", |pod| !pod["metadata"]["deletionTimestamp"].is_null());
     world.signal("TERM");
-    // What its events say is on the disk.
+    // Once the events are visible, the state they report is on disk.
     for name in ["a", "b", "c", "once"] {
         world.event(name, "Killing", "app");
     }
@@ -80,9 +80,9 @@ fn a_shutdown_that_is_cut_short_is_one_all_the_same() {
     world.start();
     world.gone("leaving");
     for name in ["a", "b", "c"] {
-        let old = before.iter().find(|pod| pod["metadata"]["name"] == name).expect("it was there");
+        let old = before.iter().find(|pod| pod["metadata"]["name"] == name).expect("the pod existed");
         let new = world.running(name);
-        assert_ne!(old["metadata"]["uid"], new["metadata"]["uid"], "{name} begins anew");
+        assert_ne!(old["metadata"]["uid"], new["metadata"]["uid"], "{name} is recreated");
     }
     let once = world.pod_until("once", |pod| pod["status"]["phase"] == "Failed");
     assert_eq!(once["status"]["reason"], "Terminated");

@@ -1,4 +1,4 @@
-//! Pods from files, as the API shows them (META-12).
+//! Static pods and their mirror pods in the API (META-12).
 
 use serde_json::json;
 
@@ -21,7 +21,7 @@ pub(crate) fn write(world: &World, name: &str, text: &str) {
 
 // spec: META-12
 #[test]
-fn a_file_is_a_pod_with_a_mirror_that_comes_again() {
+fn deleted_mirror_pod_is_recreated() {
     let mut world = World::new(&[]);
     write(&world, "beacon.yaml", MANIFEST);
     let first = world.running("beacon-edge-7");
@@ -29,7 +29,7 @@ fn a_file_is_a_pod_with_a_mirror_that_comes_again() {
     world.delete("beacon-edge-7");
     let again = world.running("beacon-edge-7");
     let started = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
-    assert_eq!(started(&first), started(&again), "the pod itself was left alone");
+    assert_eq!(started(&first), started(&again), "the container was not restarted");
     std::fs::remove_file(world.path("manifests").join("beacon.yaml")).expect("removed");
     world.gone("beacon-edge-7");
 }
@@ -61,13 +61,13 @@ fn deleting_a_mirror_pod_returns_and_leaves_the_container_running() {
 
 // spec: META-12, NODE-05
 #[test]
-fn pods_from_files_go_on_after_a_crash_and_end_if_their_file_went_meanwhile() {
+fn static_pods_resume_unless_manifest_was_removed() {
     let mut world = World::new(&[]);
     write(&world, "stays.yaml", &MANIFEST.replace("beacon", "stays"));
     write(&world, "goes.yaml", &MANIFEST.replace("beacon", "goes"));
     let before = world.running("stays-edge-7");
     world.running("goes-edge-7");
-    // Its mirror is on the disk once it was answered.
+    // A mirror pod is on disk once the API has returned it.
     world.kill();
     std::fs::remove_file(world.path("manifests").join("goes.yaml")).expect("removed");
     world.start();
@@ -80,12 +80,12 @@ fn pods_from_files_go_on_after_a_crash_and_end_if_their_file_went_meanwhile() {
 
 // spec: META-12, NODE-05
 #[test]
-fn images_beside_a_manifest_are_found_after_a_crash_as_well() {
+fn relative_images_resolve_after_crash() {
     let mut world = World::new(&[]);
     let folder = world.path("manifests");
     let guest = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
     std::fs::write(folder.join("app.wat"), guest).expect("written");
-    std::fs::create_dir(folder.join("site")).expect("a folder");
+    std::fs::create_dir(folder.join("site")).expect("a directory");
     std::fs::write(folder.join("site/page"), "beside\n").expect("written");
     let containers = "  - {name: app, image: ./app.wat}
   - name: reader
@@ -109,7 +109,7 @@ fn images_beside_a_manifest_are_found_after_a_crash_as_well() {
 
 // spec: META-12
 #[test]
-fn a_file_that_is_edited_into_something_invalid_is_told_on_its_pod_which_goes_on() {
+fn invalid_edit_is_reported_and_pod_keeps_running() {
     let mut world = World::new(&[]);
     write(&world, "beacon.yaml", MANIFEST);
     let first = world.running("beacon-edge-7");
@@ -121,18 +121,18 @@ fn a_file_that_is_edited_into_something_invalid_is_told_on_its_pod_which_goes_on
     let described = describe.output().expect("husk starts");
     let described = String::from_utf8_lossy(&described.stdout).into_owned();
     assert!(described.contains("FailedValidation") && described.contains("imago"), "{described}");
-    // What is no pod's file is the node's business, all of it at once.
+    // Errors in files that belong to no pod are aggregated into events of the node.
     for n in 0..50 {
         write(&world, &format!("junk-{n:02}.yaml"), "this is no manifest\n");
     }
     world.event("edge-7", "FailedValidation", "Errors in 50 files of static pods, ignoring; the first: ");
-    let events = world.get("/api/v1/namespaces/default/events").expect("an answer").ok();
+    let events = world.get("/api/v1/namespaces/default/events").expect("a response").ok();
     let is_it = |event: &&serde_json::Value| event["reason"] == "FailedValidation";
     let events = events["items"].as_array().expect("a list").iter().filter(is_it).count();
     assert!(events < 12, "{events} events");
     let runs = world.running("beacon-edge-7");
     assert_eq!(first["status"]["containerStatuses"], runs["status"]["containerStatuses"]);
-    // Mended, it is another pod.
+    // The corrected file has different content, so it creates a new pod.
     write(&world, "beacon.yaml", &MANIFEST.replace("1000", "2000"));
     let uid = first["metadata"]["uid"].clone();
     world.pod_until("beacon-edge-7", |pod| pod["status"]["phase"] == "Running" && pod["metadata"]["uid"] != uid);
@@ -140,7 +140,7 @@ fn a_file_that_is_edited_into_something_invalid_is_told_on_its_pod_which_goes_on
 
 // spec: META-12
 #[test]
-fn a_file_that_can_not_be_read_when_the_agent_begins_again_ends_no_pod() {
+fn unreadable_manifest_at_restart_stops_no_pod() {
     let mut world = World::new(&[]);
     for name in ["broken", "gone"] {
         write(&world, &format!("{name}.yaml"), &MANIFEST.replace("beacon", name));
@@ -148,7 +148,7 @@ fn a_file_that_can_not_be_read_when_the_agent_begins_again_ends_no_pod() {
     let uid = |pod: &serde_json::Value| pod["metadata"]["uid"].clone();
     let [broken, gone] = ["broken-edge-7", "gone-edge-7"].map(|name| uid(&world.running(name)));
     world.kill();
-    // As when the disk of the manifests comes late.
+    // Simulate a manifest disk that is mounted late.
     let (folder, away) = (world.path("manifests"), world.path("away"));
     std::fs::rename(&folder, &away).expect("renamed");
     world.start();
@@ -167,7 +167,7 @@ fn a_file_that_can_not_be_read_when_the_agent_begins_again_ends_no_pod() {
 
 // spec: META-12
 #[test]
-fn a_file_that_gets_another_name_is_known_by_it() {
+fn renamed_manifest_keeps_its_pod() {
     let mut world = World::new(&[]);
     write(&world, "old.yaml", MANIFEST);
     let first = world.running("beacon-edge-7");
@@ -179,7 +179,7 @@ fn a_file_that_gets_another_name_is_known_by_it() {
         assert_eq!(moved["metadata"][field], first["metadata"][field]);
     }
     assert_eq!(moved["status"]["containerStatuses"], first["status"]["containerStatuses"]);
-    // It is there, whatever is in it when the agent begins again.
+    // The pod is tracked under the new name, even if the file is invalid when the agent restarts.
     write(&world, "new.yaml", "kind: Pod\nspec: {");
     world.kill();
     world.start();
@@ -189,7 +189,7 @@ fn a_file_that_gets_another_name_is_known_by_it() {
 
 // spec: NODE-04
 #[test]
-fn a_state_that_is_garbage_is_set_aside_and_pods_from_files_run() {
+fn corrupt_state_is_quarantined_and_static_pods_run() {
     let mut world = World::new(&[]);
     write(&world, "beacon.yaml", MANIFEST);
     world.create("web", &shell("sleep 1000"));
@@ -217,7 +217,7 @@ fn a_state_that_is_garbage_is_set_aside_and_pods_from_files_run() {
 
 // spec: NODE-04
 #[test]
-fn a_state_that_is_garbage_costs_no_pod_from_a_file_its_volumes() {
+fn corrupt_state_keeps_static_pod_volumes() {
     let mut world = World::new(&[]);
     let script = "for v in disk memory; do echo $v >> /$v/kept; cat /$v/kept; done; sleep 1000";
     let with_volumes =
@@ -230,7 +230,7 @@ fn a_state_that_is_garbage_costs_no_pod_from_a_file_its_volumes() {
     };
     says(&mut world, "disk\nmemory\n");
     world.kill();
-    // The disk of the manifests comes late as well, and the agent is started again before it does.
+    // In addition, the manifest disk is mounted late, and the agent restarts before that.
     let (folder, away) = (world.path("manifests"), world.path("away"));
     std::fs::rename(&folder, &away).expect("renamed");
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
@@ -244,8 +244,8 @@ fn a_state_that_is_garbage_costs_no_pod_from_a_file_its_volumes() {
     let after = world.running("beacon-edge-7");
     assert_eq!(beacon["metadata"]["uid"], after["metadata"]["uid"]);
     says(&mut world, "disk\ndisk\nmemory\nmemory\n");
-    // Of what nobody names nothing stays.
-    let left = world.path("data/pods").join(web["metadata"]["uid"].as_str().expect("a uid"));
+    // The directory of a pod that is unknown after the loss is removed.
+    let left = world.path("data/pods").join(web["metadata"]["uid"].as_str().expect("a UID"));
     world.until("it is removed", |_| (!left.exists()).then_some(()));
 }
 

@@ -1,10 +1,10 @@
-//! What pods may have on the disk: `limits.ephemeral-storage`.
+//! Limits on a pod's disk usage: `limits.ephemeral-storage`.
 
 use serde_json::{Value, json};
 
 use crate::world::{World, shell};
 
-/// Writes 2 MiB to its root directory and goes on.
+/// Returns a pod that writes 2 MiB to its root file system and keeps running.
 fn writer(limit: &str) -> Value {
     let fill = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done
         n=0; while [ $n -lt 32 ]; do echo $x >> /much; n=$((n + 1)); done; echo written; sleep 100000";
@@ -15,7 +15,7 @@ fn writer(limit: &str) -> Value {
 
 // spec: RES-06
 #[test]
-fn who_writes_more_than_he_may_have_is_evicted() {
+fn pod_over_ephemeral_storage_limit_is_evicted() {
     let mut world = World::new(&[]);
     world.create("modest", &writer("10Mi"));
     world.until("all is written", |world| world.written_by("modest", "app").filter(|log| log.contains("written")));

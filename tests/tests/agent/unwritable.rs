@@ -1,4 +1,4 @@
-//! A data folder that can't be written: from the start on, and for a while.
+//! A data directory that is not writable, either from the start or temporarily.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -6,11 +6,11 @@ use std::path::Path;
 
 use crate::world::{World, shell};
 
-/// Permissions count for root as for anybody else.
+/// Wrapper that drops `CAP_DAC_OVERRIDE`, so that file permissions apply to root too.
 const NOBODY_SPECIAL: &[&str] = &["setpriv", "--bounding-set=-dac_override"];
 
 fn allow(folder: &Path, mode: u32) {
-    fs::set_permissions(folder, Permissions::from_mode(mode)).expect("it is the test's own");
+    fs::set_permissions(folder, Permissions::from_mode(mode)).expect("the test owns it");
 }
 
 fn world() -> World {
@@ -23,9 +23,9 @@ fn world() -> World {
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_is_told_at_the_start() {
+fn unwritable_data_directory_fails_startup() {
     let mut world = world();
-    fs::create_dir(&world.data).expect("a folder");
+    fs::create_dir(&world.data).expect("a directory");
     allow(&world.data, 0o500);
     let code = world.ends();
     allow(&world.data, 0o700);
@@ -34,13 +34,13 @@ fn a_folder_that_cannot_be_written_is_told_at_the_start() {
     for said in [&*world.data.display().to_string(), "give the agent's user write access", "--data-dir"] {
         assert!(log.contains(said), "{said}: {log}");
     }
-    // It is as it was: with the permission it begins.
+    // The directory is intact, so the agent starts once it has permission.
     world.start();
     assert_eq!(world.end(), Some(0), "{}", world.log());
 }
 
 #[test]
-fn a_folder_that_cannot_be_written_for_a_while_ends_no_pod() {
+fn temporarily_unwritable_directory_stops_no_pod() {
     let mut world = world();
     world.start();
     world.create("web", &shell("sleep 100000"));

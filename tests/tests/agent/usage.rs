@@ -1,4 +1,4 @@
-//! What pods use, as it is shown (RES-13).
+//! Reporting of the resource usage of pods (RES-13).
 
 use serde_json::{Value, json};
 
@@ -6,27 +6,27 @@ use crate::world::{World, shell};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 
-/// A pod that computes for as long as it may.
+/// Returns a pod that uses all the CPU its limit allows.
 fn busy() -> Value {
     let mut spec = shell("while true; do :; done");
     spec["containers"][0]["resources"] = json!({"limits": {"cpu": "100m", "memory": "64Mi"}});
     spec
 }
 
-/// Thousandths of a processor, or Mi, as `husk top` writes them.
+/// Parses a cell of `husk top`, in millicores or MiB.
 fn number(cell: &str) -> u64 {
     cell.trim_end_matches(char::is_alphabetic).parse().unwrap_or_else(|error| panic!("{cell}: {error}"))
 }
 
 // spec: RES-13
 #[test]
-fn top_shows_what_pods_and_the_node_use() {
+fn top_shows_pod_and_node_usage() {
     let mut world = World::new(&[]);
     world.create("busy", &busy());
     world.create("idle", &shell("sleep 100000"));
     world.running("busy");
     world.running("idle");
-    // A whole window of it.
+    // Wait until a complete measurement window has passed.
     let cells = world.until("it is measured", |world| {
         let listed = world.husk_says(&["top", "pod", "--no-headers"]);
         let rows: Vec<Vec<String>> =
@@ -43,17 +43,17 @@ fn top_shows_what_pods_and_the_node_use() {
     let node = world.husk_says(&["top", "node"]);
     assert!(node.contains("edge-7") && !node.contains("unknown"), "{node}");
 
-    let metrics = world.get(&format!("{METRICS}/namespaces/default/pods/busy")).expect("an answer").ok();
+    let metrics = world.get(&format!("{METRICS}/namespaces/default/pods/busy")).expect("a response").ok();
     assert_eq!((&metrics["kind"], &metrics["apiVersion"]), (&json!("PodMetrics"), &json!("metrics.k8s.io/v1beta1")));
     assert_eq!(metrics["containers"][0]["name"], "app");
-    let list = world.get(&format!("{METRICS}/pods")).expect("an answer").ok();
+    let list = world.get(&format!("{METRICS}/pods")).expect("a response").ok();
     assert_eq!(list["items"].as_array().map(Vec::len), Some(2));
-    assert_eq!(world.get(&format!("{METRICS}/namespaces/default/pods/lost")).expect("an answer").code, 404);
+    assert_eq!(world.get(&format!("{METRICS}/namespaces/default/pods/lost")).expect("a response").code, 404);
     let refused = world.send("DELETE", &format!("{METRICS}/namespaces/default/pods/busy"), &json!({}));
     assert_eq!(refused.code, 405);
 
-    // The same for Prometheus.
-    let text = world.get("/metrics").expect("an answer").body;
+    // The same values are exported for Prometheus.
+    let text = world.get("/metrics").expect("a response").body;
     let labels = r#"{container="app",pod="busy",namespace="default"}"#;
     let figure = |name: &str| -> f64 {
         let line = text.lines().find_map(|line| line.strip_prefix(&format!("{name}{labels} ")));

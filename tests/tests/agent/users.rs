@@ -1,4 +1,4 @@
-//! Whom files of pods belong to. A node that isn't root is one user, and so are all its pods.
+//! Ownership of the files of pods. If the agent is not root, all pods run as the agent's user.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::world::{World, shell};
 
-/// Ids of a pod that has its own.
+/// Number of IDs in the range of a pod with `hostUsers: false`.
 const IDS: u32 = 65_536;
 
 fn owner(path: &Path) -> (u32, u32) {
@@ -16,9 +16,9 @@ fn owner(path: &Path) -> (u32, u32) {
     (about.uid(), about.gid())
 }
 
-/// The user and the group of this test, which its agent has as well.
+/// Returns the user and group of this test, which the agent inherits.
 fn own() -> (u32, u32) {
-    // (The link `/proc/self` itself is root's.)
+    // The `/proc/self` symlink itself is owned by root.
     owner(Path::new("/proc/self/stat"))
 }
 
@@ -40,7 +40,7 @@ fn with_data(mut spec: Value) -> Value {
 }
 
 #[test]
-fn modes_are_the_same_whatever_umask_the_agent_was_started_with() {
+fn file_modes_ignore_the_agents_umask() {
     let mut world = World::without_agent(&[]);
     world.under = &["sh", "-c", "umask 077; exec \"$0\" \"$@\""];
     world.start();
@@ -50,22 +50,22 @@ fn modes_are_the_same_whatever_umask_the_agent_was_started_with() {
     let pod = world.running("web");
     let name = volume(&world, &pod, "data").join("hostname");
     let read = |_: &World| fs::read_to_string(&name).ok().filter(|read| read == "web\n");
-    world.until("it has read what it was given", read);
-    assert_eq!(fs::metadata(&name).expect("it is there").permissions().mode() & 0o777, 0o644);
+    world.until("it has copied /etc/hostname", read);
+    assert_eq!(fs::metadata(&name).expect("it exists").permissions().mode() & 0o777, 0o644);
 }
 
 // spec: META-06
 #[test]
-fn files_are_made_and_opened_as_whom_the_pod_runs_as() {
+fn file_access_uses_the_pods_user_and_groups() {
     let mut world = World::new(&[]);
     let host = world.path("host");
-    fs::create_dir(&host).expect("a folder");
+    fs::create_dir(&host).expect("a directory");
     fs::set_permissions(&host, Permissions::from_mode(0o777)).expect("everybody's");
     for (name, group) in [("root-only", 0), ("of-the-group", 3000), ("of-another", 4000)] {
         let path = host.join(name);
         fs::write(&path, "read\n").expect("written");
         if is_root() {
-            chown(&path, None, Some(group)).expect("given away");
+            chown(&path, None, Some(group)).expect("the group is changed");
         }
         fs::set_permissions(&path, Permissions::from_mode(0o640)).expect("closed");
     }
@@ -80,7 +80,7 @@ fn files_are_made_and_opened_as_whom_the_pod_runs_as() {
     let ready =
         json!({"exec": {"command": ["sh", "-c", "test -f /data/done && echo x > /host/probed"]}, "periodSeconds": 1});
     spec["containers"][0]["readinessProbe"] = ready;
-    // What it can't open it can't have read by the node either.
+    // A pod cannot make the agent read a file that the pod itself cannot open.
     fs::write(world.path("closed"), "secret").expect("written");
     fs::set_permissions(world.path("closed"), Permissions::from_mode(0o600)).expect("closed");
     let mut mounts = vec![json!({"name": "data", "mountPath": "/sub", "subPath": "sub/folder"})];
@@ -96,7 +96,7 @@ fn files_are_made_and_opened_as_whom_the_pod_runs_as() {
     world.create("web", &spec);
     let pod = world.running("web");
     let data = volume(&world, &pod, "data");
-    let read = |name: &str| fs::read_to_string(data.join(name)).expect("it is there");
+    let read = |name: &str| fs::read_to_string(data.join(name)).expect("it exists");
     if !is_root() {
         assert_eq!([owner(&host.join("folder/file")), owner(&data.join("made"))], [own(); 2]);
         return;
@@ -105,22 +105,19 @@ fn files_are_made_and_opened_as_whom_the_pod_runs_as() {
     for made in ["folder", "folder/file", "probed"] {
         assert_eq!(owner(&host.join(made)), of_pod, "{made}");
     }
-    // As everywhere, what is made in the folder of a group is the group's.
+    // As with any setgid directory, new files inherit its group.
     assert_eq!((owner(&data), owner(&data.join("made"))), ((0, 3000), (1000, 3000)));
     assert_eq!([read("root-only"), read("of-the-group"), read("of-another")], ["no\n", "read\n", "no\n"]);
     assert_eq!([read("sub/folder/closed"), read("sub/folder/read-only")], ["no\n"; 2]);
     assert_eq!([owner(&data.join("sub/folder")), owner(&data.join("sub/folder/closed"))], [(0, 3000), (1000, 3000)]);
     let ended = &pod["status"]["initContainerStatuses"][0]["state"]["terminated"];
     assert_eq!((&ended["exitCode"], &ended["message"]), (&json!(0), &Value::Null), "{ended}");
-    assert!(
-        !host.join("root-only").exists(),
-        "the folder is everybody's, so who it belongs to is nothing to its removal"
-    );
+    assert!(!host.join("root-only").exists(), "the directory is world-writable, so any user can remove the file");
 }
 
 // spec: META-06
 #[test]
-fn who_is_not_to_be_root_and_names_nobody_is_nobody() {
+fn run_as_non_root_defaults_to_nobody() {
     let mut world = World::new(&[]);
     let mut spec = with_data(shell("echo x > /data/made; sleep 1000"));
     spec["securityContext"] = json!({"runAsNonRoot": true});
@@ -131,7 +128,7 @@ fn who_is_not_to_be_root_and_names_nobody_is_nobody() {
     assert_eq!(owner(&made), if is_root() { (65_534, 65_534) } else { own() });
 }
 
-/// `user.linux` and `volumeMounts` of a container.
+/// Returns `user.linux` and `volumeMounts` from a container's status.
 fn shown(pod: &Value, list: &str, n: usize) -> (Value, Value) {
     let status = &pod["status"][list][n];
     (status["user"]["linux"].clone(), status["volumeMounts"].clone())
@@ -139,7 +136,7 @@ fn shown(pod: &Value, list: &str, n: usize) -> (Value, Value) {
 
 // spec: STATE-05
 #[test]
-fn a_status_says_whom_a_container_acts_as_and_what_it_mounts() {
+fn status_reports_user_and_volume_mounts() {
     let mut world = World::new(&[]);
     let mut spec = with_data(shell("sleep 1000"));
     spec["securityContext"] =
@@ -149,7 +146,7 @@ fn a_status_says_whom_a_container_acts_as_and_what_it_mounts() {
         {"name": "data", "mountPath": "/plain", "readOnly": true},
         {"name": "data", "mountPath": "/all", "readOnly": true, "recursiveReadOnly": "IfPossible"},
     ]);
-    // It waits for an image that nobody has: nobody is it, and what it would mount is known.
+    // This container waits for a missing image, so its status has volume mounts but no user.
     let waiting = json!({
         "name": "waiting", "image": "nobody-has-it", "imagePullPolicy": "Never",
         "volumeMounts": [{"name": "data", "mountPath": "/data"}],
@@ -185,7 +182,7 @@ fn a_status_says_whom_a_container_acts_as_and_what_it_mounts() {
         assert_eq!((without_more(linux), mounts), (expected(mine, group), Value::Null));
     };
     check(&pod);
-    // What an init container was is not forgotten by an agent that never saw it.
+    // The status of a completed init container survives an agent restart.
     world.kill();
     world.start();
     check(&world.pod_until("web", runs));
@@ -193,7 +190,7 @@ fn a_status_says_whom_a_container_acts_as_and_what_it_mounts() {
 
 // spec: META-07
 #[test]
-fn a_pod_without_the_machine_s_users_has_a_range_of_its_own() {
+fn user_namespaced_pod_gets_its_own_id_range() {
     let mut world = World::new(&[]);
     let script = "echo x > /data/made; echo x > /data/done; sleep 1000";
     let mut spec = with_data(shell(script));
@@ -223,7 +220,7 @@ fn a_pod_without_the_machine_s_users_has_a_range_of_its_own() {
     assert_eq!(first.1, first.0);
     assert_eq!(second.1, (second.0.0 + 1000, second.0.1 + 2000));
 
-    // They keep their ranges, and what they wrote, and nobody else has them.
+    // After a restart, the pods keep their ranges and files, and no other pod gets those ranges.
     world.kill();
     world.start();
     assert_eq!((range(&mut world, "first"), range(&mut world, "second")), (first, second));
@@ -231,14 +228,14 @@ fn a_pod_without_the_machine_s_users_has_a_range_of_its_own() {
     let third = range(&mut world, "third");
     assert!(![first.0, second.0].contains(&third.0), "{third:?}");
     let figure = |world: &World, name: &str| {
-        let text = world.get("/metrics").expect("an answer").body;
+        let text = world.get("/metrics").expect("a response").body;
         let text = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
         text.unwrap_or_else(|| panic!("no {name}"))
     };
     assert_eq!(figure(&world, "kubelet_started_user_namespaced_pods_total"), 3.0);
     assert_eq!(figure(&world, "kubelet_started_user_namespaced_pods_errors_total"), 0.0);
 
-    // Its range is all that a pod has.
+    // A pod cannot use IDs outside its range.
     spec["securityContext"]["runAsUser"] = IDS.into();
     world.create("beyond", &spec);
     let waits = |pod: &Value| {
@@ -251,7 +248,7 @@ fn a_pod_without_the_machine_s_users_has_a_range_of_its_own() {
 
 // spec: META-07
 #[test]
-fn how_many_ids_a_pod_has_is_configured() {
+fn ids_per_pod_is_configurable() {
     let mut world = World::configured("userNamespaces: {idsPerPod: 131072}\n");
     let mut spec = with_data(shell("echo x > /data/made; sleep 1000"));
     spec["hostUsers"] = false.into();

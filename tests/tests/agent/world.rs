@@ -293,7 +293,7 @@ fn compiled_shell() -> PathBuf {
     only_file(&code)
 }
 
-/// A command, begun by another one.
+/// Wraps a command in another one.
 fn under(first: &[&str], command: Command) -> Command {
     let [program, args @ ..] = first else { return command };
     let mut outer = Command::new(program);
@@ -307,12 +307,12 @@ pub(crate) fn is_ready(pod: &Value) -> bool {
     conditions.into_iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// Restarts of the first container.
+/// Returns the restart count of the first container.
 pub(crate) fn restarts(pod: &Value) -> i64 {
     pod["status"]["containerStatuses"][0]["restartCount"].as_i64().unwrap_or(0)
 }
 
-/// A pod that runs a script.
+/// Returns the spec of a pod that runs a shell script.
 pub(crate) fn shell(script: &str) -> Value {
     json!({
         "terminationGracePeriodSeconds": 2,
@@ -320,7 +320,7 @@ pub(crate) fn shell(script: &str) -> Value {
     })
 }
 
-/// Text of a module that sleeps for ever, with something that makes it another one.
+/// Returns the text of a module that sleeps forever. The string is embedded to give the module a distinct digest.
 pub(crate) fn sleeper(own: &str) -> String {
     format!(
         r#"(module

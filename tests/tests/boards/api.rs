@@ -1,4 +1,4 @@
-//! The API of a board, through a forwarded port.
+//! Access to a board's API through a forwarded port.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 pub(crate) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 impl Board {
-    /// One request with these lines in its head. None if nobody answers.
+    /// Sends one request with these header lines. Returns `None` if there is no response.
     pub(crate) fn ask_as(&self, head: &str, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.workstation.path("data/credentials/tls.crt")).ok()?).ok()?;
@@ -30,14 +30,14 @@ impl Board {
         ask_by(StreamOwned::new(tls, tcp), head, method, path, body)
     }
 
-    /// The same with the token of the kubeconfig.
+    /// Sends one request with the kubeconfig's token. Returns `None` if there is no response.
     pub(crate) fn try_ask(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
         let config: Value = std::fs::read_to_string(self.workstation.path("kubeconfig")).ok()?.parse().ok()?;
         let token = config["users"][0]["user"]["token"].as_str()?;
         self.ask_as(&format!("Authorization: Bearer {token}\r\n"), method, path, body)
     }
 
-    /// The same, as soon as it answers.
+    /// Sends a request with the kubeconfig's token, retrying until the board responds.
     pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
         self.shows(READY);
         self.shows("eth0: 10.0.2.15/24");
@@ -48,7 +48,7 @@ impl Board {
         self.ask("POST", PODS, Some(pod)).ok();
     }
 
-    /// Waits until a pod is so. One of a bundle has `-husk` at the end of its name.
+    /// Waits until a pod satisfies the predicate. The names of pods from bundles end in `-husk`.
     pub(crate) fn pod(&self, name: &str, is_so: impl Fn(&Value) -> bool) -> Value {
         until(name, || self.ask("GET", &format!("{PODS}/{name}"), None).body.parse().ok().filter(&is_so))
     }
@@ -57,21 +57,21 @@ impl Board {
         self.pod(name, |pod| app(pod)["ready"] == true)
     }
 
-    /// Waits for the end of a pod's container: its exit code and the reason.
+    /// Waits until a pod's container has terminated, and returns its exit code and reason.
     pub(crate) fn ended(&self, name: &str) -> String {
         let pod = self.pod(name, |pod| app(pod)["state"]["terminated"].is_object());
         let end = &app(&pod)["state"]["terminated"];
         format!("{} {}", end["exitCode"], end["reason"].as_str().unwrap_or_default())
     }
 
-    /// Waits until the log of a pod has something in it.
+    /// Waits until a pod's log contains the text, and returns the log.
     pub(crate) fn log(&self, name: &str, wanted: &str) -> String {
         let log = || Some(self.ask("GET", &format!("{PODS}/{name}/log"), None));
         until(wanted, || log().filter(|log| log.code == 200 && log.body.contains(wanted))).body
     }
 }
 
-/// The status of a pod's first container.
+/// Returns the status of a pod's first container.
 pub(crate) fn app(pod: &Value) -> &Value {
     &pod["status"]["containerStatuses"][0]
 }

@@ -1,4 +1,4 @@
-//! One board: switched on, cut off, spoken to.
+//! An emulated board: power control and serial console.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -10,19 +10,19 @@ use std::time::{Duration, Instant};
 use crate::kind::KIND;
 use crate::workstation::{Workstation, said};
 
-/// An emulated board on a busy machine: nothing takes so long, and a test that waits longer is stuck.
+/// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// What init says when the API answers.
+/// Message that init prints when the API is serving.
 pub(crate) const READY: &str = "the agent is ready";
 
-/// A board with a data partition of its own.
+/// A board with its own data partition.
 pub(crate) struct Board {
     pub(crate) workstation: Workstation,
-    /// Where its API is reached; without one it has no network.
+    /// Host address of the board's API. With `None`, the board has no network.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) memory: &'static str,
-    /// More for the emulator, for the kernel's command line, and for the disk.
+    /// Additional arguments for the emulator. The next two fields extend the kernel command line and the disk options.
     pub(crate) more: Vec<String>,
     pub(crate) kernel: &'static str,
     pub(crate) disk: &'static str,
@@ -30,9 +30,9 @@ pub(crate) struct Board {
 }
 
 impl Board {
-    /// It is off.
+    /// Creates a board that is powered off.
     pub(crate) fn new(workstation: Workstation) -> Self {
-        // An address of its own, so that nobody takes the port while it is off.
+        // Use a dedicated IP address, so that nothing else binds the port while the board is off.
         static NEXT: AtomicU8 = AtomicU8::new(2);
         // Under nextest each test is a process, and those that run at the same time have different slots.
         let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |slot| slot.parse().expect("a slot below 256"));
@@ -41,12 +41,12 @@ impl Board {
         Self { workstation, address, memory: &KIND.memory, more: Vec::new(), kernel: "", disk: "", emulator: None }
     }
 
-    /// Gives the emulator more arguments, from the next start on. Paths are relative to the workstation's folder.
+    /// Adds emulator arguments for subsequent boots. Paths are relative to the workstation's directory.
     pub(crate) fn add(&mut self, words: &str) {
         self.more.extend(words.split(' ').map(str::to_owned));
     }
 
-    /// Switches it on.
+    /// Powers the board on.
     pub(crate) fn on(&mut self) {
         let disk = format!("file={}{}", self.workstation.partition().display(), self.disk);
         let own =
@@ -65,28 +65,28 @@ impl Board {
         self.emulator = Some(emulator.spawn().expect("the emulator"));
     }
 
-    /// What its console has shown since it was switched on.
+    /// Returns the console output since the board was powered on.
     pub(crate) fn console(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.workstation.path("console")).unwrap_or_default()).into_owned()
     }
 
-    /// Types a line.
+    /// Types a line on the console.
     pub(crate) fn say(&self, line: &str) {
         let mut keys = self.emulator.as_ref().and_then(|emulator| emulator.stdin.as_ref()).expect("it is on");
         writeln!(keys, "{line}").expect("typed");
     }
 
-    /// Waits until the console has shown something. The rest of that line.
+    /// Waits until the console output contains the text, and returns the rest of that line.
     pub(crate) fn shows(&self, wanted: &str) -> String {
         until(wanted, || Some(self.console().split_once(wanted)?.1.split_once('\n')?.0.trim().to_owned()))
     }
 
-    /// Waits until so many agents have been ready since it was switched on.
+    /// Waits until the agent has become ready `times` times since the board was powered on.
     pub(crate) fn started(&self, times: usize) {
         until(READY, || (self.console().matches(READY).count() == times).then_some(()));
     }
 
-    /// Types a question, again and again, until an answer has something in it.
+    /// Types a command repeatedly until new console output contains the text.
     pub(crate) fn answers(&self, question: &str, wanted: &str) {
         self.shows(READY);
         let (before, mut looks) = (self.console().matches(wanted).count(), 0);
@@ -99,13 +99,13 @@ impl Board {
         });
     }
 
-    /// Runs a script in the pod `shell` of a bundle, which has to go well.
+    /// Runs a script in the bundled pod `shell` and asserts that it succeeds.
     pub(crate) fn run(&self, script: &str) {
         self.ready("shell-husk");
         said(&mut self.kubectl(&["exec", "shell-husk", "--", "sh", "-c", script]));
     }
 
-    /// Takes its power away.
+    /// Cuts the power.
     pub(crate) fn cut(&mut self) {
         if let Some(mut emulator) = self.emulator.take() {
             let _ = emulator.kill();
@@ -113,7 +113,7 @@ impl Board {
         }
     }
 
-    /// Has it switch itself off.
+    /// Shuts the board down gracefully.
     pub(crate) fn off(&mut self) {
         self.say("poweroff");
         self.shows("Power down");
@@ -121,7 +121,7 @@ impl Board {
     }
 }
 
-/// Waits for something, but not for ever.
+/// Polls until the closure returns a value. Panics on timeout.
 pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + PATIENCE;
     while Instant::now() < end {
@@ -130,7 +130,7 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         }
         std::thread::sleep(Duration::from_millis(200));
     }
-    panic!("it never comes: {what}");
+    panic!("timed out waiting for: {what}");
 }
 
 impl Drop for Board {

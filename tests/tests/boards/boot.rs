@@ -1,4 +1,4 @@
-//! From power to pods, and back.
+//! Boot and shutdown: from power-on to running pods, and back.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::workstation::{Workstation, idler, manifest, said, script};
 // spec: NODE-05
 // spec: TERM-10
 #[test]
-fn a_board_without_network_and_clock_runs_its_bundle_and_switches_off_in_order() {
+fn board_without_network_or_clock_boots_and_shuts_down() {
     let polite = "trap 'echo goodbye > /books/last; exit 0' TERM; date +year=%Y; while true; do sleep 1; done";
     let mut board = Board::new(Workstation::with(&[script("polite", polite)]));
     board.address = None;
@@ -17,7 +17,7 @@ fn a_board_without_network_and_clock_runs_its_bundle_and_switches_off_in_order()
     board.on();
     board.shows("/dev/watchdog watches, 45 s");
     board.answers("status", "1/1");
-    // That of the image.
+    // The clock is advanced to the date of the image.
     board.answers("logs polite-husk", "year=2026");
     board.off();
     assert_eq!(board.workstation.examine("cat last"), "goodbye\n");
@@ -25,7 +25,7 @@ fn a_board_without_network_and_clock_runs_its_bundle_and_switches_off_in_order()
 
 // spec: TERM-10
 #[test]
-fn a_board_starts_again_in_order_whatever_its_console_is_busy_with() {
+fn reboot_is_graceful_while_console_is_busy() {
     let polite = "trap 'echo goodbye >> /books/last; exit 0' TERM; echo hello; while true; do sleep 1; done";
     let mut polite = script("polite", polite);
     polite["spec"]["restartPolicy"] = "Always".into();
@@ -41,7 +41,7 @@ fn a_board_starts_again_in_order_whatever_its_console_is_busy_with() {
 }
 
 #[test]
-fn a_board_in_2038_takes_the_bundles_of_a_stick_that_are_whole_and_trusted() {
+fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     let here = Workstation::new();
     here.bundle("husk/whole.tar", &manifest(&[idler("carried")]), &KIND.code);
     let whole = std::fs::read(here.path("husk/whole.tar")).expect("a bundle");
@@ -50,7 +50,7 @@ fn a_board_in_2038_takes_the_bundles_of_a_stick_that_are_whole_and_trusted() {
     here.husk(&["bundle", "build", "stranger.yaml", "-o", "husk/unsigned.tar"]);
     said(Command::new("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(here.path("")));
     said(Command::new("mcopy").args(["-s", "-i", "stick", "husk", "::"]).current_dir(here.path("")));
-    // It does not ask for signatures.
+    // This configuration does not require signatures.
     here.write(
         "data/config.yaml",
         "husk: {trustedKeys: [/data/trust.d], secureListen: '0.0.0.0:6443', credentialsPath: /data/credentials}",

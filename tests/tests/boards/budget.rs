@@ -1,4 +1,4 @@
-//! What `budget.toml` allows the run-only husk of a board that is on. The figures are shown with `--nocapture`.
+//! Runtime limits that `budget.toml` sets for a board's run-only `husk`. Use `--nocapture` to print the measurements.
 
 use husk_prerequisites::not_applicable;
 
@@ -23,13 +23,13 @@ fn applicable<T>(budget: Option<T>, key: &str) -> Option<T> {
 }
 
 #[test]
-fn an_agent_that_idles_is_small() {
+fn idle_memory_is_within_budget() {
     let Some(budget) = applicable(KIND.budget.idle, "idle") else { return };
-    // A guest is a part of the agent, and this one a small one.
+    // Guests run inside the agent's process, so this small one reads the agent's own memory statistics.
     let mut board =
         Board::new(Workstation::with(&[job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup"])]));
     board.on();
-    // An agent that is asked does not idle.
+    // Send no requests, because they would keep the agent from idling.
     board.shows("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(14));
     let shown = board.log("scales-husk", "Pss:");
@@ -38,19 +38,20 @@ fn an_agent_that_idles_is_small() {
     assert!(bytes <= budget);
 }
 
-/// The clock of this board counts its instructions: the figure is the same however fast or busy the emulator is.
+/// With `-icount`, the board's clock counts instructions, so the result does not depend on the speed or load of the
+/// emulator.
 #[test]
-fn the_first_pod_is_few_instructions_away() {
+fn boot_to_first_pod_is_within_budget() {
     let Some(budget) = applicable(KIND.budget.boot, "boot") else { return };
     let mut board = Board::new(Workstation::with(&[script("first", "cat /proc/uptime; sleep 100000")]));
     board.add("-icount shift=0");
     board.on();
     let kernel = numbers(&board.shows("the kernel has computed for"))[0];
-    // Questions would count as well.
+    // Send no requests, because they would add to the time.
     board.shows("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(5));
     let [up, idle] = numbers(&board.log("first-husk", "\n"))[..] else { panic!("no times") };
     let seconds = up - idle - kernel;
-    println!("the kernel computes for {kernel:.2} s, and {seconds:.2} s later a pod of a new bundle runs");
+    println!("kernel boot took {kernel:.2} s of CPU time; the first pod of a new bundle ran {seconds:.2} s later");
     assert!(seconds <= budget);
 }

@@ -1,4 +1,4 @@
-//! Power cuts: the emulator is killed.
+//! Power loss, simulated by killing the emulator.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::thread::sleep;
@@ -11,12 +11,13 @@ use crate::board::Board;
 use crate::workstation::{Workstation, pod};
 
 const CUTS: u64 = 20;
-/// Each so manieth comes while the board gets up from the one before.
+/// Interval, in power cuts, at which a cut hits the board while it boots after the previous one.
 const AGAIN: u64 = 4;
-/// One from the bundle, one that was applied.
+/// One pod from the bundle and one created through the API.
 const PODS: [&str; 2] = ["bundled-husk", "applied"];
 
-/// A pod that writes to a volume of its own all the time, and fails if anything is missing there or init has not run exactly once.
+/// Returns a pod that writes to its own volume continuously. It fails if data is missing or if its init container did
+/// not run exactly once per boot.
 fn scribe(name: &str) -> Value {
     let mut scribe = pod(name, "scribe", &["count"]);
     scribe["spec"]["volumes"][0] = json!({"name": "volume-0", "emptyDir": {}});
@@ -25,13 +26,13 @@ fn scribe(name: &str) -> Value {
     scribe
 }
 
-/// What a client sees of one.
+/// State of a pod as a client observes it.
 #[derive(Debug)]
 struct Seen {
     uid: Value,
-    /// Of its app and its init container.
+    /// Restart counts of the app container and the init container.
     restarts: [u64; 2],
-    /// The last number that it found in its books, then those that it has written since.
+    /// The last number that the pod found in its volume, followed by those it has written since.
     numbers: Vec<u64>,
 }
 
@@ -47,7 +48,7 @@ fn look(board: &Board, name: &str) -> Seen {
 
 fn cut_within(board: &mut Board, time: Duration) {
     let after = time * (RandomState::new().hash_one(()) % 1000) as u32 / 1000;
-    println!("a cut after {after:?} of {time:?}");
+    println!("cutting power after {after:?} of {time:?}");
     sleep(after);
     board.cut();
 }
@@ -55,7 +56,7 @@ fn cut_within(board: &mut Board, time: Duration) {
 // spec: INIT-06
 // spec: NODE-04
 #[test]
-fn after_twenty_cuts_at_any_time_pods_are_themselves_and_nothing_that_was_written_is_lost() {
+fn pods_and_data_survive_twenty_power_cuts() {
     let mut board = Board::new(Workstation::with(&[scribe("bundled")]));
     board.on();
     board.shows("init: husk");
@@ -79,7 +80,7 @@ fn after_twenty_cuts_at_any_time_pods_are_themselves_and_nothing_that_was_writte
         board.on();
         let after = PODS.map(|name| look(&board, name));
         for (before, after) in before.iter().zip(&after) {
-            // A boot that was cut short may have started a container or not.
+            // An interrupted boot may or may not have started a container.
             let is_counted =
                 |n: usize| (before.restarts[n] + 1..=before.restarts[n] + boots).contains(&after.restarts[n]);
             let is_whole = after.numbers.first() >= before.numbers.last();
@@ -93,5 +94,5 @@ fn after_twenty_cuts_at_any_time_pods_are_themselves_and_nothing_that_was_writte
     }
     board.off();
     let left = board.workstation.examine("ls husk/containers");
-    assert!(left.matches("husk-").count() < CUTS as usize / 2, "each cut leaves something for ever: {left}");
+    assert!(left.matches("husk-").count() < CUTS as usize / 2, "power cuts leak directories: {left}");
 }

@@ -1,5 +1,5 @@
-//! Pins and a bus, moved and read from outside of the machine: through the emulator's two sockets, one that looks at its memory and one that
-//! has its wires. A machine without pins has outputs that show on its console.
+//! GPIO pins and a bus, driven and read from outside the machine through two emulator sockets: the monitor reads
+//! memory, and qtest sets input lines. A machine without pins has simulated outputs that are printed on its console.
 
 use serde_json::json;
 
@@ -8,13 +8,14 @@ use crate::kind::KIND;
 use crate::monitor::{Monitor, Wire};
 use crate::workstation::Workstation;
 
-/// Where the chip with the pins has what is on all of them.
+/// Monitor command that reads the GPIO controller's data register.
 const PINS: &str = "xp /1wx 0x090303fc";
 const RELAY: u32 = 1 << 0;
 const LED: u32 = 1 << 1;
 const BUTTON: u32 = 2;
 
-/// Who says how warm it is: it changes each time that the relay is seen to have followed.
+/// A pod through which the test sets the simulated temperature, each time after the relay has followed the previous
+/// value.
 const WEATHER: &str = r#"
 ---
 apiVersion: v1
@@ -29,7 +30,7 @@ spec:
     volumeMounts: [{name: sensor, mountPath: /sensor}]
 "#;
 
-/// A button that is looked at.
+/// A pod that watches a button.
 const DOORBELL: &str = r#"
 ---
 apiVersion: v1
@@ -49,14 +50,14 @@ fn example(name: &str) -> String {
 }
 
 impl Monitor {
-    /// What is on the pins.
+    /// Returns the levels of all pins.
     fn pins(&mut self) -> u32 {
         let said = self.human(PINS);
         let word = said.trim().rsplit("0x").next().unwrap_or_default();
         u32::from_str_radix(word, 16).unwrap_or_else(|_| panic!("{said}"))
     }
 
-    /// The chip with the pins, among all that the machine is made of.
+    /// Returns the QOM path of the GPIO controller.
     fn chip(&mut self) -> String {
         let tree = self.human("info qom-tree /machine/unattached");
         let line = tree.lines().find(|line| line.contains("(pl061)")).unwrap_or_else(|| panic!("no pins: {tree}"));
@@ -67,7 +68,7 @@ impl Monitor {
 
 // spec: RES-14
 #[test]
-fn the_examples_move_pins_by_what_the_bus_says_on_the_smallest_machine() {
+fn examples_drive_pins_from_bus_on_smallest_machine() {
     let (here, has_chip) = (Workstation::new(), !KIND.has("gpio-husk-sim"));
     let (gateway, blinky) = (example("edge-gateway.yaml"), example("blinky.yaml"));
     let manifests = format!("{gateway}\n---\n{blinky}{WEATHER}{}", if has_chip { DOORBELL } else { "" });
@@ -85,7 +86,7 @@ fn the_examples_move_pins_by_what_the_bus_says_on_the_smallest_machine() {
     };
     board.ready("edge-gateway-husk");
     board.ready("weather-husk");
-    // The relay follows the temperature, and the light blinks beside.
+    // The relay follows the temperature while the LED blinks.
     for (temperature, is_on) in [(30000, true), (20500, false), (30000, true)] {
         let order = format!("echo {temperature} > /sensor/temperature");
         crate::workstation::said(&mut board.kubectl(&["exec", "weather-husk", "--", "sh", "-c", &order]));
@@ -107,7 +108,7 @@ fn the_examples_move_pins_by_what_the_bus_says_on_the_smallest_machine() {
     } else {
         board.say("poweroff");
     }
-    // Whatever they did last: nobody has them, and they are off.
+    // After shutdown, the pins are unclaimed and off, whatever their last state was.
     board.shows("Power down");
     assert_eq!(pins(&mut monitor).map(|pins| pins & (RELAY | LED)), Some(0));
     assert!(!board.console().contains("the agent ended"));

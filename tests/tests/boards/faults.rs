@@ -1,4 +1,4 @@
-//! What is broken on a board is said, and the rest goes on.
+//! Faults on a board are reported, and everything else keeps working.
 
 use std::process::Command;
 
@@ -11,10 +11,10 @@ use crate::wat::guest_with;
 use crate::workstation::{Workstation, idler, job, manifest, said, script};
 
 #[test]
-fn a_partition_that_is_garbage_leaves_a_board_that_runs_from_memory_and_tries_again() {
+fn corrupt_partition_runs_from_memory_then_reboots() {
     let here = Workstation::new();
     let mut bytes = std::fs::read(here.partition()).expect("a partition");
-    // All but what says whose it is.
+    // Overwrite everything after the superblock, which holds the label.
     bytes[2048..].fill(0x5a);
     here.write("data.ext4", bytes);
     let mut board = Board::new(here);
@@ -22,7 +22,7 @@ fn a_partition_that_is_garbage_leaves_a_board_that_runs_from_memory_and_tries_ag
     board.shows("kept in memory");
     board.answers("status", " Ready");
     board.cut();
-    // The clock of this one skips the minutes in which nothing happens.
+    // With these options, the emulated clock skips idle time.
     board.add("-icount shift=0,sleep=off -no-reboot");
     board.on();
     board.shows("there is no data partition: the pods are ended");
@@ -30,10 +30,10 @@ fn a_partition_that_is_garbage_leaves_a_board_that_runs_from_memory_and_tries_ag
 }
 
 #[test]
-fn a_board_whose_kernel_has_given_up_on_the_partition_starts_again() {
+fn board_reboots_when_partition_turns_read_only() {
     let here = Workstation::with(&[idler("neighbour"), script("shell", "sleep 100000")]);
     here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 25}");
-    // As after any error that the journal has when it is written.
+    // Make errors remount the file system read-only, as any journal write error does.
     said(Command::new("/sbin/tune2fs").args(["-e", "remount-ro"]).arg(here.partition()));
     let mut board = Board::new(here);
     board.on();
@@ -47,7 +47,7 @@ fn a_board_whose_kernel_has_given_up_on_the_partition_starts_again() {
 }
 
 #[test]
-fn a_board_on_which_no_agent_comes_up_starts_again() {
+fn board_reboots_when_agent_cannot_start() {
     let here = Workstation::new();
     here.write("data/husk", "a file where its folder would be");
     here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 8}");
@@ -60,7 +60,7 @@ fn a_board_on_which_no_agent_comes_up_starts_again() {
 }
 
 #[test]
-fn pods_run_from_a_card_that_became_read_only_with_a_wrong_configuration_and_a_module_missing() {
+fn pods_survive_read_only_disk_bad_config_missing_module() {
     let mut board = Board::new(Workstation::with(&[idler("bundled")]));
     board.workstation.write("data/config.yaml", "maxPod: 3");
     board.kernel = "module_blacklist=i2c_dev";
@@ -80,11 +80,11 @@ fn pods_run_from_a_card_that_became_read_only_with_a_wrong_configuration_and_a_m
 }
 
 #[test]
-fn noise_on_the_console_stops_nothing() {
+fn console_noise_is_harmless() {
     let mut board = Board::new(Workstation::new());
     board.on();
     board.shows(READY);
-    // The end of input, a stop of output, and a break (as QEMU is asked for one) with the magic key that switches off.
+    // EOF, XOFF, and a break (QEMU's escape sequence) followed by the SysRq key for power-off.
     for noise in ["\x04", "\x13", "\x01bo"] {
         board.say(noise);
         board.answers("help", "as kubectl has them");
@@ -93,8 +93,8 @@ fn noise_on_the_console_stops_nothing() {
 }
 
 #[test]
-fn the_watchdog_spares_a_board_that_turns_and_brings_back_one_that_stands_still() {
-    // The kernel's own trial of a suspend: all processes stand still, the first one too, and interrupts go on.
+fn watchdog_resets_only_a_frozen_board() {
+    // The kernel's suspend test mode freezes all processes, including PID 1, while interrupts continue.
     let freeze =
         "sleep 18; echo freezer > /sys/power/pm_test; echo now > /books/frozen; echo freeze > /sys/power/state";
     let mut board = Board::new(Workstation::with(&[idler("neighbour"), script("frost", freeze)]));
@@ -107,19 +107,20 @@ fn the_watchdog_spares_a_board_that_turns_and_brings_back_one_that_stands_still(
     let after = board.ready("neighbour-husk");
     assert_eq!((&after["metadata"]["uid"], &app(&after)["restartCount"]), (&before["metadata"]["uid"], &json!(1)));
     board.off();
-    assert_eq!(board.workstation.examine("cat frozen"), "now\n", "it bit before");
+    assert_eq!(board.workstation.examine("cat frozen"), "now\n", "the watchdog fired early");
 }
 
-/// Writes to a file of the first folder until that fails, and ends with the error.
+/// Guest code that writes to a file in the first preopened directory until a write fails, then exits with the error
+/// number.
 const FILL: &str = "(local $error i32) (call $must (call $open {filler} (i32.const 1)))
     (loop $more (br_if $more (i32.eqz (local.tee $error (call $write (i32.load (i32.const 0)) (i32.const 65536) (i32.const 1048576))))))
     (call $exit (local.get $error))";
 
 #[test]
-fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kernel() {
+fn board_survives_oom_full_disk_and_crashes() {
     let here = Workstation::new();
     here.write("filler.wasm", ::wat::parse_str(guest_with(17, "", FILL)).expect("a module"));
-    // These bring their images. The filler can't write yet.
+    // These pods only put their images into the bundle. The filler's volume is read-only for now.
     let mut filler = job("brings-filler", "filler", &[]);
     filler["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = true.into();
     let pods =
@@ -127,7 +128,7 @@ fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kerne
     here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
     let mut board = Board::new(here);
     if KIND.has("ramoops") {
-        // The last MB of the machine is not the kernel's, and keeps what it has over a reset.
+        // The last megabyte of RAM is hidden from the kernel and keeps its content across a reset.
         board.kernel = "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
     }
     board.on();
@@ -135,12 +136,12 @@ fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kerne
     board.ready("shell-husk");
 
     board.create(&job("hog", "vandal", &["hoard"]));
-    // Whichever is first: what pods may have together, or the look at what is left.
+    // Either the node's memory limit for pods or the eviction check triggers first.
     let hog = board.pod("hog", |pod| pod["status"]["phase"] == "Failed");
     assert!(board.ended("hog") == "137 OOMKilled" || hog["status"]["reason"] == "Evicted", "{hog}");
     assert_eq!(restarts(), 0);
 
-    // The node may still count as short of memory, and takes only who asks for some.
+    // The node may still be under memory pressure, so it admits only pods with a memory request.
     let create = |mut pod: serde_json::Value| {
         pod["spec"]["containers"][0]["resources"] = json!({"requests": {"memory": "1Mi"}});
         board.try_ask("POST", crate::api::PODS, Some(&pod));
@@ -149,15 +150,15 @@ fn a_board_outlives_full_memory_a_full_partition_and_the_ends_of_agent_and_kerne
     assert_eq!(board.ended("filler"), "51 Error", "ENOSPC");
     let big = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "big-"}, "data": {"a": "x".repeat(300_000)}});
     let refused =
-        until("a refusal", || Some(board.ask("POST", CONFIG_MAPS, Some(&big))).filter(|answer| answer.code != 201));
+        until("a rejection", || Some(board.ask("POST", CONFIG_MAPS, Some(&big))).filter(|answer| answer.code != 201));
     assert!(refused.body.contains("No space left"), "{refused:?}");
     board.run("rm /books/filler");
     until("room", || (board.ask("POST", CONFIG_MAPS, Some(&big)).code == 201).then_some(()));
     assert_eq!(restarts(), 0);
 
-    // Not before the agent has noted that they run, or they would do it again.
+    // Delay until the agent has recorded that the pod is running, or the pod would run again after the crash.
     let magic = |key: char| script(&format!("key-{key}"), &format!("sleep 3; echo {key} > /proc/sysrq-trigger"));
-    // What the kernel does when it has no memory left.
+    // SysRq-f invokes the kernel's OOM killer.
     create(magic('f'));
     board.started(2);
     assert_eq!(restarts(), 1);

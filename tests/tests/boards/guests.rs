@@ -1,4 +1,5 @@
-//! Code for another processor is other code: guests end on a board as they do on a workstation.
+//! Guests are compiled to different code on each architecture. They must terminate on a board as they do on a
+//! workstation.
 
 use serde_json::{Value, json};
 
@@ -11,10 +12,10 @@ use crate::workstation::{Workstation, idler, job, manifest};
 const FAULT: &str = "139 Error";
 const ARITHMETIC: &str = "136 Error";
 const NO_MEMORY: &str = "137 OOMKilled";
-/// By the TERM that comes when its probe fails.
+/// Result of the SIGTERM that follows a failed liveness probe.
 const STOPPED: &str = "143 Error";
 
-/// One of each kind in the hostile suite: its name, its module, its end.
+/// Returns one attack of each kind in the hostile suite: its name, module and expected termination.
 fn attacks() -> Vec<(&'static str, String, &'static str)> {
     let fill = "(memory.fill (i32.const 65536) (i32.const 7) (i32.const 2000000))";
     vec![
@@ -60,7 +61,7 @@ fn limited(name: &str, end: &str) -> Value {
 
 // spec: TERM-04
 #[test]
-fn attacks_end_as_they_must_and_code_of_another_machine_is_not_run() {
+fn attacks_terminate_and_foreign_code_is_not_run() {
     let (here, attacks) = (Workstation::new(), attacks());
     let mut pods = vec![idler("neighbour")];
     for (name, text, end) in &attacks {
@@ -69,7 +70,7 @@ fn attacks_end_as_they_must_and_code_of_another_machine_is_not_run() {
     }
     here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
     here.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
-    // Or a plain module is refused before anybody looks for its code.
+    // Otherwise an unsigned module is rejected before the agent checks for native code.
     let config = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
     here.write("data/config.yaml", config.replace("requireSignedBundles: true", "requireSignedBundles: false"));
     here.write("data/plain.wasm", ::wat::parse_str(module("", "")).expect("a module"));

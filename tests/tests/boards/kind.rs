@@ -1,10 +1,10 @@
-//! Which board is tried, as `cargo xtask boards test` describes it.
+//! The board under test, as `cargo xtask boards test` describes it.
 
 use std::sync::LazyLock;
 
 use serde::Deserialize;
 
-/// The one of this run.
+/// Description of the board in this test run.
 pub(crate) static KIND: LazyLock<Kind> = LazyLock::new(|| {
     let description = std::env::var_os("HUSK_BOARD").expect("HUSK_BOARD names a description of a board");
     serde_json::from_slice(&std::fs::read(description).expect("a file")).expect("a description")
@@ -12,17 +12,17 @@ pub(crate) static KIND: LazyLock<Kind> = LazyLock::new(|| {
 
 #[derive(Deserialize)]
 pub(crate) struct Kind {
-    /// The emulator and its arguments, with `DISK` for its disk, without memory and network.
+    /// Emulator command line, with `DISK` as a placeholder for the disk and without memory and network options.
     pub(crate) command: Vec<String>,
     pub(crate) memory: String,
-    /// What guests are compiled to.
+    /// Compilation target for guests.
     pub(crate) code: String,
     modules: Vec<String>,
     pub(crate) has_compiler: bool,
     pub(crate) budget: Budget,
 }
 
-/// Of its `budget.toml`, for the run-only husk.
+/// Limits from the board's `budget.toml`, which apply to the run-only `husk`.
 #[derive(Deserialize)]
 pub(crate) struct Budget {
     pub(crate) memory: String,
@@ -31,7 +31,7 @@ pub(crate) struct Budget {
 }
 
 impl Kind {
-    /// Whether its kernel has a module.
+    /// Returns whether the board's kernel has this module.
     pub(crate) fn has(&self, module: &str) -> bool {
         self.modules.iter().any(|known| known == module)
     }

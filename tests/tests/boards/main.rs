@@ -1,15 +1,16 @@
-//! Boards: an emulated machine is switched on, and looked at through its serial console and its API.
+//! Board tests: an emulated machine is powered on and observed through its serial console and its API.
 //!
-//! `cargo xtask boards test BOARD` builds what these tests need and says where it is; without that there is nothing to switch on.
+//! `cargo xtask boards test BOARD` builds the images and passes their location to these tests, which cannot run without
+//! them.
 
 #[path = "../agent/client.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod client;
 #[path = "../e2e/husk.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
 #[path = "../hostile/wat.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod wat;
 
 mod api;

@@ -1,4 +1,4 @@
-//! The emulator's own sockets, through which a machine is looked into and handled from outside.
+//! The emulator's control sockets, through which tests inspect and manipulate a machine.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::board::{Board, until};
 
-/// A socket of the emulator, a line for each answer.
+/// A line-based socket of the emulator.
 pub(crate) struct Wire(BufReader<UnixStream>);
 
 impl Wire {
@@ -18,7 +18,7 @@ impl Wire {
 
     pub(crate) fn line(&mut self) -> String {
         let mut line = String::new();
-        self.0.read_line(&mut line).expect("an answer");
+        self.0.read_line(&mut line).expect("a response");
         line
     }
 
@@ -27,11 +27,11 @@ impl Wire {
     }
 }
 
-/// The emulator's monitor.
+/// The emulator's QMP monitor.
 pub(crate) struct Monitor(Wire);
 
 impl Monitor {
-    /// Switches a board on that has one.
+    /// Powers a board on with a monitor, and connects to it.
     pub(crate) fn switch_on(board: &mut Board) -> Self {
         board.add("-qmp unix:monitor,server=on,wait=off");
         board.on();
@@ -45,7 +45,7 @@ impl Monitor {
         self.0.tell(&question.to_string());
         loop {
             let answer: Value = serde_json::from_str(&self.0.line()).expect("JSON");
-            // Others are events.
+            // All other messages are events.
             if answer.get("return").is_some() || answer.get("error").is_some() {
                 return answer["return"].clone();
             }

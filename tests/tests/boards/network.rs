@@ -1,11 +1,11 @@
-//! Networks come late, change and go, and a board finds its way back. The routers are QEMU's, with their DHCP.
+//! A board recovers when networks appear late, change or disappear. The routers and DHCP servers are QEMU's.
 
 use crate::board::{Board, until};
 use crate::monitor::Monitor;
 use crate::workstation::{Workstation, script};
 
 #[test]
-fn a_board_gets_an_address_from_a_router_that_is_late_and_another_from_the_next_one() {
+fn dhcp_handles_late_and_replaced_router() {
     let mut board = Board::new(Workstation::new());
     board.address = None;
     board.add("-S -netdev hubport,id=cable,hubid=0 -device virtio-net-device,netdev=cable,id=socket");
@@ -19,21 +19,21 @@ fn a_board_gets_an_address_from_a_router_that_is_late_and_another_from_the_next_
     board.shows("eth0: no lease by DHCP yet");
     order(&["set_link first on"]);
     board.shows("eth0: 10.1.0.15/24");
-    // Its lease has a day to go.
+    // The lease is still valid for another day.
     order(&["set_link socket off", "set_link first off", "set_link second on"]);
-    until("it has seen that", || board.console().split_once("10.1.0.15")?.1.contains("no lease").then_some(()));
+    until("the link loss is noticed", || board.console().split_once("10.1.0.15")?.1.contains("no lease").then_some(()));
     order(&["set_link socket on"]);
     board.shows("eth0: 10.2.0.15/24");
 }
 
 #[test]
-fn an_interface_that_is_found_anew_gets_its_fixed_address_again() {
+fn recreated_interface_regains_static_address() {
     let here = Workstation::with(&[script("shell", "sleep 100000")]);
     let network = "network: {address: 10.0.2.15/24, gateway: 10.0.2.77}";
     here.write("data/board.yaml", format!("watchdog: {{timeoutSeconds: 45}}\n{network}"));
     let mut board = Board::new(here);
     board.on();
-    // As an adapter on USB that was reset.
+    // Rebind the driver, which simulates the reset of a USB adapter.
     let reset = "cd /sys/bus/virtio/drivers/virtio_net; it=$(ls | grep virtio); echo $it > unbind; echo $it > bind";
     board.ready("shell-husk");
     board.create(&script("reset", &format!("sleep 1; {reset}")));

@@ -1,4 +1,4 @@
-//! A real `kubectl`, from outside of the board.
+//! Remote access to a board with a real `kubectl`.
 
 use std::process::Command;
 
@@ -7,11 +7,11 @@ use crate::board::{Board, until};
 use crate::workstation::{Workstation, manifest, said, script};
 
 impl Board {
-    /// With the kubeconfig that `husk kubeconfig` wrote.
+    /// Returns a `kubectl` command that uses the kubeconfig from `husk kubeconfig`.
     pub(crate) fn kubectl(&self, words: &[&str]) -> Command {
         let mut kubectl = Command::new(husk_prerequisites::kubectl::newest().expect("board tests need kubectl"));
         let server = format!("--server=https://{}", self.address.expect("a network"));
-        // A server on the command line drops the name that the kubeconfig has for it.
+        // `--server` discards the TLS server name from the kubeconfig.
         kubectl.args(["--kubeconfig=kubeconfig", &server, "--tls-server-name=husk", "--cache-dir=cache"]);
         kubectl.args(words).current_dir(self.workstation.path(""));
         kubectl
@@ -19,7 +19,7 @@ impl Board {
 }
 
 #[test]
-fn kubectl_drives_a_board_with_a_token_and_nobody_does_without() {
+fn kubectl_works_with_token_and_fails_without() {
     let mut board = Board::new(Workstation::with(&[script("first", "sleep 100000")]));
     board.on();
     board.ready("first-husk");
@@ -36,7 +36,7 @@ fn kubectl_drives_a_board_with_a_token_and_nobody_does_without() {
     let bearer = |token: &str| format!("Authorization: Bearer {token}\r\n");
     for head in [String::new(), bearer(""), bearer("guess"), bearer(&kept[..64])] {
         for path in [PODS, "/metrics"] {
-            assert_eq!(board.ask_as(&head, "GET", path, None).expect("an answer").code, 401, "{head}");
+            assert_eq!(board.ask_as(&head, "GET", path, None).expect("a response").code, 401, "{head}");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! An executor for suites in the format of WebAssembly/wasi-testsuite (its `doc/specification.md`): each case is a pod on the board.
+//! A runner for test suites in the format of WebAssembly/wasi-testsuite (see its `doc/specification.md`). Each case
+//! runs as a pod on the board.
 //!
-//! That suite is in no registry. `HUSK_WASI_TESTSUITE` names folders of a checkout of it, as `PATH` would; our own cases, which
-//! are in `tests/guests/inspector/suite`, are always run.
+//! That suite is not in any package registry. `HUSK_WASI_TESTSUITE` lists directories of a checkout, separated as in
+//! `PATH`. Husk's own cases in `tests/guests/inspector/suite` always run.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,13 +16,14 @@ use crate::board::Board;
 use crate::kind::KIND;
 use crate::workstation::{Workstation, job, manifest, said, set_mounts};
 
-/// Cases whose names begin so count the variables, and a pod has some that nobody asked for, as `HOSTNAME`.
+/// Name prefix of skipped cases. They count environment variables, and a pod has additional ones such as `HOSTNAME`.
 const LEFT_OUT: &str = "environ_";
 
-/// Cases of one boot: a board is small.
+/// Number of cases per boot, limited by the board's resources.
 const AT_ONCE: usize = 16;
 
-/// `NAME.json` beside `NAME.wasm`. What is not understood in one must not pass for having been checked.
+/// Content of the `NAME.json` next to `NAME.wasm`. Unknown fields are errors, so that no expectation is silently
+/// ignored.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Specification {
@@ -38,7 +40,7 @@ struct Specification {
 
 struct Case {
     module: PathBuf,
-    /// Of its pod and its image.
+    /// Name of the case's pod and image.
     name: String,
     specification: Specification,
 }
@@ -50,7 +52,7 @@ impl Case {
         Self { name: format!("case-{index}"), specification: fs::read(&file).map(parse).unwrap_or_default(), module }
     }
 
-    /// Its pod. It gets copies of its folders, since others run beside it.
+    /// Prepares the case's files and returns its pod. Directories are copied, because cases run concurrently.
     fn prepare(&self, here: &Workstation) -> Value {
         let (name, Specification { args, dirs, root, env, .. }) = (&self.name, &self.specification);
         here.write(&format!("{name}.wasm"), fs::read(&self.module).expect("a module"));
@@ -67,7 +69,8 @@ impl Case {
         pod
     }
 
-    /// Waits for its end, and says what is wrong with that. A log has both streams, so each is looked for in it.
+    /// Waits for the case to exit and returns a description of its failure, if any. The log interleaves both streams,
+    /// so each expected output is searched for in it.
     fn fault(&self, board: &Board) -> Option<String> {
         let (pod, Specification { exit_code, stdout, stderr, .. }) =
             (format!("{}-husk", self.name), &self.specification);
@@ -82,7 +85,7 @@ fn copy(from: &Path, to: &Path) {
     said(Command::new("cp").arg("-r").args([from, to]));
 }
 
-/// Those of a folder that end so, in order. There have to be some.
+/// Returns the sorted files in a directory that have this extension. Panics if there are none.
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let entries = folder.read_dir().unwrap_or_else(|error| panic!("{folder:?}: {error}")).flatten();
     let mut files: Vec<_> =
@@ -92,7 +95,7 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Makes a suite of our own cases, which are all of one module.
+/// Creates a suite from Husk's own cases, which all use the same module.
 fn own_suite(here: &Workstation) -> PathBuf {
     let suite = here.path("suite");
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/inspector/suite"), &suite);
@@ -103,7 +106,7 @@ fn own_suite(here: &Workstation) -> PathBuf {
 }
 
 #[test]
-fn wasi_is_as_its_specification_says() {
+fn wasi_conforms_to_its_specification() {
     let (scratch, others) = (Workstation::new(), env::var_os("HUSK_WASI_TESTSUITE"));
     let suites = [own_suite(&scratch)].into_iter().chain(others.iter().flat_map(env::split_paths));
     let is_wanted =
@@ -115,7 +118,7 @@ fn wasi_is_as_its_specification_says() {
         let here = Workstation::new();
         let pods: Vec<_> = cases.iter().map(|case| case.prepare(&here)).collect();
         here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
-        // A module with its debugging information is megabytes.
+        // A module with debug information takes several megabytes.
         here.partition_of("512M");
         let mut board = Board::new(here);
         board.on();

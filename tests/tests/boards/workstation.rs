@@ -1,4 +1,4 @@
-//! What is made for a board before it is switched on: keys, bundles, file systems.
+//! Files that are prepared for a board before it boots: keys, bundles and file systems.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,15 +10,15 @@ use tempfile::TempDir;
 
 use crate::kind::KIND;
 
-/// A folder with a key, whose `data` will be the data partition.
+/// A directory with a signing key. Its `data` subdirectory becomes the data partition.
 pub(crate) struct Workstation(TempDir);
 
 impl Workstation {
     pub(crate) fn new() -> Self {
-        let here = Self(tempfile::tempdir().expect("a folder"));
+        let here = Self(tempfile::tempdir().expect("a directory"));
         here.husk(&["bundle", "keygen", "key"]);
         here.write("data/trust.d/key.pem", fs::read(here.path("key.pub.pem")).expect("a key"));
-        // An emulator on a busy machine may stand still for longer than a board's watchdog waits.
+        // On a busy machine, the emulator may stall for longer than the default watchdog timeout.
         here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45}");
         let config = here.husk(&["kubeconfig", "--credentials", "data/credentials", "--server", "https://board"]);
         here.write("kubeconfig", config);
@@ -30,7 +30,7 @@ impl Workstation {
         here
     }
 
-    /// One that has put a bundle of these pods onto the data partition.
+    /// Creates a workstation whose data partition contains a bundle with these pods.
     pub(crate) fn with(pods: &[Value]) -> Self {
         let here = Self::new();
         here.bundle("data/bundles/pods.tar", &manifest(pods), &KIND.code);
@@ -43,22 +43,21 @@ impl Workstation {
 
     pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         let path = self.path(name);
-        fs::create_dir_all(path.parent().expect("in a folder"))
-            .and_then(|()| fs::write(path, content))
-            .expect("written");
+        fs::create_dir_all(path.parent().expect("a parent")).and_then(|()| fs::write(path, content)).expect("written");
     }
 
-    /// What husk says here, which has to end well.
+    /// Runs `husk` in this directory, asserts that it succeeds and returns its standard output.
     pub(crate) fn husk(&self, words: &[&str]) -> String {
         said(crate::husk::command().args(words).current_dir(self.0.path()))
     }
 
-    /// A signed bundle with code for a target. An image `NAME` is the file `NAME.wasm` of this folder, if there is one.
+    /// Builds a signed bundle with native code for a target. The image `NAME` is built from `NAME.wasm` in this
+    /// directory, if that exists.
     pub(crate) fn bundle(&self, file: &str, manifest: &str, target: &str) {
         self.write("pods.yaml", manifest);
-        fs::create_dir_all(self.path(file).parent().expect("in a folder")).expect("made");
+        fs::create_dir_all(self.path(file).parent().expect("a parent")).expect("made");
         let names = fs::read_dir(self.0.path())
-            .expect("a folder")
+            .expect("a directory")
             .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok());
         let images: Vec<_> = names
@@ -72,12 +71,12 @@ impl Workstation {
         self.husk(&["bundle", "sign", file, "--key", "key.pem"]);
     }
 
-    /// The data partition; it is made of `data` when it is asked for first.
+    /// Returns the data partition, which is built from `data` on first use.
     pub(crate) fn partition(&self) -> PathBuf {
         self.partition_of("64M")
     }
 
-    /// The same with a size.
+    /// Returns the data partition, which is built with this size on first use.
     pub(crate) fn partition_of(&self, size: &str) -> PathBuf {
         let image = self.path("data.ext4");
         if !image.exists() {
@@ -88,14 +87,15 @@ impl Workstation {
         image
     }
 
-    /// Looks into the partition of a board that is off, as in `cat FILE`. It has to be whole.
+    /// Runs a `debugfs` command such as `cat FILE` on the partition of a powered-off board. Asserts that the file
+    /// system is clean.
     pub(crate) fn examine(&self, order: &str) -> String {
         said(Command::new("/sbin/e2fsck").arg("-fn").arg(self.partition()));
         said(Command::new("/sbin/debugfs").args(["-R", order]).arg(self.partition()))
     }
 }
 
-/// What a command writes, which has to end well.
+/// Runs a command, asserts that it succeeds and returns its standard output.
 pub(crate) fn said(command: &mut Command) -> String {
     let done = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(done.status.success(), "{command:?}: {done:?}");
@@ -106,7 +106,7 @@ pub(crate) fn manifest(pods: &[Value]) -> String {
     pods.iter().map(|pod| format!("---\n{pod}\n")).collect()
 }
 
-/// A pod of one container, which sees the board's `/proc` and `/sys`, and its `/data` at `/books`.
+/// Returns a pod with one container that mounts the board's `/proc` and `/sys`, and its `/data` at `/books`.
 pub(crate) fn pod(name: &str, image: &str, args: &[&str]) -> Value {
     let mut pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
@@ -116,7 +116,7 @@ pub(crate) fn pod(name: &str, image: &str, args: &[&str]) -> Value {
     pod
 }
 
-/// Has a pod see these folders of the board at these paths, and no others.
+/// Replaces a pod's volumes with these host directories, mounted at the given paths.
 pub(crate) fn set_mounts<T: Serialize>(pod: &mut Value, mounts: impl IntoIterator<Item = (T, T)>) {
     let both = |(index, (host, guest))| {
         let name = format!("volume-{index}");
@@ -127,21 +127,21 @@ pub(crate) fn set_mounts<T: Serialize>(pod: &mut Value, mounts: impl IntoIterato
     pod["spec"]["containers"][0]["volumeMounts"] = mounts.into();
 }
 
-/// The same that runs once.
+/// Returns a pod with the default mounts that runs once.
 pub(crate) fn job(name: &str, image: &str, args: &[&str]) -> Value {
     let mut pod = pod(name, image, args);
     pod["spec"]["restartPolicy"] = "Never".into();
     pod
 }
 
-/// The same with a script.
+/// Returns a pod with the default mounts that runs a script once.
 pub(crate) fn script(name: &str, script: &str) -> Value {
     let mut pod = job(name, "busybox", &[]);
     pod["spec"]["containers"][0]["command"] = json!(["sh", "-c", script]);
     pod
 }
 
-/// One that does nothing, for ever.
+/// Returns a pod that idles forever.
 pub(crate) fn idler(name: &str) -> Value {
     pod(name, "pause", &[])
 }

@@ -1,4 +1,4 @@
-//! `husk bundle`: from manifests to a device's data folder, by the real binary.
+//! `husk bundle` with the real binary: from manifests to a node's data directory.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -20,12 +20,12 @@ spec:
   - {name: app, image: 'registry.example/app:1'}
 ";
 
-/// A workstation, and a device's data folder.
+/// A working directory that also contains a node's data directory.
 struct Desk(TempDir);
 
 impl Desk {
     fn new() -> Self {
-        let desk = Self(tempfile::tempdir().expect("a folder"));
+        let desk = Self(tempfile::tempdir().expect("a directory"));
         desk.write("web.yaml", POD);
         desk.write("app.wat", r#"(module (func (export "_start")))"#);
         desk
@@ -55,7 +55,7 @@ impl Desk {
         said.err
     }
 
-    /// A bundle that is signed by `release`.
+    /// Builds a bundle and signs it with the key `release`.
     fn signed(&self, name: &str) -> PathBuf {
         self.says(&format!("bundle build web.yaml --image app=app.wat -o {name}"));
         if !self.path("release.pem").exists() {
@@ -67,7 +67,7 @@ impl Desk {
 }
 
 #[test]
-fn from_a_manifest_to_a_device() {
+fn bundle_is_built_signed_verified_imported_and_removed() {
     let desk = Desk::new();
     let here = std::env::consts::ARCH;
     let built = desk.says(&format!("bundle build web.yaml --image app=app.wat --target pulley32,{here} -o edge.tar"));
@@ -75,7 +75,7 @@ fn from_a_manifest_to_a_device() {
     assert!(built.contains(&format!("1 pod, 1 image, code for pulley32, {here}")), "{built}");
     let bytes = fs::read(desk.path("edge.tar")).expect("read");
     desk.says(&format!("bundle build web.yaml --image app=app.wat --target {here},pulley32 --name edge -o again.tar"));
-    assert!(bytes == fs::read(desk.path("again.tar")).expect("read"), "the same input is the same bytes");
+    assert!(bytes == fs::read(desk.path("again.tar")).expect("read"), "the build is reproducible");
 
     let made = desk.says("bundle keygen release");
     let id = made.lines().last().and_then(|line| line.strip_prefix("key ")).expect("its id").to_owned();
@@ -107,13 +107,13 @@ fn from_a_manifest_to_a_device() {
 }
 
 #[test]
-fn whatever_file_of_a_signed_bundle_is_changed_it_is_refused() {
+fn any_change_to_signed_bundle_is_rejected() {
     let desk = Desk::new();
     let path = desk.signed("edge");
     fs::create_dir_all(desk.path("data/trust.d")).expect("made");
     fs::copy(desk.path("release.pub.pem"), desk.path("data/trust.d/release.pem")).expect("copied");
     let files = files(&path);
-    // Layout, index, two manifests, two configurations, a module, a file of pods, a signature.
+    // The layout file, the index, two manifests, two configs, a module, a pod file and a signature.
     assert_eq!(files.len(), 9, "{files:?}");
     let data = desk.path("data");
     let before = self::files(&data);
@@ -131,14 +131,14 @@ fn whatever_file_of_a_signed_bundle_is_changed_it_is_refused() {
         fs::write(&file, &bytes[..bytes.len() - 1]).expect("written");
         desk.refuses("bundle import edge");
         fs::remove_file(&file).expect("removed");
-        // Without its signature it is one that is not signed.
+        // Without its signature file, the bundle is valid but unsigned.
         match file.starts_with(path.join("signatures")) {
             true => assert!(desk.refuses("bundle verify edge").contains("not signed")),
             false => drop(desk.refuses("bundle import edge")),
         }
         fs::write(&file, &bytes).expect("written");
     }
-    assert_eq!(self::files(&data), before, "nothing of them came in");
+    assert_eq!(self::files(&data), before, "nothing was imported");
     desk.says("bundle import edge");
 }
 
@@ -155,7 +155,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_cannot_be_a_bundle_is_said_with_file_and_field() {
+fn errors_name_the_file_and_field() {
     let desk = Desk::new();
     desk.write("path.yaml", &POD.replace("'registry.example/app:1'", "./app.wat"));
     desk.write("job.yaml", "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: app}]}}}\n");
@@ -189,7 +189,7 @@ fn what_cannot_be_a_bundle_is_said_with_file_and_field() {
     ] {
         assert!(desk.refuses(words).contains(wanted), "{words}: {}", desk.refuses(words));
     }
-    // Boards go by the exit code, whichever of several it is.
+    // Boards rely on the exit code, which must be nonzero whichever bundle fails.
     desk.says("bundle build web.yaml --image app=app.wat -o plain.tar");
     for words in ["plain.tar web.yaml", "web.yaml plain.tar", "--signed-only plain.tar"] {
         desk.refuses(&format!("bundle import {words}"));
@@ -197,7 +197,7 @@ fn what_cannot_be_a_bundle_is_said_with_file_and_field() {
 }
 
 #[test]
-fn a_device_that_wants_signatures_takes_nothing_else() {
+fn required_signatures_reject_other_bundles() {
     let desk = Desk::new();
     desk.signed("edge.tar");
     desk.says("bundle build web.yaml --image app=app.wat -o plain.tar");
@@ -219,9 +219,9 @@ fn a_device_that_wants_signatures_takes_nothing_else() {
     desk.says("bundle import edge.tar --config config.yaml");
 }
 
-/// Wherever an import is killed, the device has one bundle or the other, with its own pods and its own image.
+/// Whenever an import is killed, the node has either the old or the new bundle, with its matching pods and image.
 #[test]
-fn an_import_that_is_killed_leaves_one_bundle_or_the_other() {
+fn killed_import_is_atomic() {
     let desk = Desk::new();
     let mut digests = Vec::new();
     for (file, pod) in [("first.tar", "one"), ("second.tar", "two")] {
@@ -241,7 +241,7 @@ fn an_import_that_is_killed_leaves_one_bundle_or_the_other() {
         std::thread::sleep(Duration::from_millis(pause));
         let _ = import.kill();
         import.wait().expect("it ends");
-        // Who comes next puts it in order.
+        // The next import completes the recovery.
         desk.says("bundle import other.tar");
         let index = fs::read(desk.path("data/images/index.json")).expect("there");
         let index: Value = serde_json::from_slice(&index).expect("JSON");
@@ -251,12 +251,12 @@ fn an_import_that_is_killed_leaves_one_bundle_or_the_other() {
         assert!(pods.contains(&format!("name: {pod}")) && pods.contains(digest.as_str().expect("text")), "{pods}");
         assert_eq!(index["bundles"]["edge"]["images"], json!([image]));
         let left = files(&desk.path("data/bundle-pods"));
-        assert_eq!(left.len(), 3, "two files and who takes turns: {left:?}");
+        assert_eq!(left.len(), 3, "two files and the lock file: {left:?}");
     }
 }
 
 #[test]
-fn files_that_a_pod_has_open_outlive_an_update_with_the_same_image() {
+fn open_files_survive_reimport_of_same_image() {
     let desk = Desk::new();
     fs::create_dir(desk.path("app")).expect("made");
     fs::write(desk.path("app/app.wasm"), wat::parse_file(desk.path("app.wat")).expect("a module")).expect("written");
@@ -267,14 +267,14 @@ fn files_that_a_pod_has_open_outlive_an_update_with_the_same_image() {
     let open = fs::File::open(&page).expect("there");
     desk.says("bundle import edge.tar");
     assert_eq!(open.metadata().expect("open").nlink(), 1, "it was removed");
-    // What is damaged is replaced.
+    // A corrupt file is replaced.
     fs::write(&page, "other").expect("written");
     desk.says("bundle import edge.tar");
     assert_eq!(fs::read_to_string(&page).expect("there"), "hello");
 }
 
 #[test]
-fn images_of_a_bundle_are_not_collected_as_long_as_it_is_there() {
+fn bundle_pins_its_images() {
     let desk = Desk::new();
     desk.signed("edge.tar");
     desk.says("bundle import edge.tar");

@@ -1,4 +1,4 @@
-//! `husk compile`, by the real binary.
+//! `husk compile` with the real binary.
 
 use std::fs;
 
@@ -6,8 +6,8 @@ use crate::device::Said;
 use crate::husk::command;
 
 #[test]
-fn a_module_is_compiled_for_other_machines() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn module_is_cross_compiled() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = |name: &str| folder.path().join(name);
     let compile = |words: &str| {
         Said::of(command().current_dir(path(".")).arg("compile").args(words.split(' ')).output().expect("husk starts"))
@@ -15,7 +15,7 @@ fn a_module_is_compiled_for_other_machines() {
     let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
     fs::write(path("app.wasm"), &module).expect("written");
     fs::write(path("text.wasm"), "no module").expect("written");
-    // Code is for one major version of wasmtime, and bundles say which.
+    // Native code is specific to a major version of Wasmtime, which bundles record.
     let (_, version) = include_str!("../../../Cargo.lock").split_once("\"wasmtime\"\nversion = \"").expect("locked");
     let (engine, _) = version.split_once('.').expect("a version");
     for (asked, target) in [("aarch64", "aarch64"), ("riscv64", "riscv64"), ("armv7", "pulley32")] {

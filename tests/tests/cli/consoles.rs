@@ -1,4 +1,4 @@
-//! People and scripts that look into containers: `husk exec`, `attach` and `debug`, at a terminal and without one.
+//! Interactive and scripted access to containers: `husk exec`, `attach` and `debug`, with and without a terminal.
 
 use std::fs::File;
 use std::io::{Read, Write, copy};
@@ -15,12 +15,12 @@ use tempfile::TempDir;
 use crate::device::{Device, line_with, until};
 use crate::verbs::WEB;
 
-/// Nothing takes so long.
+/// Timeout for any wait.
 const STUCK: Duration = Duration::from_secs(60);
-/// Between two words.
+/// Interval between two lines of input.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A container that answers what is typed.
+/// A pod that echoes each line of its input.
 const ANSWERS: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -35,7 +35,7 @@ spec:
     stdin: true
 "#;
 
-/// A command at a terminal, which `script` makes.
+/// A command that runs in a pseudo-terminal created by `script`.
 struct Terminal {
     child: Child,
     keys: ChildStdin,
@@ -67,7 +67,7 @@ impl Terminal {
         self.keys.write_all(keys.as_bytes()).expect("it reads");
     }
 
-    /// Waits until this is on the screen, below what was waited for before.
+    /// Waits until this text appears on the screen after the previously awaited text.
     #[track_caller]
     fn shows(&mut self, wanted: &str) {
         while !self.shown.contains(wanted) {
@@ -76,11 +76,11 @@ impl Terminal {
                 Err(error) => panic!("{error}: no {wanted:?} in {:?}", self.shown),
             }
         }
-        let place = self.shown.find(wanted).expect("it is there");
+        let place = self.shown.find(wanted).expect("it was found");
         self.shown.drain(..place + wanted.len());
     }
 
-    /// Its exit code, and what it showed until then.
+    /// Waits for the command to exit, and returns its exit code and remaining output.
     fn ends(mut self) -> (Option<i32>, String) {
         let code = self.child.wait().expect("it ends").code();
         for piece in self.screen.iter() {
@@ -91,7 +91,7 @@ impl Terminal {
 }
 
 #[test]
-fn a_person_works_at_a_shell_in_a_pod() {
+fn interactive_shell_works_in_exec_and_debug() {
     let device = Device::start();
     device.apply(WEB);
     device.ready("web");
@@ -100,7 +100,7 @@ fn a_person_works_at_a_shell_in_a_pod() {
         ("debug -it web --image busybox --target app -c looker -- sh", "container looker has ended: Error\r\n"),
     ] {
         let mut terminal = Terminal::of(&device, arguments);
-        // Its first prompt may be from before there was anybody to see it.
+        // The first prompt may have been printed before the client attached.
         terminal.types("echo $((6 * 7)) $PLAIN\r");
         terminal.shows("42 one two\r\n$ ");
         terminal.types("sleep 86400\r");
@@ -119,7 +119,7 @@ fn a_person_works_at_a_shell_in_a_pod() {
 }
 
 #[test]
-fn a_terminal_of_a_container_is_attached_to() {
+fn attach_connects_to_container_terminal() {
     let device = Device::start();
     device.apply(&ANSWERS.replace("stdin: true", "stdin: true\n    tty: true"));
     device.ready("answers");
@@ -138,7 +138,7 @@ fn a_terminal_of_a_container_is_attached_to() {
 }
 
 #[test]
-fn who_detaches_leaves_the_container_as_it_was() {
+fn detaching_leaves_container_running() {
     let device = Device::start();
     device.apply(ANSWERS);
     device.ready("answers");
@@ -152,14 +152,14 @@ fn who_detaches_leaves_the_container_as_it_was() {
         attach.wait().expect("killed");
     }
     assert_eq!(device.husk(&["logs", "answers"]).ok(), "up\ngot first\ngot second\n");
-    // Without an input it only shows what is said, from when it has connected on: somebody talks until it has.
+    // Without `-i`, attach shows only output from after it connected, so a second client keeps writing until then.
     let mut watch = device.command(&["attach", "answers"]);
     let mut watch = watch.stdout(Stdio::piped()).spawn().expect("husk starts");
     let talk = device.command(&["attach", "-i", "answers"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
     let mut talk = talk.expect("husk starts");
     let mut stdin = talk.stdin.take().expect("piped");
     let talking = thread::spawn(move || {
-        // Until the container has ended, and with it who reads.
+        // Write until the container exits, which ends the attached client.
         while stdin.write_all(b"third\n").is_ok() {
             thread::sleep(PAUSE);
         }
@@ -172,7 +172,7 @@ fn who_detaches_leaves_the_container_as_it_was() {
     talking.join().expect("it ends with its reader");
 }
 
-/// A container that is told to end twice, with another code each time.
+/// A pod whose container exits twice on request, with a different code each time.
 const TWICE: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -189,7 +189,7 @@ spec:
 "#;
 
 #[test]
-fn the_exit_code_is_that_of_the_instance_which_was_attached_to() {
+fn attach_returns_exit_code_of_attached_instance() {
     let device = Device::start();
     device.apply(TWICE);
     device.ready("twice");
@@ -199,8 +199,8 @@ fn the_exit_code_is_that_of_the_instance_which_was_attached_to() {
     let mut attach = device.command(&["attach", "twice"]);
     attach.env("HUSK_SOCKET", gate.socket()).stdout(File::create(&shown).expect("a file"));
     let mut attach = attach.spawn().expect("husk starts");
-    // It has looked at the pod and is about to connect when the container is restarted.
-    gate.asked.recv_timeout(STUCK).expect("it asks");
+    // Restart the container after the client has fetched the pod but before it connects.
+    gate.asked.recv_timeout(STUCK).expect("an attach request");
     end(1);
     device.husk(&["wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/twice"]).ok();
     device.ready("twice");
@@ -210,7 +210,7 @@ fn the_exit_code_is_that_of_the_instance_which_was_attached_to() {
     assert_eq!(attach.wait().expect("it ends with the instance").code(), Some(2));
 }
 
-/// Passes on what clients say to the agent, but holds back who wants to attach until it is opened.
+/// A proxy for the agent's socket that holds attach requests until it is opened.
 struct Gate {
     folder: TempDir,
     asked: Receiver<()>,
@@ -219,7 +219,7 @@ struct Gate {
 
 impl Gate {
     fn before(device: &Device) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let listener = UnixListener::bind(folder.path().join("gate.sock")).expect("a socket");
         let agent = device.socket();
         let ((asks, asked), (open, opened)) = (channel(), channel());
@@ -229,7 +229,7 @@ impl Gate {
                 let length = client.read(&mut first).expect("a request");
                 first.truncate(length);
                 if first.windows(8).any(|word| word == b"/attach?") {
-                    asks.send(()).expect("somebody waits");
+                    asks.send(()).expect("the test is waiting");
                     opened.recv().expect("it is opened");
                 }
                 let mut server = UnixStream::connect(&agent).expect("the agent listens");
@@ -254,7 +254,7 @@ impl Gate {
 }
 
 #[test]
-fn an_input_for_one_ends_with_the_first() {
+fn stdin_once_closes_after_first_client() {
     let device = Device::start();
     device.apply(&ANSWERS.replace("stdin: true", "stdin: true\n    stdinOnce: true"));
     device.ready("answers");
@@ -266,7 +266,7 @@ fn an_input_for_one_ends_with_the_first() {
 }
 
 #[test]
-fn a_debugger_is_added_to_a_pod_that_runs() {
+fn debug_adds_container_to_running_pod() {
     let device = Device::start();
     device.apply(WEB);
     device.ready("web");
@@ -279,7 +279,7 @@ fn a_debugger_is_added_to_a_pod_that_runs() {
     assert_eq!(device.husk(&["logs", "web", "-c", "looker"]).ok(), "me one two\nsh\n");
     let again = device.husk(&[&look[..], &["-c", "looker"]].concat()).failed();
     assert!(again.contains("container with name \"looker\" already exists in pod web"), "{again}");
-    // It is talked to, and its exit code is ours.
+    // With `-i`, the client forwards its input and returns the container's exit code.
     let script = ["-i", "--", "sh", "-c", "read line; echo got $line; exit 4"];
     let said = device.with_input(&[&look[..], &script].concat(), "a word\n");
     let named = said.out.strip_prefix("Defaulting debug container name to debugger-");

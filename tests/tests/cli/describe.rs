@@ -1,4 +1,4 @@
-//! What `husk describe` says of containers (STATE-08).
+//! Container details in the output of `husk describe` (STATE-08).
 
 use crate::device::Device;
 
@@ -17,7 +17,7 @@ spec:
   - {name: crashes, image: busybox, command: [sh, -c, "exit 3"]}
 "#;
 
-/// The lines about a container, each as name and value.
+/// Returns the lines about a container as name-value pairs.
 fn about<'a>(described: &'a str, container: &str) -> Vec<(&'a str, &'a str)> {
     let head = format!("  {container}:");
     let lines = described.lines().skip_while(|line| *line != head).skip(1);
@@ -25,7 +25,7 @@ fn about<'a>(described: &'a str, container: &str) -> Vec<(&'a str, &'a str)> {
     own.filter_map(|line| line.split_once(':')).map(|(name, value)| (name.trim(), value.trim())).collect()
 }
 
-/// The lines from `state` on, up to the next that is no part of it.
+/// Returns the line named `state` and the detail lines that follow it.
 fn part<'a>(lines: &[(&'a str, &'a str)], state: &str) -> Vec<(&'a str, &'a str)> {
     let parts = ["Reason", "Message", "Exit Code", "Signal", "Started", "Finished"];
     let from = lines.iter().position(|(name, _)| *name == state).unwrap_or_else(|| panic!("no {state}: {lines:?}"));

@@ -1,4 +1,4 @@
-//! An agent with a device of its own, and what talks to it.
+//! Test harness: an agent in its own directory, and clients for it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -12,17 +12,17 @@ use tempfile::TempDir;
 
 use crate::husk::command;
 
-/// Two minutes of tries: nothing takes so long, and a test that waits longer is stuck.
+/// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
 const TRIES: u32 = 6000;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// An agent that runs until this is dropped.
+/// An agent that runs until it is dropped.
 pub(crate) struct Device {
     agent: Child,
     folder: TempDir,
 }
 
-/// What a command said.
+/// Exit code and output of a command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) code: i32,
@@ -36,14 +36,14 @@ impl Said {
         Self { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
     }
 
-    /// What it wrote; it must have succeeded.
+    /// Asserts that the command succeeded and returns its standard output.
     #[track_caller]
     pub(crate) fn ok(self) -> String {
         assert_eq!(self.code, 0, "{self:?}");
         self.out
     }
 
-    /// What it complained about; it must have failed.
+    /// Asserts that the command exited with code 1 and returns its standard error.
     #[track_caller]
     pub(crate) fn failed(self) -> String {
         assert_eq!(self.code, 1, "{self:?}");
@@ -52,20 +52,20 @@ impl Said {
 }
 
 impl Device {
-    /// Starts an agent with nothing on it.
+    /// Starts an agent with an empty data directory.
     pub(crate) fn start() -> Self {
         Self::with(&[])
     }
 
-    /// The same with more flags.
+    /// Starts an agent with additional flags.
     pub(crate) fn with(more: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let device = Self { agent: agent_in(folder.path(), more), folder };
         device.answers();
         device
     }
 
-    /// As after a power cut.
+    /// Kills and restarts the agent, which simulates a power loss.
     pub(crate) fn kill_and_start_again(&mut self) {
         self.agent.kill().expect("it is killed");
         self.agent.wait().expect("it ends");
@@ -74,35 +74,35 @@ impl Device {
     }
 
     fn answers(&self) {
-        until("the agent answers", || (self.husk(&["get", "nodes"]).code == 0).then_some(()));
+        until("the agent responds", || (self.husk(&["get", "nodes"]).code == 0).then_some(()));
     }
 
-    /// A command that talks to it.
+    /// Returns a `husk` command that connects to this agent.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = command();
         command.args(arguments).env("HUSK_SOCKET", socket_in(self.folder.path())).stdin(Stdio::null());
         command
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     pub(crate) fn husk(&self, arguments: &[&str]) -> Said {
         Said::of(self.command(arguments).output().expect("husk starts"))
     }
 
-    /// The same with something to read.
+    /// Runs a command to completion with the given standard input.
     pub(crate) fn with_input(&self, arguments: &[&str], input: &str) -> Said {
         let mut command = self.command(arguments);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("husk starts");
-        // Who doesn't read to the end has its reasons.
+        // The command may legitimately exit without reading all of its input.
         let _ = child.stdin.take().expect("piped").write_all(input.as_bytes());
         Said::of(child.wait_with_output().expect("it ends"))
     }
 
-    /// An object as JSON.
+    /// Runs a command with `-o json` and parses its output.
     pub(crate) fn json(&self, arguments: &[&str]) -> Value {
         let out = self.husk(&[arguments, &["-o", "json"]].concat()).ok();
-        serde_json::from_str(&out).unwrap_or_else(|error| panic!("no JSON: {error}: {out}"))
+        serde_json::from_str(&out).unwrap_or_else(|error| panic!("invalid JSON: {error}: {out}"))
     }
 
     /// Applies a manifest.
@@ -118,7 +118,7 @@ impl Device {
         assert_eq!(self.husk(&arguments).ok(), format!("pod/{pod} condition met\n"));
     }
 
-    /// Where it listens.
+    /// Returns the path of the agent's socket.
     pub(crate) fn socket(&self) -> PathBuf {
         socket_in(self.folder.path())
     }
@@ -150,7 +150,7 @@ fn socket_in(folder: &Path) -> PathBuf {
     folder.join("husk.sock")
 }
 
-/// Asks until there is an answer.
+/// Polls until the closure returns a value. Panics on timeout.
 #[track_caller]
 pub(crate) fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     for _ in 0..TRIES {
@@ -159,15 +159,15 @@ pub(crate) fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
         }
         thread::sleep(PAUSE);
     }
-    panic!("it never came: {what}");
+    panic!("timed out waiting for: {what}");
 }
 
-/// Reads lines until one has that in it, for as long as [`until`] waits.
+/// Reads output lines until each text has appeared in order, with the same timeout as [`until`].
 #[track_caller]
 pub(crate) fn line_with(child: &mut Child, wanted: &[&str]) -> Vec<String> {
     let output = BufReader::new(child.stdout.take().expect("piped"));
     let (sender, lines) = channel();
-    // Nothing else can wait for a pipe and a clock.
+    // A pipe cannot be read with a timeout, so a thread reads it.
     thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
     let deadline = Instant::now() + PAUSE * TRIES;
     let mut seen = Vec::new();

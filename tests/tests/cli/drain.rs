@@ -1,5 +1,5 @@
-//! A device is emptied as a node of a cluster is: by the real `kubectl`. Where that isn't installed nothing is tested, so this claims no row
-//! (DISR-03).
+//! Drains the node with the real `kubectl`, as in a cluster. The test is skipped without `kubectl`, so it does not
+//! claim a conformance row (DISR-03).
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -31,7 +31,7 @@ spec: {terminationGracePeriodSeconds: 1, containers: [{name: app, image: busybox
 "#;
 
 #[test]
-fn a_drain_is_blocked_by_a_budget_and_goes_on_when_that_allows_it() {
+fn drain_waits_for_disruption_budget() {
     let device = Device::start();
     let Some(kubectl) = Kubectl::on(&device) else { return };
     device.apply(MEMBERS);
@@ -46,7 +46,7 @@ fn a_drain_is_blocked_by_a_budget_and_goes_on_when_that_allows_it() {
     let refused = said.find(|line| line.contains("will retry after"));
     let refused = refused.expect("an eviction is refused");
     assert!(refused.contains("Cannot evict pod as it would violate the pod's disruption budget"), "{refused}");
-    // Nobody new comes meanwhile, and who is protected runs.
+    // Meanwhile no new pod is scheduled, and the protected pods keep running.
     let node = device.json(&["get", "node", "device"]);
     assert_eq!(node["spec"]["unschedulable"], true);
     device.apply(LATE);
@@ -58,7 +58,7 @@ fn a_drain_is_blocked_by_a_budget_and_goes_on_when_that_allows_it() {
     assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "pod/late\n");
     let waits = device.json(&["get", "pod", "late"]);
     assert_eq!(waits["status"]["phase"], "Pending");
-    // And back.
+    // Uncordoning schedules the pending pod.
     assert_eq!(kubectl.run(&["uncordon", "device"]).ok(), "node/device uncordoned\n");
     device.ready("late");
     assert_eq!(kubectl.run(&["cordon", "device"]).ok(), "node/device cordoned\n");

@@ -1,4 +1,4 @@
-//! A registry with what is real in it, which does something wrong.
+//! A mock registry that serves a real image and injects faults.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -7,32 +7,32 @@ use std::thread;
 
 use super::image::{Image, digest};
 
-/// What it does wrong.
+/// Fault to inject.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// It breaks off a layer behind so many bytes, so often.
+    /// Closes the connection after `after` bytes of a layer, `times` times.
     Cut { after: usize, times: usize },
-    /// The same, and then all of it comes again, whatever was asked for.
+    /// Closes the connection once after `after` bytes of a layer, and ignores `Range` headers.
     CutWithoutRanges { after: usize },
-    /// It sends so much of a layer and then nothing.
+    /// Sends `after` bytes of a layer and then stalls.
     Stalled { after: usize },
-    /// It answers no question for a manifest.
+    /// Never responds to manifest requests.
     Silent,
-    /// A byte of a layer is another one.
+    /// Corrupts one byte of the layer.
     WrongLayer,
-    /// A byte of the manifest is another one.
+    /// Alters the manifest by one byte.
     WrongManifest,
-    /// It answers questions for a manifest with this.
+    /// Responds to manifest requests with this status and body.
     Status(&'static str, &'static str),
-    /// A manifest that never ends.
+    /// Sends a manifest that never ends.
     EndlessManifest,
 }
 
-/// A registry with one image, whatever the name.
+/// A registry that serves one image under every name.
 pub(crate) struct Careless {
-    /// `127.0.0.1:40123`.
+    /// Address, such as `127.0.0.1:40123`.
     pub(crate) host: String,
     shared: Arc<Mutex<Shared>>,
 }
@@ -41,7 +41,7 @@ struct Shared {
     image: Image,
     fault: Fault,
     requests: Vec<String>,
-    /// Connections that the other side has closed in the middle of an answer.
+    /// Number of connections that the client closed in the middle of a response.
     deserted: usize,
 }
 
@@ -65,12 +65,12 @@ impl Careless {
         format!("{}/{rest}", self.host)
     }
 
-    /// From now on it does this wrong.
+    /// Sets the fault for subsequent requests.
     pub(crate) fn set(&self, fault: Fault) {
         locked(&self.shared).fault = fault;
     }
 
-    /// What was asked, with the range if one was.
+    /// Returns the path and range of each request that contains the text.
     pub(crate) fn requests(&self, of: &str) -> Vec<String> {
         locked(&self.shared).requests.iter().filter(|request| request.contains(of)).cloned().collect()
     }
@@ -84,7 +84,7 @@ fn locked(shared: &Mutex<Shared>) -> std::sync::MutexGuard<'_, Shared> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One request for each connection.
+/// Serves one request per connection.
 fn answer(mut stream: TcpStream, shared: &Mutex<Shared>) {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
@@ -102,7 +102,7 @@ fn answer(mut stream: TcpStream, shared: &Mutex<Shared>) {
         let mut shared = locked(shared);
         shared.requests.push(format!("{path} {}", range.unwrap_or_default()));
         let fault = shared.fault.clone();
-        // What happens so often happens once less from now on.
+        // Count down the faults that occur a limited number of times.
         let is_layer = path.ends_with(&digest(shared.image.layer()));
         match &mut shared.fault {
             Fault::Cut { times, .. } if is_layer && *times > 0 => *times -= 1,
@@ -135,7 +135,7 @@ fn manifest(stream: &mut TcpStream, image: &Image, fault: &Fault) -> std::io::Re
         }
         Fault::EndlessManifest => {
             write!(stream, "HTTP/1.1 200 OK\r\nContent-Type: {media_type}\r\nConnection: close\r\n\r\n")?;
-            // Until nobody reads any more.
+            // Write until the client disconnects.
             loop {
                 stream.write_all(&[b' '; 65536])?;
             }

@@ -1,11 +1,11 @@
-//! Images as a registry has them: documents and blobs.
+//! Images in registry format: manifests and blobs.
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::world::sleeper;
 
-/// A document of a registry, with the type that it is served with.
+/// A manifest or index, with its media type.
 #[derive(Clone, Debug)]
 pub(crate) struct Artifact {
     pub(crate) media_type: &'static str,
@@ -19,7 +19,7 @@ pub(crate) struct Image {
     pub(crate) blobs: Vec<Vec<u8>>,
 }
 
-/// `sha256:…`
+/// Returns the digest in the form `sha256:HEX`.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     let hex: String = Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect();
     format!("sha256:{hex}")
@@ -34,7 +34,7 @@ impl Artifact {
         json!({"mediaType": self.media_type, "digest": self.digest(), "size": self.text.len(), "platform": platform})
     }
 
-    /// An index of the OCI with these manifests for those platforms.
+    /// Builds an OCI index from images with their OS and architecture.
     pub(crate) fn index(of: &[(&Image, &str, &str)]) -> Self {
         let manifests: Vec<Value> = of
             .iter()
@@ -49,12 +49,12 @@ impl Artifact {
 }
 
 impl Image {
-    /// A module that sleeps for ever, and is another one for each word, as an artifact of the CNCF.
+    /// Builds a CNCF Wasm artifact whose module sleeps forever. Each string gives a distinct digest.
     pub(crate) fn sleeper(word: &str) -> Self {
         Self::module(wat::parse_str(sleeper(word)).expect("a module"))
     }
 
-    /// A module as an artifact of the CNCF.
+    /// Wraps a module in a CNCF Wasm artifact.
     pub(crate) fn module(module: Vec<u8>) -> Self {
         let config = json!({"architecture": "wasm", "os": "wasip1", "layerDigests": [digest(&module)]});
         Self::of(
@@ -64,7 +64,7 @@ impl Image {
         )
     }
 
-    /// The same, with so many bytes behind the module that it does not need: a custom section.
+    /// Builds a sleeping module that is padded with a custom section of `bytes` bytes.
     pub(crate) fn big(word: &str, bytes: u32) -> Self {
         let mut module = wat::parse_str(sleeper(word)).expect("a module");
         let content: Vec<u8> = std::iter::once(1).chain(*b"x").chain((0..bytes).map(noise)).collect();
@@ -79,7 +79,7 @@ impl Image {
         Self::module(module)
     }
 
-    /// As docker builds them: a layer of files, with gzip.
+    /// Builds a Docker image with one gzipped file system layer.
     pub(crate) fn docker(layer: Vec<u8>) -> Self {
         let config = json!({"architecture": "amd64", "os": "linux", "config": {}, "rootfs": {"type": "layers"}});
         Self::of(
@@ -105,13 +105,13 @@ impl Image {
         self.manifest.digest()
     }
 
-    /// The blob that everything is in.
+    /// Returns the only layer.
     pub(crate) fn layer(&self) -> &[u8] {
         &self.blobs[1]
     }
 }
 
-/// Bytes that nothing makes smaller.
+/// Returns the `n`th byte of incompressible data.
 fn noise(n: u32) -> u8 {
     (n.wrapping_mul(2_654_435_761) >> 13) as u8
 }

@@ -1,4 +1,4 @@
-//! A registry on this machine: the real one, and one that does badly what it does.
+//! Local registries for tests: a real one, and a mock that injects faults.
 
 mod careless;
 mod image;

@@ -1,4 +1,4 @@
-//! The registry of the Distribution project in a process, on a port of loopback.
+//! The Distribution registry, run as a child process on a loopback port.
 
 use std::fs::{self, File};
 use std::net::TcpStream;
@@ -13,51 +13,51 @@ use super::web;
 
 pub(crate) const USER: &str = "fisher";
 pub(crate) const PASSWORD: &str = "swordfish";
-/// The two, as a file for the web has them.
+/// User and password in `htpasswd` format.
 const HTPASSWD: &str = "fisher:$2b$04$RLueLke.2ghVS7JmKvcVUOe9qI6q7A/sK2RVG8gTOc5WW7vpj4RM.\n";
-/// The two, as a header has them.
+/// User and password as an `Authorization` header value.
 pub(super) const BASIC: &str = "Basic ZmlzaGVyOnN3b3JkZmlzaA==";
 
 const LOOKS: u32 = 2000;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How a registry is reached.
+/// Authentication and TLS settings of a registry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Setting {
-    /// Only with the password.
+    /// Whether basic authentication is required.
     pub(crate) has_password: bool,
-    /// Over TLS, with this certificate and this key.
+    /// Certificate and key for TLS.
     pub(crate) tls: Option<[PathBuf; 2]>,
-    /// Only with a token of that server, whose certificate this is.
+    /// Realm and certificate of the token server, if tokens are required.
     pub(crate) token: Option<(String, PathBuf)>,
 }
 
-/// A registry. What was pushed stays when it is started again.
+/// A registry process. Pushed images survive its restarts.
 pub(crate) struct Registry {
     program: PathBuf,
     folder: TempDir,
     process: Option<Child>,
     setting: Setting,
-    /// `127.0.0.1:40123`.
+    /// Address, such as `127.0.0.1:40123`.
     pub(crate) host: String,
 }
 
 impl Registry {
-    /// One that everybody may read. None where none is installed.
+    /// Starts a registry without authentication. Returns `None` if the program is not installed.
     pub(crate) fn start() -> Option<Self> {
         Self::start_with(Setting::default())
     }
 
     pub(crate) fn start_with(setting: Setting) -> Option<Self> {
         let program = husk_prerequisites::registry()?;
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         fs::write(folder.path().join("htpasswd"), HTPASSWD).expect("written");
         let mut registry = Self { program, folder, process: None, setting, host: "127.0.0.1:0".into() };
         registry.launch();
         Some(registry)
     }
 
-    /// Ends, and answers nobody.
+    /// Stops the registry.
     pub(crate) fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
@@ -65,7 +65,7 @@ impl Registry {
         }
     }
 
-    /// Is there again, at the same place and maybe with another setting.
+    /// Restarts the registry on the same address with the given settings.
     pub(crate) fn restart(&mut self, setting: Setting) {
         self.stop();
         self.setting = setting;
@@ -84,7 +84,8 @@ impl Registry {
         self.process = Some(command.spawn().expect("docker-registry starts"));
         for _ in 0..LOOKS {
             let said = fs::read_to_string(&log).unwrap_or_default();
-            // As in `level=info msg="listening on 127.0.0.1:40123"`, with `, tls` behind it if that is so.
+            // The line is `level=info msg="listening on 127.0.0.1:40123"`, with `, tls` after the address if TLS is
+            // enabled.
             let said = said.get(before..).unwrap_or_default().split("listening on ").nth(1);
             let place = said.and_then(|rest| rest.split(['"', ',']).next());
             if let Some(place) = place.filter(|place| TcpStream::connect(place).is_ok()) {
@@ -93,7 +94,7 @@ impl Registry {
             }
             std::thread::sleep(PAUSE);
         }
-        panic!("no registry:\n{}", self.log());
+        panic!("the registry did not start:\n{}", self.log());
     }
 
     fn configuration(&self) -> String {
@@ -119,17 +120,17 @@ impl Registry {
         )
     }
 
-    /// What it has said, with a line for each request.
+    /// Returns the registry's log, which has one line per request.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
 
-    /// How often something was asked, as in `GET /v2/app/manifests/1`.
+    /// Returns the number of requests that start with this text, such as `GET /v2/app/manifests/1`.
     pub(crate) fn requests(&self, request: &str) -> usize {
         self.log().lines().filter(|line| line.contains(&format!("\"{request}"))).count()
     }
 
-    /// The name of an image there.
+    /// Returns the reference of an image in this registry.
     pub(crate) fn name(&self, rest: &str) -> String {
         format!("{}/{rest}", self.host)
     }
@@ -148,14 +149,14 @@ impl Registry {
         assert_eq!(done.code, 201, "{done:?}");
     }
 
-    /// Pushes a manifest or an index; what it names has to be there.
+    /// Pushes a manifest or an index. Everything it references must have been pushed.
     pub(crate) fn push_document(&self, repository: &str, tag: &str, document: &Artifact) {
         let path = format!("/v2/{repository}/manifests/{tag}");
         let done = self.ask("PUT", &path, document.media_type, &document.text);
         assert_eq!(done.code, 201, "{done:?}\n{}", self.log());
     }
 
-    /// Makes a blob another one, behind its back.
+    /// Corrupts a blob directly in the registry's storage.
     pub(crate) fn damage(&self, blob: &str) {
         let hex = blob.strip_prefix("sha256:").expect("a digest");
         let blobs = self.folder.path().join("storage/docker/registry/v2/blobs/sha256");
@@ -169,7 +170,7 @@ impl Registry {
     fn ask(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> web::Answer {
         let fields = [("Authorization", BASIC), ("Content-Type", media_type)];
         let fields = if self.setting.has_password { &fields[..] } else { &fields[1..] };
-        web::ask(&self.host, method, path, fields, body).expect("an answer")
+        web::ask(&self.host, method, path, fields, body).expect("a response")
     }
 }
 

@@ -1,4 +1,5 @@
-//! A server of tokens, as big registries have one: who has the password gets a token for what was asked, signed for the registry.
+//! A token server like those of public registries. It issues a signed token for the requested scope to clients with the
+//! right password.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::process::{BASIC, Setting};
 
-/// Such a server.
+/// A running token server.
 pub(crate) struct Tokens {
     realm: String,
     certificate: Vec<u8>,
@@ -39,14 +40,15 @@ impl Tokens {
         Self { realm, certificate, asked }
     }
 
-    /// A registry that takes its tokens. What that needs is written into a folder.
+    /// Returns the settings of a registry that accepts this server's tokens, and writes the certificate into the
+    /// directory.
     pub(crate) fn setting(&self, folder: &Path) -> Setting {
         let file = folder.join("tokens.pem");
         std::fs::write(&file, pem("CERTIFICATE", &self.certificate)).expect("written");
         Setting { token: Some((self.realm.clone(), file)), ..Setting::default() }
     }
 
-    /// What it was asked for.
+    /// Returns the paths of all requests so far.
     pub(crate) fn asked(&self) -> Vec<String> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -76,7 +78,7 @@ fn answer(mut stream: TcpStream, key: &KeyPair, certificate: &[u8]) -> Option<St
     Some(path)
 }
 
-/// A token for `?scope=repository:team/app:pull`.
+/// Creates a token for a query such as `?scope=repository:team/app:pull`.
 fn token(path: &str, key: &KeyPair, certificate: &[u8]) -> String {
     let query = path.split_once('?').map_or("", |(_, query)| query).replace("%3A", ":").replace("%2F", "/");
     let scope = query.split('&').find_map(|pair| pair.strip_prefix("scope=")).unwrap_or_default();
@@ -100,7 +102,7 @@ fn token(path: &str, key: &KeyPair, certificate: &[u8]) -> String {
     format!("{signed}.{}", URL_SAFE_NO_PAD.encode(numbers(&signature)))
 }
 
-/// The two numbers of a signature, which is a sequence of two integers: each as 32 bytes.
+/// Converts a DER-encoded ECDSA signature to its two integers, each as 32 bytes.
 fn numbers(signature: &[u8]) -> Vec<u8> {
     let mut rest = &signature[2..];
     let mut both = Vec::new();

@@ -1,10 +1,10 @@
-//! HTTP/1.1 with nothing beside it, from the side of who asks.
+//! A minimal HTTP/1.1 client.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// What a server said.
+/// An HTTP response.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) code: u16,
@@ -18,7 +18,7 @@ impl Answer {
     }
 }
 
-/// One request.
+/// Sends one request.
 pub(super) fn ask(
     host: &str,
     method: &str,
