@@ -1,4 +1,4 @@
-//! From manifests and modules to a bundle, and from that to all of a board's flash.
+//! Builds a microcontroller bundle from manifests and modules, and a full flash image from a bundle.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,30 +22,30 @@ use serde_json::json;
 use crate::modules::{Module, Modules, saturated};
 use crate::{fields, words};
 
-/// The command of a probe that asks what the container has said of itself.
+/// Probe command that reads the readiness flag that the container has set.
 const FLAG: [&str; 2] = ["husk", "ready"];
-/// Seconds for which a probe may keep those of other pods waiting.
+/// Maximum timeout of an exec probe in seconds, since it blocks the probes of other pods.
 const LONGEST_PROBE: u32 = 10;
-/// Bytes by which the memory of a probe, of a hook, and of a container without a limit may grow.
+/// Bytes by which the memory of a probe, a hook, or a container without a limit may grow.
 const GROWTH: u64 = 512;
 
-/// What became of manifests.
+/// Result of building a bundle.
 #[derive(Debug, Default)]
 pub struct Built {
-    /// Not signed; empty if there are errors.
+    /// The unsigned bundle. Empty if there are errors.
     pub bundle: Vec<u8>,
-    /// What has to be put right.
+    /// Errors in the manifests.
     pub errors: Vec<Problem>,
     /// Pods that the board will not admit.
     pub rejected: Vec<Problem>,
-    /// What has no effect.
+    /// Warnings about fields that have no effect.
     pub warnings: Vec<Problem>,
 }
 
-/// Makes a bundle of files with pods, which are named by their paths. The same input gives the same bytes.
+/// Builds a bundle from pod manifest files, whose names are their paths. The output is reproducible.
 ///
 /// # Errors
-/// What is wrong with the bundle as a whole.
+/// Returns errors that concern the bundle as a whole.
 pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
     let mut builder = Builder { board, images, modules: Modules::default() };
     let (mut built, mut pods, mut places, mut names) = (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
@@ -60,13 +60,13 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
             let Some(mut pod) =
                 husk_api::pod_of(&document.object).filter(|_| matches!(document.object, Object::Pod(_)))
             else {
-                wrong("kind", "a board has nothing but pods: write a Pod");
+                wrong("kind", "a board supports only pods: write a Pod");
                 continue;
             };
             husk_api::default_pod(&mut pod);
             let namespace = pod.metadata.namespace.get_or_insert_with(|| DEFAULT_NAMESPACE.into()).clone();
             if pod.metadata.name.clone().is_none_or(|name| !names.insert((namespace, name))) {
-                wrong("metadata.name", "each pod of a bundle needs a name of its own");
+                wrong("metadata.name", "each pod of a bundle needs a unique name");
             }
             pods.extend(builder.pod(pod, Path::new(file).parent().unwrap_or(Path::new("")), &mut wrong)?);
             places.push(problem("spec", String::new()));
@@ -77,7 +77,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
     if !built.errors.is_empty() {
         return Ok(built);
     }
-    ensure!((1..=MAX_PODS).contains(&places.len()), "{} pods, and a bundle has 1 to {MAX_PODS}", places.len());
+    ensure!((1..=MAX_PODS).contains(&places.len()), "{} pods, but a bundle needs 1 to {MAX_PODS}", places.len());
     let calibration = builder.modules.add(wat::parse_str(include_str!("calibration.wat"))?)?;
     let calibration = Program::new(calibration, &[])?;
     let modules: Vec<u8> = builder.modules.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect();
@@ -99,21 +99,21 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
     let (size, room) = (built.bundle.len(), board.slot(Slot::A).len());
     ensure!(
         size <= room,
-        "the bundle has {size} bytes and a slot of {} has {room}: make its modules smaller",
+        "the bundle has {size} bytes, but a slot of {} holds {room}: make its modules smaller",
         board.name
     );
     Ok(built)
 }
 
-/// All of a new board's flash: its firmware, the key that it trusts, and its first bundle.
+/// Builds the full flash image of a new board from its firmware, its trusted key and its first bundle.
 ///
 /// # Errors
-/// That key has not signed the bundle, or something doesn't fit.
+/// Fails if the bundle is not signed by the key, or if a part does not match or fit the board.
 pub fn flash_image(firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
     let board = Board::named(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
-    ensure!(!firmware.starts_with(b"\x7fELF"), "the firmware is an ELF file: give firmware.bin");
+    ensure!(!firmware.starts_with(b"\x7fELF"), "the firmware is an ELF file: use firmware.bin");
     let is_its = firmware.windows(board.name.len()).any(|bytes| bytes == board.name.as_bytes());
-    ensure!(is_its, "it is for {}, and the firmware is not", board.name);
+    ensure!(is_its, "the bundle is for {}, but the firmware is not", board.name);
     let mut flash = vec![0xff; board.state().end];
     for (bytes, place) in [(firmware, 0..board.key().start), (key, board.key()), (bundle, board.slot(Slot::A))] {
         flash[place]
@@ -130,7 +130,7 @@ struct Builder<'a> {
     modules: Modules,
 }
 
-/// What a [`Command`] is made of.
+/// Owned data of a [`Command`].
 struct Program {
     module: Module,
     function: String,
@@ -139,10 +139,10 @@ struct Program {
 }
 
 impl Program {
-    /// The function that the first word names, or else the module's beginning.
+    /// Selects the exported function that the first argument names, or `_start` if there is none.
     fn new(module: Module, words: &[String]) -> Result<Self> {
         let named = words.first().and_then(|word| module.functions.get(word));
-        let function = named.or(module.functions.get("_start")).context("it exports no function `_start`")?.clone();
+        let function = named.or(module.functions.get("_start")).context("module exports no function `_start`")?.clone();
         Ok(Self { function, arguments: strings(words), memory: module.memory + GROWTH, module })
     }
 
@@ -153,7 +153,7 @@ impl Program {
 }
 
 impl Builder<'_> {
-    /// Its bytes in the list of pods, which mean nothing if a field is `wrong`.
+    /// Encodes a pod for the manifest's pod list. The result is meaningless if an invalid field was reported.
     fn pod(&mut self, mut pod: k8s::Pod, folder: &Path, wrong: &mut dyn FnMut(&str, &str)) -> Result<Vec<u8>> {
         fields::unsupported(&serde_json::to_value(&pod)?).iter().for_each(|(path, why)| wrong(path, why));
         let spec = husk_api::core_spec(&pod);
@@ -182,7 +182,7 @@ impl Builder<'_> {
         }))
     }
 
-    /// Its bytes in the list of containers, or the field that is wrong.
+    /// Encodes a container for the pod's container list, or returns the invalid field and its error.
     fn container(
         &mut self,
         pod: &k8s::Pod,
@@ -203,10 +203,10 @@ impl Builder<'_> {
         let request = spec.resources.requests.get("memory").map_or(0, |request| request.value().unsigned_abs());
         main.memory = shares::memory_limit(&spec.resources).unwrap_or(main.memory.max(request));
         if main.memory < main.module.memory {
-            let advice = "allow that, or link it with --page-size=1 and a smaller stack";
+            let advice = "raise the limit, or link it with --page-size=1 and a smaller stack";
             return Err((
                 "resources.limits.memory",
-                anyhow!("its module begins with {} bytes: {advice}", main.module.memory),
+                anyhow!("the module's initial memory is {} bytes: {advice}", main.module.memory),
             ));
         }
 
@@ -221,7 +221,7 @@ impl Builder<'_> {
             if program.is_some() && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > LONGEST_PROBE) {
                 return Err((
                     field,
-                    anyhow!("exec probes of a board take turns: make timeoutSeconds {LONGEST_PROBE} or less"),
+                    anyhow!("a board runs one exec probe at a time: set timeoutSeconds to {LONGEST_PROBE} or less"),
                 ));
             }
             probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
@@ -250,7 +250,7 @@ impl Builder<'_> {
         }))
     }
 
-    /// A bit for each that is claimed.
+    /// Returns the bit set of the claimed peripherals.
     fn devices(&self, resources: &Resources) -> Result<u32> {
         let Board { name, devices, .. } = self.board;
         let claims = resources
@@ -260,21 +260,21 @@ impl Builder<'_> {
         claims
             .map(|(claim, amount)| match devices.iter().position(|device| device == claim) {
                 Some(at) if amount.value() == 1 => Ok(1 << at),
-                _ => bail!("{claim}: {amount}, and {name} has one each of {}", devices.join(", ")),
+                _ => bail!("{claim}: {amount}, but {name} has one each of {}", devices.join(", ")),
             })
             .sum()
     }
 }
 
-/// What the lifecycle engine is told. Resources and placement are settled by admission and never change, and each list of them would be
-/// half a kilobyte of the board's heap, several times over.
+/// Strips a spec to the fields that the lifecycle engine needs. Admission fixes resources and placement for good, and
+/// each resource list would take half a kilobyte of the board's heap, in several copies.
 fn lifecycle_of(mut spec: PodSpec) -> PodSpec {
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
         (container.resources, container.resize_policy, container.hash, container.image_pull_policy) =
             Default::default();
     }
     (spec.resources, spec.overhead, spec.placement, spec.os) = Default::default();
-    // It has no address of its own, and the engine would wait for one.
+    // The pod has no IP address of its own, and the engine would otherwise wait for one.
     PodSpec { host_network: true, ..spec }
 }
 

@@ -1,11 +1,11 @@
-//! Fields of a pod that a board can't honour.
+//! Pod fields that a board does not support.
 
 use serde_json::Value;
 
-const NETWORK: &str = "a board has no network: leave it out";
+const NETWORK: &str = "a board has no network: remove the field";
 const HANDLER: &str = "a board has no network: use `exec`, with a function of the module or with `[husk, ready]`";
-const FILES: &str = "a board has no files: leave it out, and let containers talk through their mailboxes";
-const PLACE: &str = "a bundle runs on the board that it is put on: leave it out";
+const FILES: &str = "a board has no files: remove the field, and let containers communicate through mailboxes";
+const PLACE: &str = "a bundle runs on the board that it is applied to: remove the field";
 
 const OF_POD: &[(&str, &str)] = &[
     ("volumes", FILES),
@@ -18,14 +18,14 @@ const OF_POD: &[(&str, &str)] = &[
     ("schedulingGates", PLACE),
     ("schedulingGroup", PLACE),
     ("topologySpreadConstraints", PLACE),
-    ("readinessGates", "nobody can set a condition on a board: leave it out"),
-    ("resources.limits.memory", "on a board each container has memory of its own: give the limit to those"),
+    ("readinessGates", "pod conditions cannot be set on a board: remove the field"),
+    ("resources.limits.memory", "on a board each container has its own memory: set the limit on the containers"),
 ];
 
 const HANDLERS: [&str; 5] =
     ["livenessProbe", "readinessProbe", "startupProbe", "lifecycle.postStart", "lifecycle.preStop"];
 
-/// Those that a pod has: the path of each, and why not.
+/// Returns the unsupported fields that a pod sets, each with its path and the reason.
 pub(crate) fn unsupported(pod: &Value) -> Vec<(String, &'static str)> {
     let mut paths: Vec<_> = OF_POD.iter().map(|(field, why)| (format!("spec.{field}"), *why)).collect();
     for list in ["initContainers", "containers"] {

@@ -1,7 +1,7 @@
-//! The workstation's side of a microcontroller, where all is done that is too heavy for one.
+//! Host-side tooling for microcontrollers, which does all the work that is too heavy for a board.
 //!
-//! [`build`] makes a bundle of manifests and modules. A [`Link`] talks to a board over its serial line. A [`Proxy`] serves what it hears
-//! there as the Kubernetes API, so that every client shows a board as it shows a gateway.
+//! [`build`] creates a bundle from manifests and modules. A [`Link`] communicates with a board over its serial line. A
+//! [`Proxy`] serves the board's state as the Kubernetes API, so that any client displays a board like a gateway.
 
 mod build;
 mod fields;

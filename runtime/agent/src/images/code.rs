@@ -1,7 +1,7 @@
-//! Code that was compiled elsewhere and came with an image, a layer for each module, target and way of metering.
+//! Precompiled code that ships with an image: one layer per module, target and metering mode.
 //!
-//! Nothing checks what native code does. It is taken only of what is signed by a key that this node trusts, and of that only what
-//! this node could run.
+//! Native code cannot be validated. It is therefore accepted only from bundles signed by a key that this node trusts,
+//! and only if this node can run it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,29 +12,29 @@ use serde::{Deserialize, Serialize};
 use super::digest::Digest;
 use super::oci::{Descriptor, Manifest};
 
-/// Bytes of code of one module, as many as a compiler may write.
+/// Maximum size in bytes of one module's code. This equals the limit on compiler output.
 pub(crate) const MAX_CODE: u64 = 1 << 30;
 
-/// Annotations of a layer with code: what it is compiled from and for.
+/// Annotations of a code layer, which identify its source module and what it was compiled for.
 const MODULE: &str = "dev.husk.code.module";
 const TARGET: &str = "dev.husk.code.target";
 const METERING: &str = "dev.husk.code.metering";
 const ENGINE: &str = "dev.husk.code.engine";
 
-/// What a layer says of its code. Targets and versions may be such as nobody has heard of here.
+/// Metadata of a code layer. The target and the engine version may be unknown to this build.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CodeLayer {
-    /// Of the module that it is compiled from.
+    /// Digest of the source module.
     pub(crate) module: Digest,
-    /// The machine that it is for.
+    /// Target that the code was compiled for.
     pub(crate) target: String,
-    /// How guests are stopped there.
+    /// Metering mode that the code was compiled for.
     pub(crate) metering: String,
-    /// The version of the engine that it calls.
+    /// Engine version that the code was compiled for.
     pub(crate) engine: String,
 }
 
-/// Code of an image that this node took.
+/// A code layer that this node accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptCode {
     pub(crate) module: Digest,
@@ -43,31 +43,31 @@ pub(crate) struct KeptCode {
 }
 
 impl CodeLayer {
-    /// Code for a machine, from the compiler of this program.
+    /// Describes code that this program's compiler produced for `target`.
     pub(crate) fn new(module: Digest, target: Target, metering: Metering) -> Self {
         let (target, metering) = (target.to_string(), metering_name(metering).to_owned());
         Self { module, target, metering, engine: ENGINE_VERSION.to_owned() }
     }
 
-    /// What a layer with code says.
+    /// Parses the annotations of a code layer.
     pub(crate) fn of(layer: &Descriptor) -> Result<Self, String> {
         let said = |name: &str| {
             let said = layer.annotations.get(name);
-            said.ok_or_else(|| format!("layer {} with code has no annotation `{name}`", layer.digest))
+            said.ok_or_else(|| format!("code layer {} has no annotation `{name}`", layer.digest))
         };
         let module = said(MODULE)?.parse().map_err(|error| format!("layer {}: {MODULE}: {error}", layer.digest))?;
         let [target, metering, engine] = [said(TARGET)?, said(METERING)?, said(ENGINE)?].map(String::clone);
         Ok(Self { module, target, metering, engine })
     }
 
-    /// The same, to be written.
+    /// Returns the annotations for the layer's descriptor.
     pub(crate) fn annotations(&self) -> BTreeMap<String, String> {
         let module = self.module.to_string();
         let said = [(MODULE, &module), (TARGET, &self.target), (METERING, &self.metering), (ENGINE, &self.engine)];
         said.map(|(name, value)| (name.to_owned(), value.clone())).into()
     }
 
-    /// Whether this node can run it.
+    /// Returns whether this node can run the code.
     pub(crate) fn is_for_this_node(&self) -> bool {
         self.target == Target::here().name() && self.engine == ENGINE_VERSION
     }
@@ -79,7 +79,7 @@ impl fmt::Display for CodeLayer {
     }
 }
 
-/// As it is written.
+/// Returns the name of a metering mode as used in annotations.
 pub(crate) fn metering_name(metering: Metering) -> &'static str {
     match metering {
         Metering::Fuel => "fuel",
@@ -87,7 +87,7 @@ pub(crate) fn metering_name(metering: Metering) -> &'static str {
     }
 }
 
-/// What of the code that came with an image is taken.
+/// The code layers of an image, split into accepted and ignored ones.
 pub(crate) struct Choice {
     pub(crate) kept: Vec<KeptCode>,
     left_out: Vec<CodeLayer>,
@@ -95,7 +95,7 @@ pub(crate) struct Choice {
 }
 
 impl Choice {
-    /// `is_signed`: a key that is trusted says that the image is as it was made.
+    /// Selects the code layers to accept. `is_signed` states whether a trusted signature covers the image.
     pub(crate) fn of(manifest: &Manifest, is_signed: bool) -> Result<Self, String> {
         let mut choice = Self { kept: Vec::new(), left_out: Vec::new(), is_signed };
         for layer in manifest.code() {
@@ -115,30 +115,28 @@ impl Choice {
         self.kept.iter().any(|code| code.blob == blob)
     }
 
-    /// What there is to say about it.
+    /// Returns warnings about ignored code and about modules that cannot run.
     pub(crate) fn notes(&self, image: &Image) -> Vec<String> {
         let has_code = |module: [u8; 32]| self.kept.iter().any(|code| code.module == Digest::from(module));
         let without = image.module_files().filter(|(_, module)| !has_code(*module)).count();
         self.notes_of(if HAS_COMPILER { 0 } else { without })
     }
 
-    /// So many modules can't be run for want of code.
+    /// Builds the warnings, given the number of modules that cannot run for lack of code.
     fn notes_of(&self, stuck: usize) -> Vec<String> {
         let here = Target::here();
         let kinds: BTreeSet<String> = self.left_out.iter().map(CodeLayer::to_string).collect();
         let kinds = kinds.into_iter().collect::<Vec<_>>().join(", ");
         let left_out = match (self.left_out.is_empty(), self.is_signed) {
             (true, _) => None,
-            (false, true) => {
-                Some(format!("code for {kinds} is left out: this is {here}, with engine {ENGINE_VERSION}"))
-            }
+            (false, true) => Some(format!("code for {kinds} is ignored: this is {here} with engine {ENGINE_VERSION}")),
             (false, false) => Some(format!(
-                "code for {kinds} is left out: it is taken of bundles that a trusted key signed, with `husk bundle import`"
+                "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key accepts code"
             )),
         };
         let stuck = (stuck > 0).then(|| {
             format!(
-                "this husk has no compiler, and {stuck} of its modules came without code for {here} that can be taken: \
+                "this husk has no compiler, and {stuck} of the image's modules have no usable code for {here}: \
                  they will not start; build a bundle with `--target {here}` and sign it"
             )
         });
@@ -152,7 +150,7 @@ mod tests {
     use crate::images::oci::CODE_LAYER;
 
     #[test]
-    fn a_layer_says_what_its_code_is_for() {
+    fn code_layer_annotations_round_trip() {
         let code = CodeLayer::new(Digest::of(b"module"), Target::here(), Metering::Epochs);
         let mut layer = Descriptor::new(CODE_LAYER, Digest::of(b"code"), 4);
         layer.annotations = code.annotations();
@@ -169,11 +167,11 @@ mod tests {
             assert!(CodeLayer::of(&layer).expect_err(name).contains(name));
         }
         layer.annotations.insert(MODULE.into(), "sha256:short".into());
-        assert!(CodeLayer::of(&layer).expect_err("no digest").contains("is no digest"));
+        assert!(CodeLayer::of(&layer).expect_err("no digest").contains("is not a valid digest"));
     }
 
     #[test]
-    fn what_is_left_out_and_what_cannot_run_is_said() {
+    fn notes_report_ignored_and_missing_code() {
         let code = |target: &str| CodeLayer {
             module: Digest::of(b"module"),
             target: target.into(),
@@ -188,11 +186,14 @@ mod tests {
         assert_eq!(choice(&[], true).notes_of(0), [""; 0]);
         let other = choice(&["sparc", "sparc", "mips"], true).notes_of(2);
         let kinds =
-            format!("code for mips (engine {ENGINE_VERSION}, fuel), sparc (engine {ENGINE_VERSION}, fuel) is left out");
+            format!("code for mips (engine {ENGINE_VERSION}, fuel), sparc (engine {ENGINE_VERSION}, fuel) is ignored");
         assert!(other[0].starts_with(&kinds) && other[0].contains("this is "), "{other:?}");
         let target = format!("build a bundle with `--target {}`", Target::here());
-        assert!(other[1].contains("no compiler, and 2 of its modules") && other[1].contains(&target), "{other:?}");
+        assert!(
+            other[1].contains("no compiler, and 2 of the image's modules") && other[1].contains(&target),
+            "{other:?}"
+        );
         let unsigned = choice(&["sparc"], false).notes_of(0);
-        assert!(unsigned[0].contains("a trusted key signed") && unsigned.len() == 1, "{unsigned:?}");
+        assert!(unsigned[0].contains("signed by a trusted key") && unsigned.len() == 1, "{unsigned:?}");
     }
 }

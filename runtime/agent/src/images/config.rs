@@ -1,4 +1,4 @@
-//! What the node's configuration says about images, by KubeletConfiguration's names where it has them.
+//! Image settings of the node's configuration. They use the `KubeletConfiguration` field names where those exist.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,28 +8,29 @@ use husk_engine::Compiler;
 use super::registry::Registries;
 use super::source::ImageSource;
 
-/// How images are kept.
+/// Settings for pulling, storing and garbage collecting images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImagesConfig {
-    /// `imageSources`: where images are pulled from, in this order.
+    /// `imageSources`: local sources that images are pulled from, in order.
     pub sources: Vec<ImageSource>,
-    /// The registries that images are pulled from when no source has them. Without it none is asked.
+    /// Registries to pull from when no source has an image. `None` disables registry pulls.
     pub registries: Option<Registries>,
-    /// `requireSignedBundles`: containers run only of images that came in a signed bundle.
+    /// `requireSignedBundles`: run containers only from images that were imported from a signed bundle.
     pub signed_only: bool,
-    /// `imageGCHighThresholdPercent`: images are removed when more of the disk is used.
+    /// `imageGCHighThresholdPercent`: disk usage at which image garbage collection starts.
     pub high_threshold_percent: u8,
-    /// `imageGCLowThresholdPercent`: so many are removed that no more of it is used.
+    /// `imageGCLowThresholdPercent`: disk usage that garbage collection reduces to.
     pub low_threshold_percent: u8,
-    /// `imageMinimumGCAge`: what came later than this ago stays.
+    /// `imageMinimumGCAge`: images imported more recently than this are kept.
     pub minimum_age: Duration,
-    /// `imageMaximumGCAge`: what was unused for so long goes even though there is room. Zero is never.
+    /// `imageMaximumGCAge`: images unused for this long are removed regardless of disk usage. Zero disables this.
     pub maximum_age: Duration,
-    /// Time between two looks at the disk.
+    /// Interval between disk usage checks.
     pub gc_period: Duration,
-    /// `compiledCodeLimit`: bytes of compiled code that are kept.
+    /// `compiledCodeLimit`: maximum size of the compiled code cache in bytes.
     pub compiled_code_limit: u64,
-    /// `compileTimeout` and `compileMemory`, and what compiles; without it the agent does, and nothing bounds it.
+    /// The compiler process, with `compileTimeout` and `compileMemory`. With `None`, the agent compiles in-process
+    /// without limits.
     pub compiler: Option<Compiler>,
 }
 
@@ -51,13 +52,13 @@ impl Default for ImagesConfig {
 }
 
 impl ImagesConfig {
-    /// Adds a folder to the sources.
+    /// Adds a directory to the sources.
     pub fn with_source(mut self, folder: impl Into<PathBuf>) -> Self {
         self.sources.push(ImageSource::Folder(folder.into()));
         self
     }
 
-    /// What is wrong with it: a message for each field.
+    /// Validates the settings and returns one message per invalid field.
     pub fn problems(&self) -> Vec<String> {
         let (high, low) = (self.high_threshold_percent, self.low_threshold_percent);
         let rules = [

@@ -1,4 +1,4 @@
-//! Digests of content: what blobs are called and found again by.
+//! Content digests, by which blobs are named and looked up.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -10,35 +10,35 @@ use sha2::{Digest as _, Sha256};
 
 use super::files;
 
-/// SHA-256 of some content, written `sha256:` and 64 hexadecimal digits.
+/// A SHA-256 digest, written as `sha256:` followed by 64 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest([u8; 32]);
 
-/// A text is no digest.
+/// Error returned when a string is not a valid digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no digest: it must be `sha256:` and 64 hexadecimal digits in lower case")]
+#[error("`{0}` is not a valid digest: expected `sha256:` followed by 64 lower case hexadecimal digits")]
 pub struct NoDigest(String);
 
 impl Digest {
-    /// Of these bytes.
+    /// Computes the digest of `bytes`.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 
-    /// Of a regular file.
+    /// Computes the digest of a regular file.
     pub(crate) fn of_file(path: &Path) -> io::Result<Self> {
         let mut reader = Hashing::new(files::open(path)?);
         io::copy(&mut reader, &mut io::sink())?;
         Ok(reader.finish().0)
     }
 
-    /// As the engine has it.
+    /// Returns the raw bytes, the form that the engine uses.
     pub(crate) fn bytes(self) -> [u8; 32] {
         self.0
     }
 
-    /// The hexadecimal digits alone: its name on disk.
+    /// Returns the hexadecimal digits without the prefix. This is a blob's file name.
     pub fn hex(&self) -> String {
         self.0.iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -88,7 +88,7 @@ impl From<Digest> for String {
     }
 }
 
-/// Reads or writes through to another, and knows the digest of what passed.
+/// A reader or writer adapter that hashes and counts the bytes passing through it.
 pub(crate) struct Hashing<T> {
     inner: T,
     hash: Sha256,
@@ -100,31 +100,31 @@ impl<T> Hashing<T> {
         Self { inner, hash: Sha256::new(), bytes: 0 }
     }
 
-    /// What passed so far stays, and what passes from now on goes to or comes from another.
+    /// Replaces the inner reader or writer, keeping the hash state and the byte count.
     #[cfg(feature = "pull")]
     pub(crate) fn onto<U>(self, inner: U) -> Hashing<U> {
         Hashing { inner, hash: self.hash, bytes: self.bytes }
     }
 
-    /// Bytes that passed.
+    /// Returns the number of bytes processed so far.
     #[cfg(feature = "pull")]
     pub(crate) fn passed(&self) -> u64 {
         self.bytes
     }
 
-    /// The digest of what passed so far.
+    /// Returns the digest of the bytes processed so far.
     #[cfg(feature = "pull")]
     pub(crate) fn digest(&self) -> Digest {
         Digest(self.hash.clone().finalize().into())
     }
 
-    /// What is behind it.
+    /// Returns the inner reader or writer.
     #[cfg(feature = "pull")]
     pub(crate) fn inner(&self) -> &T {
         &self.inner
     }
 
-    /// Digest and number of the bytes that passed.
+    /// Returns the digest and the number of the bytes processed.
     pub(crate) fn finish(self) -> (Digest, u64) {
         (Digest(self.hash.finalize().into()), self.bytes)
     }

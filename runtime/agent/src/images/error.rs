@@ -1,4 +1,4 @@
-//! What goes wrong with images on the node.
+//! Errors of the node's image store.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,54 +8,54 @@ use husk_engine::ImageError;
 use super::digest::Digest;
 use super::reference::InvalidName;
 
-/// Why the store of images, or something that was to be put into it, can't be used. Each message names the file and what to do.
+/// An error of the image store or of an import into it. Each message names the file and the remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// A file can't be read or written.
+    /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// Path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// What was to be imported is no image, or not one for this node.
+    /// The input is not a valid image, or not one that this node supports.
     #[error("{path}: {detail}")]
     Refused {
-        /// The layout, tar, file or folder.
+        /// Path of the layout, tar file, module or directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Description of the problem.
         detail: String,
     },
-    /// It is in no signed bundle, and this node takes nothing else.
+    /// The image is not from a signed bundle, which this node requires.
     #[error(
-        "{path}: this node takes images of signed bundles only (husk.requireSignedBundles): put it into one with `husk bundle build` and `husk bundle sign`"
+        "{path}: this node accepts images of signed bundles only (husk.requireSignedBundles): create one with `husk bundle build` and `husk bundle sign`"
     )]
     NotSigned {
-        /// The layout, tar, file or folder.
+        /// Path of the layout, tar file, module or directory.
         path: PathBuf,
     },
-    /// Something in the store is not what it was when it was put there.
+    /// Content in the store has changed since it was imported.
     #[error(
         "{what} of the image in the store is damaged: {detail}; import the image again, or remove it with `husk image rm`"
     )]
     Damaged {
-        /// Which part, as in `blob sha256:…`.
+        /// The damaged part, such as `blob sha256:…`.
         what: String,
-        /// How it is known.
+        /// How the damage was detected.
         detail: String,
     },
-    /// Its modules are no programs for this node.
+    /// The image's modules cannot run on this node.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// No image can have that name.
+    /// The image name is invalid.
     #[error(transparent)]
     Name(#[from] InvalidName),
-    /// There is no such image.
-    #[error("no image `{0}` in the store; `husk image ls` shows what there is")]
+    /// The image is not in the store.
+    #[error("no image `{0}` in the store; list the images with `husk image ls`")]
     Unknown(String),
-    /// A pod needs it.
+    /// The image is in use by a pod.
     #[error("image `{0}` is in use by a pod; delete the pod first")]
     InUse(String),
 }
@@ -70,12 +70,12 @@ impl StoreError {
     }
 }
 
-/// Names the file of an error.
+/// Returns a closure that attaches `path` to an I/O error.
 pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }
 }
 
-/// Whether the disk had no room for something.
+/// Returns whether the error was caused by a full disk or an exceeded quota.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

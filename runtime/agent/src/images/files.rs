@@ -1,4 +1,4 @@
-//! Files that outlive power cuts, and files of others that are read with care.
+//! File helpers for durable writes and for safely reading untrusted files.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -7,7 +7,8 @@ use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
 
-/// Opens a regular file. Others may have no end, wait for somebody to write, or do something when they are opened.
+/// Opens a regular file. Other file types are rejected, because they may be endless, block until a writer appears, or
+/// have side effects when opened.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     let regular = |metadata: fs::Metadata| match metadata.is_file() {
         true => Ok(()),
@@ -16,12 +17,12 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     fs::metadata(path).and_then(regular)?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
-    // The name may mean something else by now.
+    // The path may have been replaced since the first check.
     file.metadata().and_then(regular)?;
     Ok(file)
 }
 
-/// Reads a regular file that has at most so many bytes.
+/// Reads a regular file of at most `limit` bytes.
 pub(crate) fn read(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
@@ -31,19 +32,19 @@ pub(crate) fn read(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Writes a file that is on the disk when this returns.
+/// Writes a new file and syncs it to disk.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = create(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
-/// A new file that only this user can read.
+/// Creates a new file that only its owner can read.
 pub(crate) fn create(path: &Path) -> io::Result<File> {
     fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Folders that only this user can enter, if they aren't there. They are on the disk when this returns.
+/// Creates a directory and its missing parents, accessible only to their owner, and syncs them to disk.
 pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -56,12 +57,12 @@ pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// What was renamed to or removed from a folder is so on the disk when this returns.
+/// Syncs a directory, which makes the renames and removals in it durable.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Removes a file or a folder; it is fine if there is none.
+/// Removes a file or a directory tree. Succeeds if it does not exist.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
@@ -74,7 +75,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Bytes in a folder and below.
+/// Returns the total size in bytes of the files in a directory tree.
 pub(crate) fn bytes_below(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let size = |entry: fs::DirEntry| match entry.file_type() {

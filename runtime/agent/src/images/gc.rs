@@ -1,4 +1,4 @@
-//! Which images go when the disk fills: those that nobody uses and no bundle has, the longest unused first.
+//! Image garbage collection. When the disk fills, removes images that no pod or bundle uses, least recently used first.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,18 +12,18 @@ use super::partials;
 use super::reference::Reference;
 use super::store::{ImageStore, StoredImage};
 
-/// What a collection came to.
+/// Result of a garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// Images that are gone.
+    /// Digests of the removed images.
     pub removed: Vec<Digest>,
-    /// Bytes that are free now.
+    /// Number of bytes freed.
     pub freed: u64,
-    /// Bytes that should be free as well, but what is left is in use or too young.
+    /// Number of bytes that could not be freed because the remaining images are in use or too young.
     pub missing: u64,
 }
 
-/// The disk that the store is on, in bytes.
+/// Capacity and free space of the store's file system, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Disk {
     pub(crate) capacity: u64,
@@ -31,7 +31,8 @@ pub(crate) struct Disk {
 }
 
 impl ImageStore {
-    /// Removes images by the thresholds of the disk and by age; never one that is in use, or that one of these names means.
+    /// Removes images according to the disk thresholds and the maximum age. Images that are in use or named in `wanted`
+    /// are kept.
     pub fn collect(&self, config: &ImagesConfig, wanted: &BTreeSet<String>) -> Result<Collected, StoreError> {
         if !self.folder().exists() {
             return Ok(Collected::default());
@@ -40,20 +41,21 @@ impl ImageStore {
         self.collect_on(disk, config, wanted)
     }
 
-    /// Removes all images that nobody uses.
+    /// Removes all unused images.
     pub fn prune(&self) -> Result<Collected, StoreError> {
         let unused: Vec<Digest> = self.list()?.iter().filter(|image| !image.in_use).map(|image| image.digest).collect();
         let (removed, freed) = self.remove_unused(&unused)?;
         Ok(Collected { removed, freed: freed + partials::sweep(&self.partials(), true), missing: 0 })
     }
 
-    /// If this failed for want of room, removes all images that nobody uses. True if it is worth another try then.
+    /// Removes all unused images if `error` was caused by a full disk. Returns whether space was freed, so that a retry
+    /// is worthwhile.
     pub(crate) fn makes_room_after(&self, error: &StoreError) -> bool {
         matches!(error, StoreError::Io { source, .. } if is_full(source))
             && self.prune().is_ok_and(|collected| collected.freed > 0)
     }
 
-    /// Removes all images that nobody uses but those that are too young, whatever the disk has room for.
+    /// Removes all unused images that have reached the minimum age, regardless of disk usage.
     pub(crate) fn collect_all(
         &self,
         config: &ImagesConfig,
@@ -69,7 +71,7 @@ impl ImageStore {
         Ok(collected)
     }
 
-    /// What nobody uses and none of these names means, the longest unused first.
+    /// Returns the images that are neither in use nor named in `wanted`, least recently used first.
     fn unused(&self, wanted: &BTreeSet<String>) -> Result<Vec<StoredImage>, StoreError> {
         let mut unused = self.list()?;
         unused.retain(|image| !image.in_use && !is_wanted(image, wanted));
@@ -100,7 +102,7 @@ impl ImageStore {
         Ok(collected)
     }
 
-    /// Removes images one after the other until so many bytes are free.
+    /// Removes images in order until `wanted` bytes are freed.
     fn remove_all(&self, images: Vec<StoredImage>, wanted: u64, collected: &mut Collected) -> Result<u64, StoreError> {
         let mut total = 0;
         for image in images {
@@ -125,7 +127,8 @@ impl Disk {
         })
     }
 
-    /// Bytes to make free, as upstream's kubelet reckons them: none below the high threshold, then down to the low one.
+    /// Returns the number of bytes to free, computed as in the kubelet: none below the high threshold, otherwise enough
+    /// to reach the low one.
     fn excess(self, config: &ImagesConfig) -> u64 {
         let Self { capacity, available } = self;
         if capacity == 0 {
@@ -145,7 +148,8 @@ fn is_old_enough(image: &StoredImage, config: &ImagesConfig) -> bool {
     SystemTime::now().duration_since(image.imported).unwrap_or_default() >= config.minimum_age
 }
 
-/// Time since it was used, or imported if it never was. A clock that was set back makes nothing old.
+/// Returns the time since the image was last used, or imported if it was never used. Returns zero if the clock was set
+/// back.
 fn idle(image: &StoredImage, now: SystemTime) -> Duration {
     now.duration_since(image.last_used.unwrap_or(image.imported)).unwrap_or_default()
 }
@@ -162,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_is_brought_below_the_low_threshold_once_it_is_above_the_high_one() {
+    fn high_threshold_triggers_collection_down_to_low() {
         let config = ImagesConfig::default();
         for (available, excess) in [(1000, 0), (200, 0), (160, 0), (159, 41), (150, 50), (100, 100), (0, 200)] {
             assert_eq!(Disk { capacity: 1000, available }.excess(&config), excess, "{available}");

@@ -1,7 +1,7 @@
-//! Images come into the store: from an OCI layout, a Wasm file, or a folder with modules and files.
+//! Imports images into the store from an OCI layout, a Wasm file, or a directory of modules and files.
 //!
-//! What comes from outside is checked before it is in the store: each blob against its digest and size, and the image by opening
-//! it, so that what is no image for this node is refused here and not when a pod starts.
+//! Input is validated before it enters the store: each blob against its digest and size, and the image by opening it.
+//! An image that this node cannot run is thus rejected at import and not when a pod starts.
 
 use std::fs;
 use std::io::{self, Read, Write as _};
@@ -21,36 +21,36 @@ use super::reference::Reference;
 use super::staging::Staging;
 use super::store::{ImageStore, layer_limit};
 
-/// Indexes in indexes.
+/// Maximum nesting depth of image indexes.
 pub(crate) const MAX_NESTING: usize = 4;
 
-/// What was imported.
+/// Result of importing an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Imported {
-    /// Of its manifest.
+    /// Digest of the image manifest.
     pub digest: Digest,
-    /// The names that mean it now.
+    /// Names that refer to the image after the import.
     pub names: Vec<String>,
-    /// What is to be said of code that came with it, and whether it can run without.
+    /// Warnings about ignored precompiled code, and about modules that cannot run without it.
     pub notes: Vec<String>,
 }
 
-/// An image that was looked at and that nothing keeps from the store any more. It is not in it yet.
+/// An image that has passed validation but is not yet committed to the store.
 pub(crate) struct Staged {
     pub(crate) staging: Staging,
     pub(crate) digest: Digest,
-    /// Of its files, unless it is one module.
+    /// Digest of the unpacked file tree. `None` if the image is a single module.
     pub(crate) files: Option<Digest>,
     pub(crate) names: Vec<String>,
-    /// Of its modules.
+    /// Digests of the image's modules.
     modules: Vec<Digest>,
-    /// Code that came with it and is taken.
+    /// Accepted precompiled code.
     pub(crate) code: Vec<KeptCode>,
     pub(crate) signed_by: Option<Digest>,
     notes: Vec<String>,
 }
 
-/// Something that can be imported as one image.
+/// A source that can be imported as one image.
 pub(crate) enum Origin<'a> {
     Layout(&'a Layout, Descriptor),
     Module(&'a Path),
@@ -58,9 +58,11 @@ pub(crate) enum Origin<'a> {
 }
 
 impl ImageStore {
-    /// Imports what is at a path: all images of an OCI layout (a directory or a tar of one), or those that `name` means; a Wasm
-    /// file; a folder with modules and files. A file or folder without a name is called as it is on disk. If the disk has no room
-    /// for it, images that nobody uses go.
+    /// Imports an OCI layout (a directory or a tar file), a Wasm file, or a directory of modules and files.
+    ///
+    /// From a layout, imports the images that match `name`, or all if it is `None`. A file or directory imported
+    /// without a name is named after its file name. If the disk is full, unused images are removed and the import is
+    /// retried.
     pub fn import(&self, path: &Path, name: Option<&str>) -> Result<Vec<Imported>, StoreError> {
         match self.import_once(path, name) {
             Err(error) if self.makes_room_after(&error) => self.import_once(path, name),
@@ -78,7 +80,7 @@ impl ImageStore {
         let reference = match wanted {
             Some(reference) => reference,
             None => named_after(path)
-                .ok_or_else(|| StoreError::refused(path, "its file name can't be the name of an image; say a name"))?,
+                .ok_or_else(|| StoreError::refused(path, "the file name is not a valid image name; specify a name"))?,
         };
         let origin = if folder { Origin::Folder(path) } else { Origin::Module(path) };
         Ok(vec![self.bring(&origin, &[reference.tagged()])?])
@@ -89,12 +91,12 @@ impl ImageStore {
         let named: Vec<_> = images.iter().filter(|(name, image)| is(&wanted, name.as_ref(), image)).collect();
         let chosen: Vec<(Option<Reference>, Descriptor)> = match (&wanted, named.is_empty(), images.as_slice()) {
             (_, false, _) => named.into_iter().cloned().collect(),
-            // The only one there is gets the name that was said.
+            // A layout's only image gets the requested name.
             (Some(reference), true, [(_, only)]) => vec![(Some(reference.clone()), only.clone())],
-            (_, true, []) => return Err(StoreError::refused(layout.path(), "it has no image in it")),
+            (_, true, []) => return Err(StoreError::refused(layout.path(), "contains no image")),
             (_, true, several) => {
                 let known: Vec<_> = several.iter().flat_map(|(name, _)| name).map(Reference::to_string).collect();
-                let detail = format!("it has no image of that name; it has {}", known.join(", "));
+                let detail = format!("contains no image of that name; available: {}", known.join(", "));
                 return Err(StoreError::refused(layout.path(), detail));
             }
         };
@@ -112,12 +114,12 @@ impl ImageStore {
         Ok(imported)
     }
 
-    /// Imports one image under these names.
+    /// Imports one image under the given names.
     pub(crate) fn take(&self, origin: &Origin<'_>, names: &[String]) -> Result<Digest, StoreError> {
         self.bring(origin, names).map(|imported| imported.digest)
     }
 
-    /// Brings an image as far as to the door of the store. `signed_by` is the key for whose signature it is trusted.
+    /// Stages and validates an image without committing it. `signed_by` is the trusted key that signed it, if any.
     pub(crate) fn stage(
         &self,
         origin: &Origin<'_>,
@@ -136,7 +138,7 @@ impl ImageStore {
         self.look_at(staging, digest, origin.path(), names, signed_by)
     }
 
-    /// Looks whether what was staged is an image. `from` is where it comes from.
+    /// Validates that the staged blobs form a runnable image. `from` is the source path, for error messages.
     pub(crate) fn look_at(
         &self,
         staging: Staging,
@@ -173,7 +175,7 @@ impl ImageStore {
         Ok(Staged { staging, digest, files, names: names.to_vec(), modules, code: code.kept, signed_by, notes })
     }
 
-    /// Refuses what is not signed where nothing else is taken.
+    /// Rejects an unsigned image if the store requires signatures.
     pub(crate) fn allows(&self, from: &Path, signed_by: Option<Digest>) -> Result<(), StoreError> {
         match signed_by.is_none() && self.is_signed_only() {
             true => Err(StoreError::NotSigned { path: from.to_path_buf() }),
@@ -181,7 +183,7 @@ impl ImageStore {
         }
     }
 
-    /// Copies all that an image needs and that isn't in the store yet.
+    /// Stages the blobs of an image that are not yet in the store.
     fn stage_layout(
         &self,
         staging: &Staging,
@@ -198,18 +200,18 @@ impl ImageStore {
         for (n, blob) in manifest.blobs().chain(code).enumerate() {
             let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(refused)? };
             if blob.size > limit {
-                let detail = format!("blob {} is bigger than the {limit} bytes that this node takes", blob.digest);
+                let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);
                 return Err(refused(detail));
             }
             if staging.blob(blob.digest).exists() || self.checked_blob(blob.digest).is_ok() {
                 continue;
             }
-            // One byte more shows that it is longer than it says.
+            // Read one extra byte to detect a blob that is longer than declared.
             let (found, bytes) =
                 staging.copy(layout.blob(blob.digest)?.take(blob.size + 1), u64::MAX, layout.path())?;
             if found != blob.digest {
                 let detail =
-                    format!("blob {} is cut off: {bytes} bytes of {}; copy the image again", blob.digest, blob.size);
+                    format!("blob {} is truncated: {bytes} bytes of {}; copy the image again", blob.digest, blob.size);
                 return Err(match bytes < blob.size {
                     true => refused(detail),
                     false => wrong_digest(layout.path(), blob.digest, found),
@@ -221,7 +223,7 @@ impl ImageStore {
 }
 
 impl Staged {
-    /// Whether a node that stops guests in this way can run all its modules without compiling any.
+    /// Returns whether every module has precompiled code for this metering mode.
     pub(crate) fn has_code(&self, metering: Metering) -> bool {
         let metering = metering_name(metering);
         self.modules
@@ -242,7 +244,7 @@ impl Origin<'_> {
         }
     }
 
-    /// The image that this would become, if that can be told without reading all of it.
+    /// Returns the manifest digest that the import would produce, if it is known without reading all content.
     pub(crate) fn digest(&self) -> Result<Option<Digest>, StoreError> {
         match self {
             Self::Layout(layout, descriptor) => Ok(Some(manifest_of(layout, descriptor)?.0)),
@@ -251,7 +253,7 @@ impl Origin<'_> {
     }
 }
 
-/// Whether an image of a layout is the one that is wanted; any is if none is.
+/// Returns whether an image of a layout matches `wanted`. Every image matches `None`.
 pub(crate) fn is(wanted: &Option<Reference>, name: Option<&Reference>, image: &Descriptor) -> bool {
     let Some(wanted) = wanted else { return true };
     match wanted.digest() {
@@ -260,14 +262,14 @@ pub(crate) fn is(wanted: &Option<Reference>, name: Option<&Reference>, image: &D
     }
 }
 
-/// `web.wasm` and `web` are `docker.io/library/web:latest`.
+/// Derives an image name from a file name: `web.wasm` and `web` both become `docker.io/library/web:latest`.
 pub(crate) fn named_after(path: &Path) -> Option<Reference> {
     let name = path.file_name()?.to_str()?;
     let name = [".wasm", ".wat"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name);
     name.to_lowercase().parse().ok()
 }
 
-/// The manifest for this node, through indexes of platforms.
+/// Resolves a descriptor, through any multi-platform indexes, to the manifest for this node.
 fn manifest_of(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), StoreError> {
     let mut descriptor = top.clone();
     for _ in 0..MAX_NESTING {
@@ -278,7 +280,7 @@ fn manifest_of(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), S
         let index = Index::parse(layout.path(), &text)?;
         descriptor = index.choose().map_err(|detail| StoreError::refused(layout.path(), detail))?.clone();
     }
-    Err(StoreError::refused(layout.path(), "indexes within indexes, without an end"))
+    Err(StoreError::refused(layout.path(), "image indexes are nested too deeply"))
 }
 
 fn stage_module(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
@@ -310,11 +312,12 @@ fn stage_manifest(staging: &Staging, config: Descriptor, layer: Descriptor) -> R
     Ok(staging.put(MANIFEST, &text)?.digest)
 }
 
-/// The files of a folder, in one order and without times and owners: the same files are the same image wherever they are imported.
+/// Writes a directory as a tar file, sorted and without timestamps or owners, so that the same files yield the same
+/// image on every node.
 fn write_tar(folder: &Path, to: fs::File) -> io::Result<()> {
     let mut tar = tar::Builder::new(io::BufWriter::new(to));
     tar.follow_symlinks(false);
-    // Where a file has holes is up to the file system and to who copied it.
+    // The position of holes depends on the file system and on how the file was copied.
     tar.sparse(false);
     tar.mode(tar::HeaderMode::Deterministic);
     add_folder(&mut tar, folder, Path::new(""))?;
@@ -338,7 +341,8 @@ fn add_folder(tar: &mut tar::Builder<impl io::Write>, folder: &Path, inside: &Pa
     Ok(())
 }
 
-/// A layer in the store means nothing to people; where it came from does.
+/// Replaces the path in a rejection with the source path, because a layer's path in the store means nothing to the
+/// user.
 fn named(error: StoreError, from: &Path) -> StoreError {
     match error {
         StoreError::Refused { detail, .. } => StoreError::refused(from, detail),
@@ -348,7 +352,7 @@ fn named(error: StoreError, from: &Path) -> StoreError {
 
 fn refused_image(from: &Path, staging: &Staging, error: &husk_engine::ImageError) -> StoreError {
     let text = error.to_string();
-    // The error names a file of the staging folder, which nobody knows.
+    // Strip the staging directory from the message, because it means nothing to the user.
     let place: PathBuf = staging.path().to_path_buf();
     let inside = text.strip_prefix(&*place.to_string_lossy()).unwrap_or(&text);
     let inside = inside.strip_prefix("/root").unwrap_or(inside);

@@ -1,4 +1,4 @@
-//! What the store knows: which image a name means, and what is known of each image.
+//! The store's index: maps names to images, and holds the metadata of each image and bundle.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,83 +13,84 @@ use super::error::{StoreError, at};
 use super::files;
 use super::reference::Reference;
 
-/// Version of the file; a newer one is not touched.
+/// Format version of the index file. A file with a newer version is never modified.
 const VERSION: u32 = 1;
 
-/// Bytes of the file.
+/// Maximum size of the index file in bytes.
 const MAX_INDEX: u64 = 64 << 20;
 
 /// The index of the store.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Index {
     version: u32,
-    /// Names with a tag, completed, or with the digest of an index, and the manifest that they mean.
+    /// Maps fully qualified names, with a tag or with the digest of an image index, to manifest digests.
     pub(crate) references: BTreeMap<String, Digest>,
-    /// By manifest.
+    /// Image metadata by manifest digest.
     pub(crate) images: BTreeMap<Digest, Record>,
-    /// Bundles that were taken, by name.
+    /// Imported bundles by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bundles: BTreeMap<String, BundleRecord>,
-    /// Files of the folder that bundles are dropped into: what was taken of them.
+    /// Maps file names in the bundle inbox to the digest of the bundle that was processed from them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) inbox: BTreeMap<String, Digest>,
 }
 
-/// A bundle that was taken last under its name.
+/// The most recently imported bundle of a given name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BundleRecord {
-    /// Of its index, which covers all of it.
+    /// Digest of the bundle's index, which covers the whole bundle.
     pub(crate) digest: Digest,
-    /// When it was taken, in seconds since 1970.
+    /// Time of the import, in seconds since the Unix epoch.
     pub(crate) imported: u64,
-    /// Of the file with its pods, if it has any.
+    /// Digest of the bundle's pods file, if it has pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pods: Option<Digest>,
-    /// Its images.
+    /// Manifest digests of the bundle's images.
     #[serde(default)]
     pub(crate) images: Vec<Digest>,
-    /// The key of the signature that it was trusted for.
+    /// ID of the trusted key that signed the bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) signed_by: Option<Digest>,
 }
 
-/// An image.
+/// Metadata of a stored image.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
-    /// When it came, in seconds since 1970.
+    /// Time of the import, in seconds since the Unix epoch.
     pub(crate) imported: u64,
-    /// Bytes of its blobs and its files.
+    /// Total size in bytes of the image's blobs and unpacked files.
     pub(crate) bytes: u64,
-    /// All blobs that it needs.
+    /// Digests of all blobs that the image needs.
     pub(crate) blobs: Vec<Digest>,
-    /// Of its files, unless it is one module.
+    /// Digest of the unpacked file tree. `None` if the image is a single module.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) files: Option<Digest>,
-    /// The key of a bundle's signature, if it came in one that was trusted.
+    /// ID of the trusted key, if the image came from a signed bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) signed_by: Option<Digest>,
-    /// Code that came with it, of its blobs. There is none without such a signature.
+    /// Precompiled code among the image's blobs. Always empty without a trusted signature.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) code: Vec<KeptCode>,
 }
 
 impl Index {
-    /// The index in a folder; empty if there is none. A damaged one is replaced by the one before it.
+    /// Loads the index from a directory, or returns an empty one if there is none. Falls back to the previous version
+    /// if the file is corrupt.
     pub(crate) fn load(folder: &Path) -> Result<Self, StoreError> {
         let damaged = match read(&current(folder)) {
             Ok(index) => return Ok(index),
             Err(Trouble::Missing) if !previous(folder).exists() => return Ok(Self::default()),
             Err(Trouble::Newer(version)) => return Err(newer(&current(folder), version)),
             Err(Trouble::Unreadable(error)) => return Err(at(&current(folder))(error)),
-            Err(Trouble::Missing) => "it is missing".to_owned(),
+            Err(Trouble::Missing) => "the file is missing".to_owned(),
             Err(Trouble::Damaged(detail)) => detail,
         };
         let path = current(folder);
         match read(&previous(folder)) {
             Ok(index) => {
-                tracing::warn!("{}: {damaged}; the one before it is used", path.display());
+                tracing::warn!("{}: {damaged}; using the previous index", path.display());
                 Ok(index)
             }
             Err(Trouble::Newer(version)) => Err(newer(&previous(folder), version)),
@@ -100,7 +101,7 @@ impl Index {
         }
     }
 
-    /// Replaces the index of a folder; it is on the disk when this returns.
+    /// Atomically replaces the index in a directory and syncs it to disk.
     pub(crate) fn save(&mut self, folder: &Path) -> Result<(), StoreError> {
         self.version = VERSION;
         let (path, new) = (current(folder), folder.join("index.json.new"));
@@ -110,7 +111,8 @@ impl Index {
         fs::rename(&new, &path).and_then(|()| files::sync_folder(folder)).map_err(at(&path))
     }
 
-    /// The manifest that a name means. A digest may be that of an index, which was pulled by it.
+    /// Resolves a name to a manifest digest. A digest in the name may be that of an image index that was pulled by
+    /// digest.
     pub(crate) fn meant_by(&self, name: &Reference) -> Option<Digest> {
         match name.digest() {
             Some(digest) if self.images.contains_key(&digest) => Some(digest),
@@ -119,13 +121,13 @@ impl Index {
         }
     }
 
-    /// The names of an image.
+    /// Returns the names of an image.
     pub(crate) fn names(&self, digest: Digest) -> Vec<String> {
         let names = self.references.iter().filter(|(_, known)| **known == digest);
         names.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Forgets images that are not there, and their names.
+    /// Removes an image and its names from the index.
     pub(crate) fn forget(&mut self, digest: Digest) {
         self.images.remove(&digest);
         self.references.retain(|_, known| *known != digest);
@@ -157,18 +159,18 @@ fn read(path: &Path) -> Result<Index, Trouble> {
 }
 
 fn newer(path: &Path, version: u32) -> StoreError {
-    let detail = format!("written by a newer husk (version {version}); use that one, or remove the folder");
+    let detail = format!("written by a newer husk (version {version}); use that version, or remove the directory");
     StoreError::refused(path, detail)
 }
 
 fn keep_previous(folder: &Path) -> io::Result<()> {
     let (path, new) = (current(folder), folder.join("index.json.old.new"));
-    // One that is damaged is worth less than the one before it.
+    // Do not overwrite the previous version with a corrupt one.
     if read(&path).is_err() {
         return Ok(());
     }
     files::remove(&new)?;
-    // Where a file system has no hard links.
+    // Fall back to a copy on file systems without hard links.
     fs::hard_link(&path, &new).or_else(|_| fs::copy(&path, &new).map(drop))?;
     fs::rename(&new, previous(folder))
 }

@@ -1,4 +1,4 @@
-//! OCI image layouts: a directory, or a tar of one.
+//! Reads OCI image layouts, as directories or tar files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -13,17 +13,17 @@ use super::files;
 use super::oci::{CONTAINERD_NAME, Descriptor, Index, REF_NAME};
 use super::reference::Reference;
 
-/// Bytes of an index, a manifest or a configuration.
+/// Maximum size in bytes of an index, a manifest or an image config.
 pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
 
-/// Members of a tar that are looked at.
+/// Maximum number of members in a tar file.
 const MAX_MEMBERS: usize = 100_000;
 
-/// The file that makes a directory a layout.
+/// Marker file that identifies a directory as a layout.
 const MARK: &str = "oci-layout";
 const INDEX: &str = "index.json";
 
-/// A layout that was opened.
+/// An open OCI image layout.
 pub(crate) struct Layout {
     path: PathBuf,
     place: Place,
@@ -32,12 +32,12 @@ pub(crate) struct Layout {
     index: Index,
 }
 
-/// What becomes of a layout in which there is more than anybody needs of it.
+/// How to treat unexpected entries in a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Care {
-    /// What is nothing for us isn't looked at.
+    /// Ignore entries that are not needed.
     Lenient,
-    /// Links, devices, paths that lead elsewhere and names that are there twice are refused: nobody makes them by accident.
+    /// Reject links, devices, paths that escape the layout, and duplicate names. These do not occur by accident.
     Strict,
 }
 
@@ -46,15 +46,15 @@ enum Place {
     Tar(Members),
 }
 
-/// Where each member of a tar begins, and its size.
+/// Offset and size of each member of a tar file, by name.
 type Members = BTreeMap<String, (u64, u64)>;
 
-/// Whether a directory is a layout rather than an image of files.
+/// Returns whether a directory is an OCI layout rather than a plain directory image.
 pub(crate) fn is_layout(folder: &Path) -> bool {
     folder.join(MARK).is_file()
 }
 
-/// Whether a file is a tar.
+/// Returns whether a file is a tar archive.
 pub(crate) fn is_tar(path: &Path) -> io::Result<bool> {
     let mut head = Vec::new();
     files::open(path)?.take(512).read_to_end(&mut head)?;
@@ -85,12 +85,12 @@ impl Layout {
         &self.index
     }
 
-    /// Its index as it is written, to the byte.
+    /// Returns the exact bytes of the index.
     pub(crate) fn index_text(&self) -> &[u8] {
         &self.text
     }
 
-    /// Names of the files in one of its folders.
+    /// Returns the names of the files in a subdirectory of the layout.
     pub(crate) fn names_in(&self, folder: &str) -> Result<BTreeSet<String>, StoreError> {
         match &self.place {
             Place::Folder => {
@@ -111,7 +111,7 @@ impl Layout {
         }
     }
 
-    /// Its images, with the names that they have there.
+    /// Returns the layout's images with their names.
     pub(crate) fn images(&self) -> Vec<(Option<Reference>, Descriptor)> {
         let images = self.index.manifests.iter().filter(|manifest| manifest.is_image());
         let images: Vec<&Descriptor> = images.collect();
@@ -119,7 +119,8 @@ impl Layout {
         images.into_iter().map(|manifest| (self.name(manifest, alone), manifest.clone())).collect()
     }
 
-    /// The name of an image: whole, or a tag, then the rest is the layout's own name. Without either it has that alone.
+    /// Returns the name of an image. The annotation is either a full name or a tag, which is appended to the layout's
+    /// file stem. A sole image without an annotation is named after the file stem.
     fn name(&self, manifest: &Descriptor, alone: bool) -> Option<Reference> {
         let own = self.path.file_stem()?.to_str()?.to_lowercase();
         let said = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| manifest.annotations.get(key));
@@ -131,7 +132,7 @@ impl Layout {
         }
     }
 
-    /// The content of a blob, to be checked by who reads it.
+    /// Opens a blob. The caller must verify its digest.
     pub(crate) fn blob(&self, digest: Digest) -> Result<Box<dyn Read>, StoreError> {
         let name = format!("blobs/sha256/{}", digest.hex());
         self.member(&name).map_err(|error| match error {
@@ -142,7 +143,7 @@ impl Layout {
         })
     }
 
-    /// A blob that is a document, with the digest that it has to have.
+    /// Reads a document blob and verifies its digest.
     pub(crate) fn checked(&self, digest: Digest) -> Result<Vec<u8>, StoreError> {
         let mut bytes = Vec::new();
         self.blob(digest)?.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(at(&self.path))?;
@@ -155,12 +156,12 @@ impl Layout {
         }
     }
 
-    /// One of its own documents, without which it is none.
+    /// Reads a required metadata file of the layout.
     pub(crate) fn document(&self, name: &str) -> Result<Vec<u8>, StoreError> {
         let mut bytes = Vec::new();
         let member = self.member(name).map_err(|error| match error {
             StoreError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                StoreError::refused(&self.path, format!("no OCI image layout: it has no {name}"))
+                StoreError::refused(&self.path, format!("not an OCI image layout: {name} is missing"))
             }
             error => error,
         })?;
@@ -175,7 +176,7 @@ impl Layout {
         self.member_with_size(name).map(|(_, member)| member)
     }
 
-    /// One of its files, and how long it is at present.
+    /// Returns the current size of a file in the layout and a reader for it.
     pub(crate) fn member_with_size(&self, name: &str) -> Result<(u64, Box<dyn Read>), StoreError> {
         match &self.place {
             Place::Folder => {
@@ -199,20 +200,20 @@ impl Layout {
 }
 
 impl Layout {
-    /// Refuses a file that is, or is in, something that is elsewhere.
+    /// Rejects a path if it or one of its parent directories is a symlink.
     fn no_link(&self, name: &str) -> Result<(), StoreError> {
         let parts: Vec<&Path> = Path::new(name).ancestors().filter(|part| !part.as_os_str().is_empty()).collect();
         for part in parts {
             let path = self.path.join(part);
             if fs::symlink_metadata(&path).map_err(at(&path))?.is_symlink() {
-                return Err(StoreError::refused(&path, "a link; copy the files themselves"));
+                return Err(StoreError::refused(&path, "is a symlink; copy the files themselves"));
             }
         }
         Ok(())
     }
 }
 
-/// A blob is not what its name says.
+/// Returns the error for a blob whose content does not match its digest.
 pub(crate) fn wrong_digest(path: &Path, wanted: Digest, found: Digest) -> StoreError {
     StoreError::refused(
         path,
@@ -220,10 +221,10 @@ pub(crate) fn wrong_digest(path: &Path, wanted: Digest, found: Digest) -> StoreE
     )
 }
 
-/// Lists a tar without making anything of it. Headers are taken as they stand: a name that is too long for one would be a file by
-/// itself, of any size, and none of ours is.
+/// Lists a tar file without extracting it. Headers are read raw, because a long-name extension is a member of unbounded
+/// size, and no name in a layout needs one.
 fn members(path: &Path, care: Care) -> Result<Members, StoreError> {
-    let broken = |error: io::Error| StoreError::refused(path, format!("no tar, or one that is cut off: {error}"));
+    let broken = |error: io::Error| StoreError::refused(path, format!("invalid or truncated tar file: {error}"));
     let refused = |detail: String| StoreError::refused(path, detail);
     let mut archive = tar::Archive::new(files::open(path).map_err(at(path))?);
     let length = File::open(path).and_then(|file| file.metadata()).map_err(at(path))?.len();
@@ -231,23 +232,23 @@ fn members(path: &Path, care: Care) -> Result<Members, StoreError> {
     for (n, entry) in archive.entries_with_seek().map_err(broken)?.raw(true).enumerate() {
         let entry = entry.map_err(broken)?;
         if n >= MAX_MEMBERS {
-            return Err(refused(format!("more than {MAX_MEMBERS} files are in the tar")));
+            return Err(refused(format!("the tar file has more than {MAX_MEMBERS} members")));
         }
         let name = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
         let (start, size) = (entry.raw_file_position(), entry.size());
         if start.checked_add(size).is_none_or(|end| end > length) {
-            return Err(refused(format!("the tar is cut off within {name}; copy it again")));
+            return Err(refused(format!("the tar file is truncated within {name}; copy it again")));
         }
         let what = what_it_is(entry.header().entry_type());
         if care == Care::Strict {
             let leads_out = Path::new(&name).components().any(|part| !matches!(part, Component::Normal(_)));
             let twice = matches!(what, Member::File) && members.contains_key(&name);
             match what {
-                Member::Other(what) => return Err(refused(format!("`{name}` is {what}: a bundle has files only"))),
+                Member::Other(what) => return Err(refused(format!("`{name}` is {what}: bundles allow only files"))),
                 Member::File | Member::Folder if leads_out && !name.is_empty() => {
                     return Err(refused(format!("the path `{name}` leads out of the bundle")));
                 }
-                Member::File if twice => return Err(refused(format!("`{name}` is in it twice"))),
+                Member::File if twice => return Err(refused(format!("`{name}` occurs twice"))),
                 Member::File | Member::Folder | Member::About => {}
             }
         }
@@ -258,11 +259,11 @@ fn members(path: &Path, care: Care) -> Result<Members, StoreError> {
     Ok(members)
 }
 
-/// Kinds of members of a tar.
+/// Kind of a tar member.
 enum Member {
     File,
     Folder,
-    /// Says something about the members that follow.
+    /// An extended header that describes the following members.
     About,
     Other(&'static str),
 }

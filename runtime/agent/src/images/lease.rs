@@ -1,4 +1,5 @@
-//! Who uses an image says so by a lock on a file, which ends with its process: no image is removed that somebody uses.
+//! Image leases. A user of an image holds a shared file lock, which ends with its process. A leased image is never
+//! removed.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -8,12 +9,12 @@ use std::time::SystemTime;
 
 use super::digest::Digest;
 
-/// An image is in use. Taken only while the store is locked.
+/// Marks an image as in use. Must be acquired while the store is locked.
 #[derive(Debug)]
 pub(crate) struct Lease(File);
 
 impl Lease {
-    /// None where nothing can be written: there nothing is removed either.
+    /// Acquires a lease. Returns `None` on a read-only file system, where images cannot be removed anyway.
     pub(crate) fn take(folder: &Path, digest: Digest) -> io::Result<Option<Arc<Self>>> {
         let path = folder.join(digest.hex());
         let opened = fs::OpenOptions::new().create(true).append(true).open(path);
@@ -28,10 +29,10 @@ impl Lease {
         Ok(Some(Arc::new(lease)))
     }
 
-    /// It is used now.
+    /// Sets the image's last-used time to the current time.
     pub(crate) fn touch(&self) {
         if let Err(error) = self.0.set_modified(SystemTime::now()) {
-            tracing::debug!("when an image was used can't be noted: {error}");
+            tracing::debug!("failed to record an image's last use: {error}");
         }
     }
 }
@@ -42,7 +43,8 @@ impl Drop for Lease {
     }
 }
 
-/// Whether anybody uses the image, in whatever process. Who asks locks it for a moment, so one asks after the other.
+/// Returns whether any process holds a lease on the image. The check briefly locks the lease file itself, so concurrent
+/// checks are serialized by a lock on the directory.
 pub(crate) fn is_held(folder: &Path, digest: Digest) -> bool {
     let turn = File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
     let _turn = turn.inspect_err(|error| tracing::debug!("{}: {error}", folder.display()));
@@ -50,7 +52,7 @@ pub(crate) fn is_held(folder: &Path, digest: Digest) -> bool {
     file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
-/// When it was last taken or given back.
+/// Returns the time at which a lease was last acquired or released.
 pub(crate) fn last_used(folder: &Path, digest: Digest) -> Option<SystemTime> {
     fs::metadata(folder.join(digest.hex())).and_then(|metadata| metadata.modified()).ok()
 }

@@ -1,4 +1,4 @@
-//! Images on the node: what an `image:` means, where it is kept, and how long.
+//! Images on the node: resolution of `image:` names, pulling, storage and garbage collection.
 
 pub(crate) mod builtin;
 pub(crate) mod code;

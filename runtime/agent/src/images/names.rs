@@ -1,7 +1,7 @@
-//! What an `image:` means beside the store: a file, a directory image, or a name of the alias table.
+//! Resolves `image:` names outside the store: to a file, a directory image, or an entry of the alias table.
 //!
-//! Manifests written for Linux name images like `registry.k8s.io/busybox:1.27.2`. The alias table gives them a Wasm image that
-//! understands the same commands; registry, tag and digest don't matter for it.
+//! Manifests written for Linux name images like `registry.k8s.io/busybox:1.27.2`. The alias table maps them to a Wasm
+//! image that supports the same commands, ignoring registry, tag and digest.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -10,60 +10,60 @@ use std::path::{Path, PathBuf};
 use super::builtin::BuiltinImage;
 use super::reference::{InvalidName, Reference};
 
-/// Well-known images and the guests that stand for them. `--image NAME=PATH` adds to it.
+/// Well-known image names and the guests that replace them. `--image NAME=PATH` adds further mappings.
 pub(super) const ALIASES: &[(&str, &str)] =
     &[("alpine", "toolbox"), ("busybox", "toolbox"), ("httpd", "web"), ("nginx", "web"), ("pause", "pause")];
 
-/// Environment variable that names the folder with the guests.
+/// Environment variable that lists directories of guests.
 const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
 
-/// Finds images on the node.
+/// Resolves image names to files on the node.
 #[derive(Clone, Debug)]
 pub struct ImageTable {
-    /// What the user said, by name as written, with or without registry and tag.
+    /// User-defined mappings, keyed by the name as written, with or without registry and tag.
     own: BTreeMap<String, PathBuf>,
-    /// Folders with guests, the first wins.
+    /// Directories of guests. The first match wins.
     folders: Vec<PathBuf>,
     /// Images embedded in the program. A guest of the same name in `folders` takes precedence.
     builtin: &'static [BuiltinImage],
 }
 
-/// What a name leads to before anybody has looked into the store.
+/// Result of resolving a name before the store is consulted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The user named it, or it is a path.
+    /// The user mapped the name to this file, or the name is a path.
     File(PathBuf),
-    /// The same, but nothing is there.
+    /// As `File`, but the path does not exist. Holds the error message.
     Nowhere(String),
-    /// A name that the store may know, and otherwise [`ImageTable::guest`].
+    /// A name to look up in the store, and then with [`ImageTable::guest`].
     Name(Reference),
-    /// No image can have that name; a file may.
+    /// The name is not a valid image reference, but may be a file name.
     NoName {
-        /// Why not.
+        /// Why the name is invalid.
         invalid: String,
-        /// That file.
+        /// The file of that name next to the manifest, if it exists.
         beside: Option<PathBuf>,
     },
 }
 
 impl ImageTable {
-    /// The table with `own` entries first, and the guests of this machine.
+    /// Creates a table from user-defined mappings, which take precedence, and the guests installed on this machine.
     pub fn new(own: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
         Self { own: own.into_iter().collect(), folders: guest_folders(), builtin: BuiltinImage::all() }
     }
 
-    /// Does a name say itself that it is a path?
+    /// Returns whether an image name has the form of a path.
     pub fn is_path(image: &str) -> bool {
         let names_module = [".wasm", ".wat"].iter().any(|ending| image.ends_with(ending));
         image.starts_with(['.', '/']) || names_module
     }
 
-    /// What the user said of a name.
+    /// Returns the user-defined mapping for a name.
     pub(crate) fn own(&self, image: &str) -> Option<&PathBuf> {
         [image, without_tag(image), short_name(image)].into_iter().find_map(|key| self.own.get(key))
     }
 
-    /// What a name leads to. `base` is the folder of the manifest.
+    /// Resolves a name. `base` is the directory of the manifest.
     pub(crate) fn place(&self, image: &str, base: &Path) -> Place {
         if let Some(path) = self.own(image) {
             return existing(path.clone(), image);
@@ -81,7 +81,7 @@ impl ImageTable {
     ///
     /// The path of a built-in image is valid only in this process.
     pub fn file(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
-        let missing = |_| format!("no image `{image}`: say what it is, with --image {}=PATH", short_name(image));
+        let missing = |_| format!("no image `{image}`: map it to a file with --image {}=PATH", short_name(image));
         match self.place(image, base) {
             Place::File(path) => Ok(path),
             Place::Name(_) => self.guest(image, base).map_err(missing),
@@ -121,7 +121,7 @@ impl ImageTable {
         self.folders.iter().find_map(|folder| guest_in(folder, guest))
     }
 
-    /// Names that need no path: aliases, then the user's own.
+    /// Returns the names that need no path: the aliases, then the user-defined ones.
     fn names(&self) -> Vec<&str> {
         ALIASES.iter().map(|(alias, _)| *alias).chain(self.own.keys().map(String::as_str)).collect()
     }
@@ -135,8 +135,8 @@ impl ImageTable {
             );
         }
         format!(
-            "no image `{image}`: it is not in the store, no file beside the manifest and no known name ({known}); \
-             give it one with --image {}=PATH, or import it with `husk image import`",
+            "no image `{image}`: it is not in the store, not a file beside the manifest and not a known name ({known}); \
+             map it to a file with --image {}=PATH, or import it with `husk image import`",
             short_name(image)
         )
     }
@@ -150,7 +150,7 @@ fn alias(image: &str) -> Option<&'static str> {
 fn existing(path: PathBuf, image: &str) -> Place {
     match path.exists() {
         true => Place::File(path),
-        false => Place::Nowhere(format!("no image `{image}`: there is no {}", path.display())),
+        false => Place::Nowhere(format!("no image `{image}`: {} does not exist", path.display())),
     }
 }
 
@@ -179,7 +179,8 @@ fn short_name(image: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
 }
 
-/// Where guests are looked for: what the environment says, beside the binary, and in the build folder the binary is in.
+/// Returns the directories to search for guests: those in `HUSK_IMAGES`, next to the binary, and in the build directory
+/// that contains the binary.
 fn guest_folders() -> Vec<PathBuf> {
     let said = env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
     let exe = env::current_exe().ok();
@@ -233,8 +234,8 @@ mod tests {
     }
 
     #[test]
-    fn well_known_names_mean_guests_whatever_registry_and_tag() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn aliases_ignore_registry_and_tag() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let table = table(folder.path());
         for (image, guest) in [
             ("busybox", "toolbox"),
@@ -253,7 +254,7 @@ mod tests {
 
     #[test]
     fn paths_are_relative_to_the_manifest() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temp dir");
         let table = table(folder.path());
         let place = |image: &str| table.place(image, folder.path());
         assert!(matches!(place("./web.wasm"), Place::File(_)));
@@ -262,8 +263,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_explained() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn missing_image_error_suggests_a_remedy() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let table = table(folder.path());
         let said = |image: &str| table.guest(image, folder.path()).expect_err(image);
         assert!(said("mysql:8").contains("--image mysql=PATH"));

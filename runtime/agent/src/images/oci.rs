@@ -1,6 +1,6 @@
-//! The documents of an OCI image, as far as they matter to a node that runs Wasm.
+//! The parts of the OCI image format that a Wasm node needs.
 //!
-//! Ordinary images (layers are tars of files) and the Wasm artifacts of the CNCF (a layer is a module) are both taken.
+//! Both ordinary images, whose layers are tar files, and CNCF Wasm artifacts, whose layers are modules, are supported.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,31 +17,31 @@ pub(crate) const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(crate) const WASM_CONFIG: &str = "application/vnd.wasm.config.v0+json";
 pub(crate) const WASM_LAYER: &str = "application/wasm";
 pub(crate) const TAR_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
-/// Code that was compiled elsewhere.
+/// Media type of a layer of precompiled code.
 pub(crate) const CODE_LAYER: &str = "application/vnd.husk.code.v1";
-/// A file with manifests of pods.
+/// Media type of a pod manifest file.
 pub(crate) const YAML_LAYER: &str = "application/yaml";
-/// The configuration of what needs none: an empty object.
+/// Media type of the empty config, `{}`, for artifacts that need none.
 pub(crate) const EMPTY_CONFIG: &str = "application/vnd.oci.empty.v1+json";
-/// Pods of a bundle, which are no image.
+/// Artifact type of a bundle's pods, which are not an image.
 pub(crate) const PODS: &str = "application/vnd.husk.pods.v1";
 pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
-/// Annotation with the name of an entry of a layout's index.
+/// Annotation that holds the name of an entry in a layout's index.
 pub(crate) const REF_NAME: &str = "org.opencontainers.image.ref.name";
-/// The same, whole, as containerd writes it.
+/// Annotation in which containerd writes the full image name.
 pub(crate) const CONTAINERD_NAME: &str = "io.containerd.image.name";
-/// Annotation with the file name of a layer.
+/// Annotation that holds the file name of a layer.
 pub(crate) const TITLE: &str = "org.opencontainers.image.title";
 
-/// Points to a blob.
+/// An OCI content descriptor, which references a blob.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Descriptor {
     #[serde(default)]
     pub(crate) media_type: String,
-    /// Of the index's entry for something that is no ordinary image.
+    /// Artifact type of an index entry that is not an ordinary image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) artifact_type: Option<String>,
     pub(crate) digest: Digest,
@@ -52,7 +52,7 @@ pub(crate) struct Descriptor {
     pub(crate) platform: Option<Platform>,
 }
 
-/// What an image is built for.
+/// The platform that an image is built for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Platform {
     #[serde(default)]
@@ -61,7 +61,7 @@ pub(crate) struct Platform {
     pub(crate) os: String,
 }
 
-/// `index.json`, or an image for several platforms.
+/// An image index: a layout's `index.json`, or a multi-platform image.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Index {
@@ -75,7 +75,7 @@ pub(crate) struct Index {
     pub(crate) annotations: BTreeMap<String, String>,
 }
 
-/// An image.
+/// An image manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Manifest {
@@ -89,7 +89,7 @@ pub(crate) struct Manifest {
     pub(crate) layers: Vec<Descriptor>,
 }
 
-/// The configuration of an ordinary image, or of a Wasm artifact, which has nothing of this.
+/// The config of an ordinary image. A Wasm artifact's config has none of these fields.
 #[derive(Clone, Debug, Default, Deserialize)]
 struct Config {
     #[serde(default)]
@@ -111,13 +111,13 @@ struct Execution {
     user: Option<String>,
 }
 
-/// What is in a layer.
+/// Content type of a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LayerKind {
     Module,
     Tar,
     TarGzip,
-    /// No part of the image's files.
+    /// Precompiled code, which is not part of the image's file tree.
     Code,
 }
 
@@ -135,9 +135,7 @@ impl LayerKind {
         ];
         let known = KINDS.iter().find(|(name, _)| *name == media_type).map(|(_, kind)| *kind);
         known.ok_or_else(|| {
-            format!(
-                "a layer has the media type `{media_type}`; this node takes {WASM_LAYER}, and tar with gzip or without"
-            )
+            format!("a layer has the media type `{media_type}`; this node supports {WASM_LAYER}, tar and tar+gzip")
         })
     }
 }
@@ -152,14 +150,14 @@ impl Descriptor {
         matches!(&*self.media_type, INDEX | DOCKER_LIST)
     }
 
-    /// Whether it can be an image at all: others are signatures and attestations, or a bundle's pods.
+    /// Returns whether the entry can be an image, as opposed to a signature, an attestation or a bundle's pods.
     pub(crate) fn is_image(&self) -> bool {
         let for_nothing = self.platform.as_ref().is_some_and(|platform| platform.os == "unknown");
         let is_pods = self.artifact_type.as_deref() == Some(PODS);
         !for_nothing && !is_pods && matches!(&*self.media_type, MANIFEST | DOCKER_MANIFEST | INDEX | DOCKER_LIST | "")
     }
 
-    /// The file name of a layer with a module.
+    /// Returns the file name of a module layer.
     pub(crate) fn title(&self) -> Option<&str> {
         let title = self.annotations.get(TITLE)?;
         let name = Path::new(title).file_name()?.to_str()?;
@@ -169,10 +167,10 @@ impl Descriptor {
 
 impl Index {
     pub(crate) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
-        serde_json::from_slice(bytes).map_err(|error| StoreError::refused(path, format!("no OCI image index: {error}")))
+        serde_json::from_slice(bytes).map_err(|error| StoreError::refused(path, format!("invalid OCI index: {error}")))
     }
 
-    /// The image for Wasm of those that are here: the one that says so, or the only one there is.
+    /// Selects the image for a Wasm platform, or the only image if there is just one.
     pub(crate) fn choose(&self) -> Result<&Descriptor, String> {
         let images: Vec<&Descriptor> = self.manifests.iter().filter(|manifest| manifest.is_image()).collect();
         let wasm = |manifest: &&&Descriptor| {
@@ -182,11 +180,11 @@ impl Index {
         match (images.iter().find(wasm), images.as_slice()) {
             (Some(found), _) => Ok(found),
             (None, [only]) => Ok(only),
-            (None, []) => Err("it has no image in it".into()),
+            (None, []) => Err("contains no image".into()),
             (None, several) => {
                 let platforms = several.iter().filter_map(|manifest| manifest.platform.as_ref());
                 let platforms: Vec<_> = platforms.map(|known| format!("{}/{}", known.os, known.architecture)).collect();
-                Err(format!("it is built for {}, none of which is wasm", platforms.join(", ")))
+                Err(format!("the image is built for {}, none of which is wasm", platforms.join(", ")))
             }
         }
     }
@@ -195,7 +193,7 @@ impl Index {
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let manifest: Self =
-            serde_json::from_slice(bytes).map_err(|error| format!("no OCI image manifest: {error}"))?;
+            serde_json::from_slice(bytes).map_err(|error| format!("invalid OCI image manifest: {error}"))?;
         manifest.layers.iter().try_for_each(|layer| LayerKind::of(&layer.media_type).map(drop))?;
         if manifest.files().next().is_none() {
             return Err("the image has no layers".into());
@@ -203,22 +201,22 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Configuration and layers, without the code that came with it, which not everybody takes.
+    /// Returns the config and the layers, except for the code layers, which not every node accepts.
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
         std::iter::once(&self.config).chain(self.files().map(|(_, layer)| layer))
     }
 
-    /// Layers that the image's files are made of, with their places among all.
+    /// Returns the layers that make up the image's file tree, each with its index among all layers.
     pub(crate) fn files(&self) -> impl Iterator<Item = (usize, &Descriptor)> {
         self.layers.iter().enumerate().filter(|(_, layer)| layer.media_type != CODE_LAYER)
     }
 
-    /// Code for its modules that came with it.
+    /// Returns the layers of precompiled code.
     pub(crate) fn code(&self) -> impl Iterator<Item = &Descriptor> {
         self.layers.iter().filter(|layer| layer.media_type == CODE_LAYER)
     }
 
-    /// The layer of an image that is one module and nothing else.
+    /// Returns the module layer if the image consists of a single module.
     pub(crate) fn only_module(&self) -> Option<&Descriptor> {
         let mut files = self.files().map(|(_, layer)| layer);
         match (files.next(), files.next()) {
@@ -227,16 +225,16 @@ impl Manifest {
         }
     }
 
-    /// File names of the layers with modules, in the image's root.
+    /// Returns the file name of a module layer in the image's root directory.
     pub(crate) fn module_name(&self, layer: usize) -> String {
         let title = self.layers.get(layer).and_then(Descriptor::title);
         title.map_or_else(|| format!("module-{layer}.wasm"), String::from)
     }
 
-    /// What the engine is told of the image.
+    /// Builds the engine's image configuration from the config blob.
     pub(crate) fn image_config(&self, config: &[u8]) -> Result<ImageConfig, String> {
         let parsed: Config =
-            serde_json::from_slice(config).map_err(|error| format!("no OCI image configuration: {error}"))?;
+            serde_json::from_slice(config).map_err(|error| format!("invalid OCI image configuration: {error}"))?;
         let execution = parsed.config.unwrap_or_default();
         let mut entrypoint = execution.entrypoint.unwrap_or_default();
         let first = self.layers.iter().position(|layer| LayerKind::of(&layer.media_type) == Ok(LayerKind::Module));

@@ -1,4 +1,4 @@
-//! What is left of blobs whose fetching was cut off: the next pull goes on behind it, unless it is given up first.
+//! Partial blobs left by interrupted downloads. The next pull resumes them, unless they have been removed first.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use super::files;
 
-/// Nobody has gone on with it for so long: most likely nobody will.
+/// Age after which a partial blob is considered abandoned.
 const ABANDONED: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Removes what nobody is fetching: what is old, or all of it. Bytes that are free now.
+/// Removes the partial blobs that are not being downloaded: the abandoned ones, or all if `all` is set. Returns the
+/// bytes freed.
 pub(crate) fn sweep(folder: &Path, all: bool) -> u64 {
     let mut freed = 0;
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -18,14 +19,15 @@ pub(crate) fn sweep(folder: &Path, all: bool) -> u64 {
         if !all && age.is_none_or(|age| age < ABANDONED) {
             continue;
         }
-        // Held until it is gone: who opens it meanwhile sees that it is no longer the one of that name.
+        // Hold the lock until the file is removed. A downloader that opens it meanwhile then detects that it has been
+        // unlinked.
         let Ok(file) = File::open(&path) else { continue };
         if file.try_lock().is_err() {
             continue;
         }
         match files::remove(&path) {
             Ok(()) => freed += metadata.len(),
-            Err(error) => tracing::warn!("{}: can't be removed: {error}", path.display()),
+            Err(error) => tracing::warn!("failed to remove {}: {error}", path.display()),
         }
     }
     freed
@@ -36,15 +38,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_old_goes_and_what_is_being_fetched_stays() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn sweep_removes_old_and_keeps_locked_files() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let make = |name: &str, age: u64| {
             let file = files::create(&folder.path().join(name)).expect("made");
             file.set_modified(SystemTime::now() - Duration::from_secs(age)).expect("set");
             file
         };
         let left = || {
-            let names = fs::read_dir(folder.path()).expect("a folder").map(|entry| entry.expect("one").file_name());
+            let names = fs::read_dir(folder.path()).expect("readable").map(|entry| entry.expect("one").file_name());
             let mut names: Vec<_> = names.map(|name| name.into_string().expect("a name")).collect();
             names.sort();
             names

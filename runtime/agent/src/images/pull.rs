@@ -1,8 +1,8 @@
-//! An image for a container: where its name leads, and what is fetched for it.
+//! Resolves a container's image, and pulls it if necessary.
 //!
-//! A name is first what the user said of it, then a path if it looks like one, then an image of the store, then a well-known
-//! name, then a file beside the manifest. Only the store's images are pulled: what is a file here is the newest there is. They are pulled
-//! from the sources, which are on this machine, and then from the registry that the name says.
+//! A name is resolved in this order: a user-defined mapping, a path if it has the form of one, an image in the store, a
+//! well-known name, and a file next to the manifest. Only store images are pulled, because a local file is always
+//! current. They are pulled first from the local sources and then from the registry in the name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -30,10 +30,10 @@ use super::source::Answer;
 use super::store::{Held, ImageStore};
 use super::turns::{Absences, Same, Turns};
 
-/// So long a registry has to say whether it has a newer image than the one that is here.
+/// Timeout for a registry to report whether it has a newer image when the node already has one.
 const PATIENCE_WITH_ONE: Duration = Duration::from_secs(10);
 
-/// The images of an agent.
+/// The agent's image manager.
 #[derive(Clone, Debug)]
 pub(crate) struct Images(Arc<Inner>);
 
@@ -41,15 +41,15 @@ pub(crate) struct Images(Arc<Inner>);
 struct Inner {
     settings: sync::RwLock<Arc<Settings>>,
     store: ImageStore,
-    /// As the node was told when it began.
+    /// `requireSignedBundles`, as configured when the agent started.
     signed_only: bool,
     same: Same,
     absences: Absences,
-    /// Images of pods that are on this node, whether they have started yet or not.
+    /// Leases on the images of the pods on this node, whether or not they have started.
     reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
 }
 
-/// What may be another one while the agent runs.
+/// Settings that can be replaced while the agent runs.
 #[derive(Debug)]
 struct Settings {
     table: ImageTable,
@@ -57,47 +57,47 @@ struct Settings {
     turns: Turns,
 }
 
-/// Who wants an image.
+/// Caller-specific context of a pull.
 pub(crate) struct Asker {
-    /// What registries may be told.
+    /// Registry credentials.
     pub(crate) keys: Keyring,
-    /// Hears what happens meanwhile.
+    /// Callback for progress events.
     pub(crate) told: Box<dyn Fn(News) + Send + Sync>,
 }
 
-/// What happens before an image is there.
+/// A progress event of a pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum News {
-    /// A registry is being asked for it.
+    /// A registry pull has started.
     Begun,
-    /// That failed for this reason, and what the node has is taken.
+    /// The pull failed for this reason, and the image already on the node is used.
     InVain(String),
 }
 
 impl Asker {
-    /// Somebody with these keys, who hears nothing.
+    /// Creates a context with these credentials that ignores progress events.
     pub(crate) fn with(keys: Keyring) -> Self {
         Self { keys, told: Box::new(|_| {}) }
     }
 }
 
-/// An image that a container can be started with.
+/// An image that a container can be started from.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     pub(crate) image: Image,
-    /// `imageID`.
+    /// The container's `imageID`.
     pub(crate) id: String,
-    /// Its bytes if it had to be fetched; none if it was on the node.
+    /// Size in bytes if the image was pulled, or `None` if it was already on the node.
     pub(crate) pulled: Option<u64>,
-    /// Keeps it in the store.
+    /// Lease that keeps the image in the store.
     pub(crate) _lease: Option<Arc<Lease>>,
 }
 
-/// There is no image for a container.
+/// Error returned when a container's image is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct NoImage {
-    /// As in a waiting state.
+    /// Reason for the container's waiting state.
     pub(crate) reason: &'static str,
     pub(crate) message: String,
 }
@@ -111,7 +111,7 @@ impl Images {
         Self(Arc::new(Inner { settings, store, signed_only, same, absences, reserved }))
     }
 
-    /// Names and sources from now on. What has begun goes on with those of before.
+    /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
     pub(crate) fn set(&self, table: ImageTable, config: ImagesConfig) {
         let mut settings = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
         let turns = settings.turns.or_other(parallel(&config));
@@ -122,7 +122,7 @@ impl Images {
         self.0.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The image of that name, fetched if the policy says so. `base` is the folder of the manifest.
+    /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest.
     pub(crate) async fn ensure(
         &self,
         name: &str,
@@ -137,7 +137,8 @@ impl Images {
             Present::Here(found) => return Ok(*found),
             Present::Wanted(reference) => reference,
         };
-        // Who wants the same has it when this is done, and who wants something else waits as the configuration says.
+        // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
+        // parallel pulls.
         let settings = self.settings();
         let _same = self.0.same.take(&reference).await;
         let _turn = settings.turns.take().await;
@@ -166,7 +167,7 @@ impl Images {
         }
     }
 
-    /// What is there already, unless the policy is to look for a newer one.
+    /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
     fn present(&self, wish: &Wish, settings: &Settings) -> Result<Present, NoImage> {
         let Wish { name, base, policy } = wish;
         let here = |found| Ok(Present::Here(Box::new(found)));
@@ -190,21 +191,21 @@ impl Images {
         }
         match self.0.store.hold(&reference) {
             Ok(Some(held)) => here(present(&reference, held)),
-            // What is damaged here may be whole where it came from.
+            // A damaged image may be repaired by pulling it again.
             Ok(None) | Err(_) if can_pull => Ok(Present::Wanted(reference)),
             Ok(None) => here(guest.map_err(|message| missing(*policy, message)).and_then(open)?),
             Err(error) => Err(damaged(&error)),
         }
     }
 
-    /// Asks the sources, and looks what there is beside them.
+    /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
     fn pull_from_sources(&self, wish: &Wish, reference: &Reference, settings: &Settings) -> Result<Known, NoImage> {
         let hold =
             || self.0.store.hold(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
         let guest = settings.table.guest(&wish.name, &wish.base);
         let known =
             Known { policy: wish.policy, fetched: None, present: None, damage: None, guest, unseen: Vec::new() };
-        // Somebody else may have fetched it meanwhile.
+        // Another task may have pulled the image meanwhile.
         if wish.policy == PullPolicy::IfNotPresent
             && let Ok(Some((_, held))) = hold()
         {
@@ -220,14 +221,14 @@ impl Images {
                 Err(error) => return Err(NoImage { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }),
             }
         }
-        unseen.iter().for_each(|why| tracing::warn!("image {reference}: looked for in vain: {why}"));
+        unseen.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
         Ok(match hold() {
             Ok(held) => Known { present: held.map(|(found, _)| found), unseen, ..known },
             Err(error) => Known { damage: Some(error.to_string()), unseen, ..known },
         })
     }
 
-    /// Asks the registry that the name says.
+    /// Pulls from the registry in the image's name.
     async fn pull_from_registry(
         &self,
         reference: &Reference,
@@ -235,7 +236,7 @@ impl Images {
         known: &Known,
         asker: &Asker,
     ) -> Result<Found, PullFailure> {
-        // Said so plainly that the rest is not in a program that can't.
+        // This constant check lets the compiler omit the rest from builds without pull support.
         if !super::CAN_PULL {
             return Err(PullFailure::new(WhyNot::Node, "this husk was built without the feature `pull`"));
         }
@@ -249,7 +250,7 @@ impl Images {
             None => order.run_here().await,
         };
         self.0.absences.note(host, pulled.as_ref().err());
-        let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "can't be pulled: {error}"))?;
+        let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
         pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
         let (images, named, policy) = (self.clone(), reference.clone(), known.policy);
         let held = move || {
@@ -258,14 +259,14 @@ impl Images {
         blocking(held).await
     }
 
-    /// What was pulled, by its content: the name may be given to another one meanwhile.
+    /// Opens a pulled image by digest, because its name may have been reassigned meanwhile.
     fn pulled(&self, reference: &Reference, digest: Digest, policy: PullPolicy) -> Result<Found, NoImage> {
         let held = self.0.store.hold(&reference.of_content(digest)).map_err(|error| damaged(&error))?;
         let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
         held.map(|held| fetched(reference, held)).ok_or_else(gone)
     }
 
-    /// From now on nothing removes the images of a pod that are there: it may be about to start.
+    /// Protects the stored images of a pod from removal, because the pod may be about to start.
     pub(crate) fn reserve(&self, pod: &PodUid, names: Vec<String>) {
         if !self.0.store.folder().exists() {
             return;
@@ -274,7 +275,8 @@ impl Images {
         let (images, pod) = (self.clone(), pod.clone());
         crate::task::detach(move || match images.0.store.reserve(&names) {
             Ok(leases) => {
-                // It may be gone by now. What it needed before may still run.
+                // The pod may have been released meanwhile. Keep its earlier leases, because those images may still be
+                // running.
                 if let Some(reserved) = images.reserved().get_mut(&pod) {
                     for lease in leases {
                         if !reserved.iter().any(|known| Arc::ptr_eq(known, &lease)) {
@@ -283,11 +285,11 @@ impl Images {
                     }
                 }
             }
-            Err(error) => tracing::warn!("images of a pod can't be reserved: {error}"),
+            Err(error) => tracing::warn!("failed to reserve a pod's images: {error}"),
         });
     }
 
-    /// The pod is gone.
+    /// Releases the leases of a pod that has been removed.
     pub(crate) fn release(&self, pod: &PodUid) {
         self.reserved().remove(pod);
     }
@@ -296,7 +298,7 @@ impl Images {
         self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes what the disk has no room for.
+    /// Runs image garbage collection.
     pub(crate) async fn collect(&self, wanted: BTreeSet<String>) -> Result<Collected, StoreError> {
         let images = self.clone();
         let collect = move || images.0.store.collect(&images.settings().config, &wanted);
@@ -306,31 +308,31 @@ impl Images {
         }
     }
 
-    /// Removes all that nobody uses: the node is short of disk. Bytes that are free now; waits for the disk.
+    /// Removes all unused images under disk pressure. Returns the bytes freed. Blocks on disk I/O.
     pub(crate) fn give_up_unused(&self, wanted: &BTreeSet<String>) -> u64 {
         match self.0.store.collect_all(&self.settings().config, wanted) {
             Ok(collected) => collected.freed,
             Err(error) => {
-                tracing::warn!("images can't be collected: {error}");
+                tracing::warn!("image garbage collection failed: {error}");
                 0
             }
         }
     }
 
-    /// Does so, and tells whoever reads the node's log; gives what is wrong, if anything is: the reason of an event and its message.
+    /// Runs image garbage collection and logs the result. On failure, returns the reason and message of a node event.
     pub(crate) async fn collect_and_tell(&self, wanted: BTreeSet<String>) -> Option<(&'static str, String)> {
         match self.collect(wanted).await {
             Ok(Collected { removed, freed, missing }) => {
                 if !removed.is_empty() {
-                    tracing::info!(images = removed.len(), bytes = freed, "removed images that nobody uses");
+                    tracing::info!(images = removed.len(), bytes = freed, "removed unused images");
                 }
                 if missing == 0 {
                     return None;
                 }
                 tracing::warn!(
-                    "the disk is fuller than imageGCLowThresholdPercent by {missing} bytes, and no image is left that may go"
+                    "disk usage exceeds imageGCLowThresholdPercent by {missing} bytes, and no image can be removed"
                 );
-                // In upstream's words.
+                // This is the kubelet's message.
                 let message = format!(
                     "Failed to garbage collect required amount of images. Attempted to free {} bytes, but only found {freed} bytes eligible to free.",
                     freed.saturating_add(missing)
@@ -338,13 +340,14 @@ impl Images {
                 Some(("FreeDiskSpaceFailed", message))
             }
             Err(error) => {
-                tracing::warn!("images can't be collected: {error}");
+                tracing::warn!("image garbage collection failed: {error}");
                 Some(("ImageGCFailed", error.to_string()))
             }
         }
     }
 
-    /// When to look at the disk. Not at once: an agent that was restarted doesn't know its pods yet.
+    /// Returns the garbage collection interval. The first tick is delayed, because a restarted agent does not know its
+    /// pods yet.
     pub(crate) fn collections(&self) -> Interval {
         let period = self.settings().config.gc_period.max(Duration::from_millis(1));
         let mut collections = tokio::time::interval_at(Instant::now() + period, period);
@@ -360,8 +363,8 @@ impl From<ImageError> for NoImage {
 }
 
 impl Settings {
-    /// The registries, if the one of that image is to be asked. Those that the configuration lists have images for this node; of others
-    /// what is well known here means a guest, and what has no registry in its name is made for Linux.
+    /// Returns the registry settings if the image's registry should be contacted. A configured registry always is. An
+    /// unlisted one is skipped if the name resolves to a guest, or if it has no registry and thus names a Linux image.
     fn registries(&self, image: &Reference, has_guest: bool) -> Option<&Registries> {
         let registries = self.config.registries.as_ref()?;
         let others = !has_guest && !image.is_of_library();
@@ -369,7 +372,7 @@ impl Settings {
     }
 }
 
-/// What is wanted.
+/// Parameters of a request for an image.
 #[derive(Clone)]
 struct Wish {
     name: String,
@@ -379,34 +382,35 @@ struct Wish {
 
 enum Present {
     Here(Box<Found>),
-    /// It has to be asked for.
+    /// The image must be pulled.
     Wanted(Reference),
 }
 
-/// What is known of a wanted image when the sources were asked.
+/// State of an image request after the local sources have been tried.
 struct Known {
     policy: PullPolicy,
-    /// It is here now.
+    /// The image, if it has just been pulled.
     fetched: Option<Found>,
-    /// It was here before.
+    /// The image, if it was already in the store.
     present: Option<Found>,
-    /// It was here before, but is not what it was.
+    /// The error, if the image was in the store but is damaged.
     damage: Option<String>,
-    /// A well-known name, or a file beside the manifest; or what can be done about it.
+    /// Path for a well-known name or a file next to the manifest, or a message with the remedy.
     guest: Result<PathBuf, String>,
-    /// What could not be looked into.
+    /// Errors of the sources that could not be searched.
     unseen: Vec<String>,
 }
 
 impl Known {
-    /// What there is when nothing could be fetched: a device whose sources are away goes on with what it has.
+    /// Returns the fallback when nothing could be pulled. A node whose sources are unreachable keeps using the image it
+    /// has.
     fn otherwise(self, failure: Option<PullFailure>) -> Result<Found, NoImage> {
         if let Some(found) = self.present {
             return Ok(found);
         }
         let is_unknown = |failure: &PullFailure| failure.why == WhyNot::Unknown;
         let message = match (self.damage, failure, self.guest) {
-            // A registry that is for this node in particular, and doesn't have what everybody knows.
+            // A configured registry does not have this well-known image, so use the guest.
             (None, Some(failure), Ok(path)) if is_unknown(&failure) => return open(path),
             (Some(message), None, _) => return Err(NoImage { reason: reasons::IMAGE_INSPECT_ERROR, message }),
             (damage, Some(failure), _) => damage.into_iter().chain([failure.message]).collect::<Vec<_>>().join("; "),
@@ -415,7 +419,7 @@ impl Known {
         };
         match self.unseen.as_slice() {
             [] => Err(missing(self.policy, message)),
-            unseen => Err(missing(self.policy, format!("{message}; looked for in vain: {}", unseen.join("; ")))),
+            unseen => Err(missing(self.policy, format!("{message}; source lookup failed: {}", unseen.join("; ")))),
         }
     }
 }
@@ -445,12 +449,13 @@ pub(super) fn damaged(error: &StoreError) -> NoImage {
     NoImage { reason: reasons::IMAGE_INSPECT_ERROR, message: error.to_string() }
 }
 
-/// How many images are pulled at once; one where nothing says so, as upstream has it: two would be slower together.
+/// Returns the maximum number of parallel pulls. The default is one, as in the kubelet, because concurrent pulls slow
+/// each other down.
 fn parallel(config: &ImagesConfig) -> Option<NonZeroU32> {
     config.registries.as_ref().map_or(NonZeroU32::new(1), |registries| registries.parallel)
 }
 
-/// Does what waits for the disk.
+/// Runs blocking disk I/O on the blocking thread pool.
 async fn blocking<T: Send + 'static, E: From<JoinError> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, E> {

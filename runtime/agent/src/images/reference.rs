@@ -1,4 +1,4 @@
-//! Names of images, by the rules of container registries: `web` is `docker.io/library/web:latest`.
+//! Image references, normalized as container runtimes do: `web` is `docker.io/library/web:latest`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,12 +9,12 @@ const DEFAULT_DOMAIN: &str = "docker.io";
 const DEFAULT_FOLDER: &str = "library";
 const DEFAULT_TAG: &str = "latest";
 
-/// Characters of a repository's name, at most.
+/// Maximum length of a repository name.
 const MAX_NAME: usize = 255;
-/// Characters of a tag, at most.
+/// Maximum length of a tag.
 const MAX_TAG: usize = 128;
 
-/// The full name of an image.
+/// A fully qualified image reference.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
     repository: String,
@@ -22,7 +22,7 @@ pub struct Reference {
     digest: Option<Digest>,
 }
 
-/// No image can have that name.
+/// Error returned when a string is not a valid image reference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("couldn't parse image name \"{name}\": {detail}")]
 pub struct InvalidName {
@@ -31,55 +31,56 @@ pub struct InvalidName {
 }
 
 impl Reference {
-    /// `docker.io/library/web`.
+    /// Returns the repository including the registry, such as `docker.io/library/web`.
     pub fn repository(&self) -> &str {
         &self.repository
     }
 
-    /// Host and port of its registry, as in `registry.example.com:5000`.
+    /// Returns the registry's host and port, such as `registry.example.com:5000`.
     pub fn registry(&self) -> &str {
         self.repository.split_once('/').map_or(&*self.repository, |(registry, _)| registry)
     }
 
-    /// Its repository without the registry.
+    /// Returns the repository without the registry.
     #[cfg(feature = "pull")]
     pub(crate) fn path(&self) -> &str {
         self.repository.split_once('/').map_or("", |(_, path)| path)
     }
 
-    /// Its tag; `latest` if it says none.
+    /// Returns the tag, or `latest` if there is none.
     #[cfg(feature = "pull")]
     pub(crate) fn tag(&self) -> &str {
         self.tag.as_deref().unwrap_or(DEFAULT_TAG)
     }
 
-    /// Whether it is one of those that everybody names without a registry: images for Linux that are not made for anything else.
+    /// Returns whether the image is in `docker.io/library`. Those images are named without a registry and are built
+    /// only for Linux.
     pub(crate) fn is_of_library(&self) -> bool {
         let folder = self.repository.strip_prefix(DEFAULT_DOMAIN).and_then(|rest| rest.strip_prefix('/'));
         folder.is_some_and(|rest| rest.strip_prefix(DEFAULT_FOLDER).is_some_and(|rest| rest.starts_with('/')))
     }
 
-    /// What it says of its content.
+    /// Returns the digest, if the reference has one.
     pub fn digest(&self) -> Option<Digest> {
         self.digest
     }
 
-    /// Whether it names more than content.
+    /// Returns whether the reference has a tag, as opposed to only a digest.
     pub(crate) fn has_tag(&self) -> bool {
         self.tag.is_some()
     }
 
-    /// The same without a digest; `latest` if it has no tag either.
+    /// Returns `repository:tag` without the digest. The tag defaults to `latest`.
     pub fn tagged(&self) -> String {
         format!("{}:{}", self.repository, self.tag.as_deref().unwrap_or(DEFAULT_TAG))
     }
 
-    /// The same repository with that content.
+    /// Returns the same reference with the given digest.
     pub(crate) fn of_content(&self, digest: Digest) -> Self {
         Self { digest: Some(digest), ..self.clone() }
     }
 
-    /// What status shows as `imageID`: the repository with the digest of the image.
+    /// Returns the `imageID` for a container status: the repository with the image's digest.
     pub fn image_id(&self, digest: Digest) -> String {
         format!("{}@{digest}", self.repository)
     }
@@ -141,12 +142,12 @@ impl fmt::Display for Reference {
     }
 }
 
-/// Whether the text is 64 hexadecimal digits, which would be an image's id.
+/// Returns whether the text is 64 hexadecimal digits, which would be an image ID.
 fn is_identifier(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Domain and path. What comes first is a domain if it can't be part of a path.
+/// Splits a name into domain and path. The first component is a domain only if it cannot be part of a path.
 fn split_domain(name: &str) -> (&str, &str) {
     match name.split_once('/') {
         Some(("index.docker.io", path)) => (DEFAULT_DOMAIN, path),
@@ -159,7 +160,8 @@ fn is_certainly_domain(text: &str) -> bool {
     text == "localhost" || text.contains(['.', ':']) || text.chars().any(|c| c.is_ascii_uppercase())
 }
 
-/// `registry.example.com:5000`, or an IPv6 address in brackets.
+/// Returns whether the text is a host with an optional port, such as `registry.example.com:5000` or a bracketed IPv6
+/// address.
 fn is_domain(text: &str) -> bool {
     let digits = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     if let Some((address, port)) = text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -179,7 +181,8 @@ fn is_domain(text: &str) -> bool {
     host.split('.').all(label) && port.is_none_or(digits)
 }
 
-/// Lower case letters and digits, with `.`, `_`, `__` or any number of `-` between them.
+/// Returns whether the text is a path component: lower case letters and digits, separated by `.`, `_`, `__` or any
+/// number of `-`.
 fn is_component(text: &str) -> bool {
     let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|byte| byte == b'-');
@@ -201,7 +204,7 @@ mod tests {
     const HEX: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
     #[test]
-    fn names_are_completed() {
+    fn names_are_normalized() {
         for (name, full) in [
             ("web", "docker.io/library/web:latest"),
             ("web:1.0", "docker.io/library/web:1.0"),
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_said_so() {
+    fn invalid_names_are_rejected() {
         let long = "a".repeat(256);
         let long_tag = format!("web:{}", "a".repeat(129));
         for name in [
@@ -261,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_says_where_it_is() {
+    fn reference_splits_into_registry_path_and_tag() {
         for (name, registry, path, tag, is_of_library) in [
             ("web", "docker.io", "library/web", "latest", true),
             ("library/web:1", "docker.io", "library/web", "1", true),

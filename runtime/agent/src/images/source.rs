@@ -1,4 +1,4 @@
-//! Where images are pulled from when they aren't in the store, or may be newer there.
+//! Local sources that images are pulled from when they are not in the store or may have a newer version.
 
 use std::fs;
 use std::io;
@@ -12,23 +12,23 @@ use super::oci::Descriptor;
 use super::reference::Reference;
 use super::store::ImageStore;
 
-/// Somewhere images come from. Registries will be another kind.
+/// A local source of images.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImageSource {
-    /// A folder with OCI layouts (directories and tars), Wasm files and image folders, or an OCI layout itself: an update stick,
-    /// a share, a folder that something else keeps up to date.
+    /// A directory of OCI layouts (directories and tar files), Wasm files and directory images, or an OCI layout
+    /// itself. Examples are a USB drive, a network share, or a directory that another tool keeps up to date.
     Folder(PathBuf),
 }
 
-/// What asking a source came to.
+/// Result of a pull from a source.
 pub(crate) enum Answer {
-    /// The image is in the store now.
+    /// The image was pulled into the store.
     Pulled(Digest),
-    /// It doesn't have that image, as far as it can be looked into; what can't.
+    /// The image was not found. Holds the errors of the entries that could not be searched.
     Unknown(Vec<String>),
 }
 
-/// An image that was found.
+/// An image found in a source.
 enum Found {
     Layout(Box<Layout>, Descriptor),
     Module(PathBuf),
@@ -36,7 +36,7 @@ enum Found {
 }
 
 impl ImageSource {
-    /// Brings the image into the store, if the source has it.
+    /// Pulls the image into the store, if the source has it.
     pub(crate) fn pull(&self, reference: &Reference, store: &ImageStore) -> Result<Answer, StoreError> {
         let mut troubles = Vec::new();
         let found = match self {
@@ -49,7 +49,8 @@ impl ImageSource {
     }
 }
 
-/// A source that is away, or a file in it that is broken, is no reason not to take the image from elsewhere.
+/// Searches a directory for an image. Errors are collected, because an unavailable source or a corrupt file must not
+/// prevent a pull from elsewhere.
 fn find_in_folder(folder: &Path, reference: &Reference, troubles: &mut Vec<String>) -> Option<Found> {
     let mut look = |path: &Path| match find_at(path, reference) {
         Ok(found) => found,
@@ -103,7 +104,7 @@ fn bring(found: &Found, reference: &Reference, store: &ImageStore) -> Result<Dig
         Found::Module(path) => Origin::Module(path),
         Found::Folder(path) => Origin::Folder(path),
     };
-    // Most pulls of a newest image find the one that is there. One that is damaged there is fetched again.
+    // Most update checks find the image that is already stored. A damaged one is imported again.
     if let Some(digest) = origin.digest()?
         && store.hold(&reference.of_content(digest)).is_ok_and(|held| held.is_some())
     {

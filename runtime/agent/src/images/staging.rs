@@ -1,4 +1,4 @@
-//! An import before it is in the store: a folder that is nobody's until all of it is there.
+//! The staging directory of an import, which stays private until the image is complete.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Write as _};
@@ -14,10 +14,10 @@ use super::store::ImageStore;
 use super::unpack::Unpacker;
 use super::{files, tree};
 
-/// Locked as long as its import goes on.
+/// File that is locked for the duration of the import.
 const OWNER: &str = "owner";
 
-/// What is being imported. Dropping it removes it.
+/// The staging directory of one import. It is deleted on drop.
 pub(crate) struct Staging {
     folder: TempDir,
     _owner: File,
@@ -25,7 +25,8 @@ pub(crate) struct Staging {
 
 impl Staging {
     pub(crate) fn begin(store: &ImageStore) -> Result<Self, StoreError> {
-        // What a power cut left may take the room that this needs. Nobody else sweeps until it has its owner.
+        // Sweep first, because leftovers from a power loss may occupy space that this import needs. The lock prevents
+        // other sweeps until the owner file is locked.
         let _lock = store.lock_swept()?;
         let place = store.staging();
         let begin = || {
@@ -35,20 +36,21 @@ impl Staging {
             files::make_folder(&folder.path().join("blobs"))?;
             let root = folder.path().join("root");
             files::make_folder(&root)?;
-            // Nobody but the node gets as far as this, and guests that act as others have to get into it.
+            // Only the agent can traverse the parent directories, and guests that run as other users must be able to
+            // enter the root.
             fs::set_permissions(&root, Permissions::from_mode(0o755))?;
             Ok(Self { folder, _owner: owner })
         };
         begin().map_err(at(&place))
     }
 
-    /// Removes what imports left behind that are gone. The store is locked.
+    /// Removes the staging directories of imports that have died. The store must be locked.
     pub(crate) fn sweep(place: &Path) {
         for entry in fs::read_dir(place).into_iter().flatten().flatten() {
             let owner = File::open(entry.path().join(OWNER));
             let alive = owner.is_ok_and(|owner| matches!(owner.try_lock(), Err(TryLockError::WouldBlock)));
             if !alive && let Err(error) = files::remove(&entry.path()) {
-                tracing::warn!("{}: can't be removed: {error}", entry.path().display());
+                tracing::warn!("failed to remove {}: {error}", entry.path().display());
             }
         }
     }
@@ -57,12 +59,12 @@ impl Staging {
         self.folder.path().join("blobs").join(digest.hex())
     }
 
-    /// Where the image's files are.
+    /// Returns the directory of the image's unpacked files.
     pub(crate) fn root(&self) -> PathBuf {
         self.folder.path().join("root")
     }
 
-    /// Takes a blob that was made here.
+    /// Stages a blob from memory.
     pub(crate) fn put(&self, media_type: &str, bytes: &[u8]) -> Result<Descriptor, StoreError> {
         let digest = Digest::of(bytes);
         let path = self.blob(digest);
@@ -72,7 +74,7 @@ impl Staging {
         Ok(Descriptor::new(media_type, digest, bytes.len() as u64))
     }
 
-    /// Takes content of at most so many bytes, whatever its digest is. `from` is where it comes from.
+    /// Stages a blob of at most `limit` bytes under its computed digest. `from` is the source path, for error messages.
     pub(crate) fn copy(&self, content: impl Read, limit: u64, from: &Path) -> Result<(Digest, u64), StoreError> {
         let new = self.folder.path().join("new");
         let mut file = files::create(&new).map_err(at(&new))?;
@@ -81,13 +83,13 @@ impl Staging {
         file.flush().and_then(|()| file.sync_all()).map_err(at(&new))?;
         let (digest, bytes) = reader.finish();
         if bytes > limit {
-            return Err(StoreError::refused(from, format!("bigger than the {limit} bytes that this node takes")));
+            return Err(StoreError::refused(from, format!("bigger than this node's limit of {limit} bytes")));
         }
         fs::rename(&new, self.blob(digest)).map_err(at(&new))?;
         Ok((digest, bytes))
     }
 
-    /// Makes the image's files of its layers, and its working directory; the answer is their digest.
+    /// Unpacks the image's layers and creates its working directory. Returns the digest of the file tree.
     pub(crate) fn unpack(
         &self,
         manifest: &Manifest,
@@ -108,16 +110,16 @@ impl Staging {
         tree::digest(&root).map_err(at(&root))
     }
 
-    /// Puts the files, which have this digest, where the store has them. The store is locked.
+    /// Moves the unpacked tree, whose digest is `files`, into the store. The store must be locked.
     pub(crate) fn place_root(&self, to: &Path, files: Digest) -> Result<(), StoreError> {
-        // Pods may have that folder open, and would be left with an empty one.
+        // Keep an identical tree, because pods may have it open and would be left with an empty directory.
         if tree::digest(to).is_ok_and(|found| found == files) {
             return Ok(());
         }
         files::remove(to).and_then(|()| fs::rename(self.root(), to)).map_err(at(to))
     }
 
-    /// Puts blobs, and files if there are any, where the store has them. The store is locked.
+    /// Moves the blobs and the unpacked tree, if any, into the store. The store must be locked.
     pub(crate) fn place(
         self,
         store: &ImageStore,
@@ -144,12 +146,12 @@ impl Staging {
         Ok(manifest)
     }
 
-    /// The folder, for messages.
+    /// Returns the path of the staging directory, for error messages.
     pub(crate) fn path(&self) -> &Path {
         self.folder.path()
     }
 
-    /// A file to write to.
+    /// Returns the path of a scratch file.
     pub(crate) fn scratch(&self) -> PathBuf {
         self.folder.path().join("scratch")
     }

@@ -1,19 +1,19 @@
-//! The images of a node, on disk.
+//! The node's on-disk image store.
 //!
 //! ```text
-//! index.json       which image a name means; replaced as a whole, the one before it is kept
-//! blobs/sha256/    manifests, configurations and layers, by their digest; images share them
-//! roots/           files of images whose layers were unpacked, made again from the blobs when they are damaged
-//! leases/          a file for each image that was used: locked while it is in use, its time is the last use
-//! staging/         what is being imported
-//! signed-only      is there if only images of signed bundles are taken
-//! partial/         blobs that are being fetched, by their digest; the next pull goes on behind what is there
-//! lock             shared by those who look, exclusive for those who change
+//! index.json       maps names to images; replaced atomically, and the previous version is kept
+//! blobs/sha256/    manifests, configs and layers by digest, shared between images
+//! roots/           unpacked file trees, recreated from the blobs if they are damaged
+//! leases/          one file per image that was used: locked while in use, its mtime is the last use
+//! staging/         imports in progress
+//! signed-only      exists if only images from signed bundles are accepted
+//! partial/         incomplete downloads by digest, which the next pull resumes
+//! lock             shared for readers, exclusive for writers
 //! ```
 //!
-//! A blob is in its place, on the disk, before the index names it: a power cut leaves the store as it was before an import, or as
-//! it is behind it. What nothing names is removed before the next import. Locks are the kernel's, so an agent that was killed
-//! holds none, and `husk image` may work on the store of an agent that runs.
+//! A blob is durably in place before the index references it, so a power loss leaves the store in its state from either
+//! before or after an import. Unreferenced files are removed before the next import. The locks are kernel file locks,
+//! so a killed agent holds none, and `husk image` can work on the store of a running agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -35,59 +35,60 @@ use super::reference::Reference;
 use super::staging::Staging;
 use super::{files, partials, tree};
 
-/// The images of a node. Cheap to clone.
+/// The image store of a node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ImageStore(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     folder: PathBuf,
-    /// Code that came with images is of use if it is metered so.
+    /// Metering mode that precompiled code must match to be used.
     metering: Metering,
-    /// Images that were found undamaged since this process runs.
+    /// Cache of the images that this process has opened and verified.
     opened: Mutex<BTreeMap<Digest, Opened>>,
-    /// Images that this process uses: one open file for each, however many pods do.
+    /// Leases held by this process: one open file per image, however many pods use it.
     leases: Mutex<BTreeMap<Digest, Weak<Lease>>>,
 }
 
-/// An image that was opened, and the code that it had then: another process may bring it once more, with code.
+/// An opened image and the code it had at the time. Another process may import it again with code, which invalidates
+/// the entry.
 #[derive(Clone, Debug)]
 struct Opened {
     image: Image,
     code: Vec<KeptCode>,
 }
 
-/// An image of the store, for people.
+/// Description of a stored image, for display.
 #[derive(Clone, Debug)]
 pub struct StoredImage {
-    /// Of its manifest.
+    /// Digest of the image manifest.
     pub digest: Digest,
-    /// Its names; none if a newer image has them all.
+    /// Names of the image. Empty if newer images have taken over all of them.
     pub names: Vec<String>,
-    /// Bytes on disk.
+    /// Size on disk in bytes.
     pub bytes: u64,
-    /// When it came.
+    /// Time of the import.
     pub imported: SystemTime,
-    /// When a pod last used it.
+    /// Time at which a pod last used the image.
     pub last_used: Option<SystemTime>,
-    /// A pod uses it.
+    /// Whether a pod is using the image.
     pub in_use: bool,
 }
 
-/// An image that stays in the store as long as this lives.
+/// An open image, which stays in the store while this value exists.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
     pub(crate) image: Image,
     pub(crate) digest: Digest,
-    /// Bytes on disk.
+    /// Size on disk in bytes.
     pub(crate) bytes: u64,
-    /// It came in a bundle whose signature was trusted.
+    /// Whether the image came from a bundle with a trusted signature.
     pub(crate) is_signed: bool,
     pub(crate) lease: Option<Arc<Lease>>,
 }
 
 impl ImageStore {
-    /// The store in a folder, which is made once something is put into it.
+    /// Returns the store in a directory. The directory is created on the first write.
     pub fn at(folder: impl Into<PathBuf>) -> Self {
         Self::metered(folder.into(), Metering::default())
     }
@@ -96,22 +97,22 @@ impl ImageStore {
         Self(Arc::new(Inner { folder, metering, opened: Mutex::default(), leases: Mutex::default() }))
     }
 
-    /// The store in an agent's data folder.
+    /// Returns the store in an agent's data directory.
     pub fn of(data_dir: &Path) -> Self {
         Self::at(data_dir.join("images"))
     }
 
-    /// The same for a node that stops guests in this way.
+    /// Returns a handle to the same store that uses precompiled code for the given metering mode.
     pub(crate) fn for_metering(&self, metering: Metering) -> Self {
         Self::metered(self.0.folder.clone(), metering)
     }
 
-    /// Where it is.
+    /// Returns the directory of the store.
     pub fn folder(&self) -> &Path {
         &self.0.folder
     }
 
-    /// All images, by name.
+    /// Returns all images, sorted by name.
     pub fn list(&self) -> Result<Vec<StoredImage>, StoreError> {
         let _lock = self.lock_shared()?;
         let index = self.index()?;
@@ -121,7 +122,7 @@ impl ImageStore {
         Ok(images)
     }
 
-    /// The image that a name or a digest means.
+    /// Returns the image with the given name or digest.
     pub fn find(&self, name: &str) -> Result<StoredImage, StoreError> {
         let _lock = self.lock_shared()?;
         let index = self.index()?;
@@ -130,7 +131,7 @@ impl ImageStore {
         Ok(self.described(&index, digest, record))
     }
 
-    /// Manifest and configuration of an image, as they were written by who made it.
+    /// Returns the manifest and the config of an image, verbatim.
     pub fn documents(&self, digest: Digest) -> Result<(String, String), StoreError> {
         let _lock = self.lock_shared()?;
         let (text, manifest) = self.manifest(digest)?;
@@ -139,8 +140,8 @@ impl ImageStore {
         Ok((printable(text), printable(config)))
     }
 
-    /// Takes a name from the image that has it; the last name takes the image with it, unless it is in use. By a digest, the image
-    /// with all its names.
+    /// Removes a name from its image. Removing the last name also removes the image, and fails if it is in use. Given a
+    /// digest, removes the image with all its names.
     pub fn remove(&self, name: &str) -> Result<Vec<String>, StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
@@ -165,7 +166,8 @@ impl ImageStore {
         Ok(gone)
     }
 
-    /// Removes these images unless they are in use or a bundle's; the answer is how many bytes that made free.
+    /// Removes the given images unless they are in use or belong to a bundle. Returns the removed images and the bytes
+    /// freed.
     pub(crate) fn remove_unused(&self, digests: &[Digest]) -> Result<(Vec<Digest>, u64), StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
@@ -173,7 +175,7 @@ impl ImageStore {
         let gone: Vec<Digest> = digests
             .iter()
             .copied()
-            // Its pods hold no lease while the agent is away, and nothing would bring the image again.
+            // A bundle's pods hold no lease while the agent is down, and its images could not be pulled again.
             .filter(|digest| !index.bundles.values().any(|bundle| bundle.images.contains(digest)))
             .filter(|digest| index.images.contains_key(digest) && !lease::is_held(&self.leases(), *digest))
             .collect();
@@ -185,7 +187,7 @@ impl ImageStore {
         Ok((gone, before.saturating_sub(self.bytes())))
     }
 
-    /// The image that a name means, if there is one. It stays until the answer is dropped.
+    /// Opens and leases the named image, if it exists. It stays in the store until the result is dropped.
     pub(crate) fn hold(&self, reference: &Reference) -> Result<Option<Held>, StoreError> {
         let lock = self.lock_shared()?;
         let index = self.index()?;
@@ -201,7 +203,7 @@ impl ImageStore {
         let image = match self.open_image(digest, record)? {
             Some(image) => image,
             None => {
-                // It is ours: nobody removes it while the lock is another one's.
+                // The lease protects the image from removal while the lock is released.
                 drop(lock);
                 self.unpack_again(digest, record)?
             }
@@ -210,7 +212,7 @@ impl ImageStore {
         Ok(Some(Held { image, digest, bytes, is_signed, lease }))
     }
 
-    /// Keeps the images of these names, as far as they are there, as long as the answer lives.
+    /// Leases those of the named images that exist. They stay in the store until the result is dropped.
     pub(crate) fn reserve(&self, names: &[String]) -> Result<Vec<Arc<Lease>>, StoreError> {
         let _lock = self.lock_shared()?;
         let index = self.index()?;
@@ -219,7 +221,7 @@ impl ImageStore {
         Ok(leases.into_iter().flatten().collect())
     }
 
-    /// The image is in use. The store is locked.
+    /// Acquires a lease on an image. The store must be locked.
     fn lease(&self, digest: Digest) -> Result<Option<Arc<Lease>>, StoreError> {
         let mut leases = self.0.leases.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lease) = leases.get(&digest).and_then(Weak::upgrade) {
@@ -232,7 +234,7 @@ impl ImageStore {
         Ok(lease)
     }
 
-    /// The image, checked against what it was when it came. None if its files have to be unpacked again.
+    /// Opens an image and verifies it against its recorded digests. Returns `None` if its files must be unpacked again.
     fn open_image(&self, digest: Digest, record: &Record) -> Result<Option<Image>, StoreError> {
         let (_, manifest) = self.manifest(digest)?;
         let config = self.document(manifest.config.digest)?;
@@ -248,7 +250,7 @@ impl ImageStore {
         }
     }
 
-    /// What is run of the code that came with an image. The engine checks its digest.
+    /// Returns the precompiled code of an image that this node can use. The engine verifies its digest.
     fn code(&self, record: &Record) -> Vec<PrecompiledCode> {
         let metering = metering_name(self.0.metering);
         let code = record.code.iter().filter(|code| record.signed_by.is_some() && code.metering == metering);
@@ -261,7 +263,7 @@ impl ImageStore {
     }
 
     fn unpack_again(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {
-        tracing::warn!("files of image {digest} are missing or damaged; they are unpacked again");
+        tracing::warn!("files of image {digest} are missing or damaged; unpacking them again");
         let staging = Staging::begin(self)?;
         let (_, manifest) = self.manifest(digest)?;
         let config = self.document(manifest.config.digest)?;
@@ -269,7 +271,7 @@ impl ImageStore {
         let layer = |layer: &Descriptor| self.checked_blob(layer.digest);
         let found = staging.unpack(&manifest, config.working_dir.as_deref(), layer)?;
         if record.files.is_some_and(|wanted| wanted != found) {
-            tracing::warn!("files of image {digest} are not what they were, though its layers are");
+            tracing::warn!("files of image {digest} differ from the original import, although its layers are intact");
         }
         let lock = self.lock_exclusive()?;
         let mut index = self.index()?;
@@ -280,12 +282,11 @@ impl ImageStore {
         }
         drop(lock);
         let record = Record { files: Some(found), ..record.clone() };
-        let again =
-            || StoreError::Damaged { what: "the root".into(), detail: "it changes while it is looked at".into() };
+        let again = || StoreError::Damaged { what: "the root".into(), detail: "it changed during verification".into() };
         self.open_image(digest, &record)?.ok_or_else(again)
     }
 
-    /// The path of a blob that has its digest.
+    /// Verifies the digest of a blob and returns its path.
     pub(crate) fn checked_blob(&self, digest: Digest) -> Result<PathBuf, StoreError> {
         let path = self.blob(digest);
         match Digest::of_file(&path) {
@@ -310,8 +311,8 @@ impl ImageStore {
         Ok((text, manifest))
     }
 
-    /// Puts what was staged into the store, all of it or nothing. `note` changes what is known with it, and `follow` what has to change
-    /// outside of the store; if it can't, the store is again what it was.
+    /// Commits staged images atomically. The first callback updates the index in the same commit. The second makes
+    /// dependent changes outside the store; if it fails, the commit is rolled back.
     pub(crate) fn commit(
         &self,
         staged: Vec<Staged>,
@@ -337,12 +338,12 @@ impl ImageStore {
         followed
     }
 
-    /// Puts an image where the store has it, and says so in its index, which is saved later. The lock is held.
+    /// Moves a staged image into the store and adds it to `index`, which the caller saves. The store must be locked.
     fn place(&self, image: Staged, index: &mut Index) -> Result<(), StoreError> {
         let Staged { staging, digest, files, names, mut code, mut signed_by, .. } = image;
         let known = index.images.get(&digest);
         if let Some(known) = known.filter(|known| signed_by.is_none() && known.signed_by.is_some()) {
-            // The same came in a signed bundle before, which is as true as it was.
+            // The same image was imported from a signed bundle before, and that signature remains valid.
             (code, signed_by) = (known.code.clone(), known.signed_by);
         }
         let imported = known.map_or_else(now, |known| known.imported);
@@ -359,7 +360,8 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Changes what is known and what has to change with it outside of the store, while nobody looks.
+    /// Updates the bundle and inbox records of the index, and any dependent files outside the store, under the
+    /// exclusive lock.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Index) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
@@ -371,24 +373,25 @@ impl ImageStore {
         Ok(changed)
     }
 
-    /// What was taken from the folder that bundles are dropped into, by file.
+    /// Returns the digests of the bundles that were processed from the inbox, by file name.
     pub(crate) fn inbox(&self) -> Result<BTreeMap<String, Digest>, StoreError> {
         let _lock = self.lock_shared()?;
         Ok(self.index()?.inbox)
     }
 
-    /// Bundles that were taken, by name.
+    /// Returns the imported bundles by name.
     pub(crate) fn bundles(&self) -> Result<BTreeMap<String, BundleRecord>, StoreError> {
         let _lock = self.lock_shared()?;
         Ok(self.index()?.bundles)
     }
 
-    /// Whether only images of signed bundles are taken, as the node was last told.
+    /// Returns whether only images from signed bundles are accepted, according to the node's last configuration.
     pub(crate) fn is_signed_only(&self) -> bool {
         self.signed_only().exists()
     }
 
-    /// From now on only images of signed bundles are taken, or any: for who has no configuration at hand.
+    /// Persists whether only images from signed bundles are accepted, for processes that have no access to the
+    /// configuration.
     pub(crate) fn set_signed_only(&self, signed_only: bool) -> Result<(), StoreError> {
         let path = self.signed_only();
         if signed_only == path.exists() {
@@ -409,7 +412,7 @@ impl ImageStore {
         self.folder().join("signed-only")
     }
 
-    /// Gives an image that is there more names.
+    /// Adds names to a stored image.
     pub(crate) fn name(&self, digest: Digest, names: &[String]) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
@@ -420,7 +423,7 @@ impl ImageStore {
         index.save(self.folder())
     }
 
-    /// Removes what nothing names: what was left by a power cut, or by an image that is gone. The lock is held.
+    /// Removes unreferenced files, left by a power loss or by a removed image. The store must be locked.
     fn sweep(&self, index: &Index) {
         let blobs: BTreeSet<String> = index.images.values().flat_map(|record| &record.blobs).map(Digest::hex).collect();
         let images: BTreeSet<String> = index.images.keys().map(Digest::hex).collect();
@@ -428,7 +431,7 @@ impl ImageStore {
             for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
                 let named = entry.file_name().to_str().is_some_and(|name| wanted.contains(name));
                 if !named && let Err(error) = files::remove(&entry.path()) {
-                    tracing::warn!("{}: can't be removed: {error}", entry.path().display());
+                    tracing::warn!("failed to remove {}: {error}", entry.path().display());
                 }
             }
         }
@@ -456,7 +459,7 @@ impl ImageStore {
         self.0.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until nobody changes the store. Nothing is locked where nothing is.
+    /// Acquires the shared lock. Returns `None` if the store does not exist yet.
     pub(crate) fn lock_shared(&self) -> Result<Option<File>, StoreError> {
         let path = self.folder().join("lock");
         match File::open(&path) {
@@ -466,7 +469,7 @@ impl ImageStore {
         }
     }
 
-    /// Waits until nobody else looks at the store.
+    /// Acquires the exclusive lock.
     fn lock_exclusive(&self) -> Result<File, StoreError> {
         self.make()?;
         let path = self.folder().join("lock");
@@ -474,7 +477,7 @@ impl ImageStore {
         lock.map_err(at(&path))
     }
 
-    /// The same, and what nothing names is removed.
+    /// Acquires the exclusive lock and removes unreferenced files.
     pub(crate) fn lock_swept(&self) -> Result<File, StoreError> {
         let lock = self.lock_exclusive()?;
         self.sweep(&self.index()?);
@@ -522,7 +525,7 @@ impl ImageStore {
     }
 }
 
-/// A name, or a digest with `sha256:` or without, whole or its beginning.
+/// Resolves a name, or a full or abbreviated digest with or without `sha256:`.
 fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
     let unknown = || StoreError::Unknown(name.to_owned());
     let hex = name.strip_prefix("sha256:").unwrap_or(name);
@@ -544,7 +547,7 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// Bytes that a layer may have.
+/// Returns the maximum size of a layer in bytes.
 pub(crate) fn layer_limit(layer: &Descriptor) -> Result<u64, String> {
     match LayerKind::of(&layer.media_type)? {
         LayerKind::Module => Ok(Image::MAX_MODULE),

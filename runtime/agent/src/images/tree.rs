@@ -1,4 +1,4 @@
-//! The digest of a folder, by which damage to the files of an image is seen.
+//! Digest of a directory tree, used to detect damage to an image's unpacked files.
 
 use std::fs;
 use std::io;
@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::digest::Digest;
 
-/// Names, kinds and contents of all that is in a folder, whatever the order on disk.
+/// Hashes the names, types and contents of all entries in a directory tree, independent of their order on disk.
 pub(crate) fn digest(folder: &Path) -> io::Result<Digest> {
     let mut text = Vec::new();
     describe(folder, folder, &mut text)?;
@@ -29,7 +29,7 @@ fn describe(root: &Path, folder: &Path, text: &mut Vec<u8>) -> io::Result<()> {
         };
         text.push(mark);
         for part in [name.as_os_str().as_bytes(), &content] {
-            // Hashed, so that no name can look like what follows it.
+            // Hash each part, so that a name cannot be confused with the data that follows it.
             text.extend_from_slice(&Sha256::digest(part));
         }
         if kind.is_dir() {

@@ -1,4 +1,4 @@
-//! Who pulls when: the same image one after the other, and no more at once than the configuration says.
+//! Concurrency control for pulls: one pull per image at a time, and at most the configured number in parallel.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -11,45 +11,46 @@ use tokio::time::Instant;
 use super::reference::Reference;
 use super::registry::{PullFailure, WhyNot};
 
-/// A registry that was away a moment ago is most likely still away. Who has an image of it does not wait for that.
+/// Time for which an unreachable registry is assumed to stay unreachable. Meanwhile, an image that is already on the
+/// node is used without contacting it.
 const ABSENCE: Duration = Duration::from_secs(60);
 
-/// How many pull at once.
+/// Limit on the number of parallel pulls.
 #[derive(Clone, Debug)]
 pub(crate) struct Turns {
     most: Option<NonZeroU32>,
     free: Arc<Semaphore>,
 }
 
-/// Images that are wanted, by name.
+/// One lock per image name that is being pulled.
 #[derive(Debug, Default)]
 pub(crate) struct Same(Mutex<BTreeMap<String, Weak<Turn<()>>>>);
 
-/// Registries that were away, and when.
+/// Registries that were recently unreachable, with the time of the failure.
 #[derive(Debug, Default)]
 pub(crate) struct Absences(Mutex<BTreeMap<String, Instant>>);
 
 impl Turns {
-    /// So many; none for as many as there are.
+    /// Creates a limiter for the given number of parallel pulls, or an unlimited one for `None`.
     pub(crate) fn new(most: Option<NonZeroU32>) -> Self {
         let permits = most.map_or(Semaphore::MAX_PERMITS, |most| most.get() as usize);
         Self { most, free: Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS))) }
     }
 
-    /// As many as from now on, and if that is as many as before, the same.
+    /// Returns a limiter with the given limit. It shares this one's permits if the limit is unchanged.
     pub(crate) fn or_other(&self, most: Option<NonZeroU32>) -> Self {
         if self.most == most { self.clone() } else { Self::new(most) }
     }
 
-    /// Waits for a turn.
+    /// Waits for a permit.
     pub(crate) async fn take(&self) -> Option<OwnedSemaphorePermit> {
-        // It is never closed.
+        // The semaphore is never closed.
         self.free.clone().acquire_owned().await.ok()
     }
 }
 
 impl Same {
-    /// Waits until nobody pulls that image.
+    /// Waits until no other task is pulling the image.
     pub(crate) async fn take(&self, image: &Reference) -> OwnedMutexGuard<()> {
         let turn = {
             let mut wanted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +67,7 @@ impl Same {
 }
 
 impl Absences {
-    /// What became of asking a registry.
+    /// Records the outcome of a request to a registry.
     pub(crate) fn note(&self, registry: &str, failure: Option<&PullFailure>) {
         let mut absences = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match failure {
@@ -76,7 +77,7 @@ impl Absences {
         absences.retain(|_, since| since.elapsed() < ABSENCE);
     }
 
-    /// Whether it was away a moment ago.
+    /// Returns whether the registry was recently unreachable.
     pub(crate) fn is_away(&self, registry: &str) -> bool {
         let absences = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         absences.get(registry).is_some_and(|since| since.elapsed() < ABSENCE)
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_same_is_pulled_once_at_a_time_and_no_more_at_once_than_said() {
+    async fn pulls_are_serialized_per_image_and_limited() {
         let same = Arc::new(Same::default());
         let first = same.take(&name("a.b/c:1")).await;
         let _other = same.take(&name("a.b/c:2")).await;
@@ -103,7 +104,7 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
         drop(first);
-        drop(waiting.await.expect("its turn"));
+        drop(waiting.await.expect("the task finishes"));
 
         let turns = Turns::new(NonZeroU32::new(2));
         let [first, _second] = [turns.take().await, turns.take().await];
@@ -114,12 +115,12 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
         drop(first);
-        assert!(waiting.await.expect("its turn").is_some());
-        assert!(turns.or_other(None).take().await.is_some(), "there are others now");
+        assert!(waiting.await.expect("the task finishes").is_some());
+        assert!(turns.or_other(None).take().await.is_some(), "a new limit has its own permits");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_registry_that_was_away_is_asked_again_after_a_while() {
+    async fn unreachable_registry_is_retried_after_backoff() {
         let absences = Absences::default();
         let failure = |why| PullFailure::new(why, "x");
         assert!(!absences.is_away("a.b"));

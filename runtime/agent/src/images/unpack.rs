@@ -1,7 +1,8 @@
-//! Layers become the files of an image.
+//! Unpacks layers into an image's file tree.
 //!
-//! A layer is somebody else's tar: nothing of it leaves the image's root. Each folder on the way to a file is opened by
-//! itself and no link is followed; what a link points to is the guest's business, whose view ends at that root.
+//! A layer is an untrusted tar file, and nothing in it may escape the image's root. Each directory on the path to a
+//! file is opened individually, and symlinks are never followed. Only the guest resolves them, and it is confined to
+//! that root.
 
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -17,24 +18,25 @@ use tar::EntryType;
 
 use super::oci::LayerKind;
 
-/// Bytes of an image's files and of what its tars say of them, at most: a few bytes of gzip can be many.
+/// Maximum total size in bytes of an image's files and tar headers. This guards against gzip bombs.
 const MAX_BYTES: u64 = 4 << 30;
-/// Files, folders and links of an image, at most.
+/// Maximum number of files, directories and links in an image.
 const MAX_FILES: u64 = 200_000;
-/// Bytes of a tar between the contents of two files, at most: long names and the like are read into memory.
+/// Maximum number of header bytes between the contents of two files. Long names and similar extensions are read into
+/// memory.
 const MAX_HEADERS: u64 = 256 << 10;
-/// Bytes of a path, as the kernel has it.
+/// Maximum length of a path in bytes (`PATH_MAX`).
 const MAX_PATH: usize = 4096;
-/// Folders that a file is in, at most: who goes through them needs stack and an open file for each.
+/// Maximum directory depth. Traversal needs a stack frame and a file descriptor per level.
 const MAX_DEPTH: usize = 64;
 
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
-/// Begins the name of a file that says that one of a lower layer is gone.
+/// Prefix of a whiteout file, which deletes a file of a lower layer.
 const WHITEOUT: &[u8] = b".wh.";
-/// Says that all that lower layers have in its folder is gone.
+/// Name of an opaque whiteout, which deletes everything that lower layers have in its directory.
 const OPAQUE: &[u8] = b".wh..wh..opq";
 
-/// The root of an image while it is made.
+/// The root directory of an image while it is being unpacked.
 pub(crate) struct Unpacker {
     root: OwnedFd,
     bytes: u64,
@@ -42,13 +44,13 @@ pub(crate) struct Unpacker {
 }
 
 impl Unpacker {
-    /// In an empty folder.
+    /// Creates an unpacker for an empty directory.
     pub(crate) fn new(root: &Path) -> io::Result<Self> {
         let root = rustix::fs::open(root, FOLDER, Mode::empty())?;
         Ok(Self { root, bytes: 0, files: 0 })
     }
 
-    /// Adds a layer. `name` is the name of the file if it is a module.
+    /// Adds a layer. `name` is the file name to use if the layer is a module.
     pub(crate) fn add(&mut self, layer: impl Read, kind: LayerKind, name: &str) -> io::Result<()> {
         match kind {
             LayerKind::Module => {
@@ -62,7 +64,7 @@ impl Unpacker {
         }
     }
 
-    /// Makes a folder that has to be there: a working directory.
+    /// Ensures that a directory exists, such as the working directory.
     pub(crate) fn folder(&mut self, path: &str) -> io::Result<()> {
         self.walk(Path::new(path).components().filter_map(|part| match part {
             Component::Normal(name) => Some(name),
@@ -78,7 +80,7 @@ impl Unpacker {
         loop {
             left.set(MAX_HEADERS);
             let Some(entry) = entries.next().transpose()? else { break };
-            // A file's content is counted as it is written.
+            // Count only the headers here. File contents are counted as they are written.
             self.count(0, MAX_HEADERS - left.replace(u64::MAX))?;
             let path = entry.path()?.into_owned();
             if path.as_os_str().len() > MAX_PATH {
@@ -87,7 +89,7 @@ impl Unpacker {
             self.entry(entry, &path)
                 .map_err(|error| io::Error::new(error.kind(), format!("`{}`: {error}", path.display())))?;
         }
-        // What follows the end of the tar belongs to the layer's digest.
+        // Read the data after the end of the archive too, because the layer's digest covers it.
         self.copy(&mut archive.into_inner().inner, &mut io::sink())
     }
 
@@ -107,7 +109,7 @@ impl Unpacker {
         }
         let link = || {
             let target = entry.link_name()?.map(|target| target.into_owned());
-            target.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a link to nothing"))
+            target.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "link has no target"))
         };
         match entry.header().entry_type() {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
@@ -133,11 +135,11 @@ impl Unpacker {
                 let from = self.walk(folders.iter().copied())?;
                 remove(&folder, name)?;
                 rustix::fs::linkat(&from, *known, &folder, *name, AtFlags::empty())?;
-                // It takes no room, but is read once more whenever the image is checked.
+                // A hard link takes no space, but is read again whenever the image is verified.
                 let size = rustix::fs::statat(&folder, *name, AtFlags::SYMLINK_NOFOLLOW)?.st_size;
                 self.count(0, size.unsigned_abs())
             }
-            // Devices and pipes: no guest could open them.
+            // Skip devices and pipes, which no guest could open.
             _ => Ok(()),
         }
     }
@@ -147,7 +149,7 @@ impl Unpacker {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mode = Mode::from_raw_mode(if runs { 0o755 } else { 0o644 });
         let mut file = std::fs::File::from(rustix::fs::openat(folder, name, flags, mode)?);
-        // Whatever the umask is.
+        // Set the mode regardless of the umask.
         rustix::fs::fchmod(&file, mode)?;
         self.copy(&mut content, &mut file)
     }
@@ -168,12 +170,12 @@ impl Unpacker {
         }
     }
 
-    /// The folder of that path, made if it isn't there.
+    /// Opens the directory at the given path, creating missing components.
     fn walk<'a>(&mut self, parts: impl Iterator<Item = &'a OsStr>) -> io::Result<OwnedFd> {
         let mut folder = self.root.try_clone()?;
         for (depth, part) in parts.enumerate() {
             if depth == MAX_DEPTH {
-                return Err(too_much(format!("it is more than {MAX_DEPTH} folders deep")));
+                return Err(too_much(format!("the path is more than {MAX_DEPTH} directories deep")));
             }
             let (next, is_new) = make_folder(&folder, part)?;
             self.count(is_new.into(), 0)?;
@@ -183,7 +185,7 @@ impl Unpacker {
     }
 }
 
-/// A tar of which only so many bytes may be read; how many is set while the tar crate has it.
+/// A reader with a byte limit that can be changed while the `tar` crate owns the reader.
 struct Bounded<'a, R> {
     inner: R,
     left: &'a Cell<u64>,
@@ -216,7 +218,7 @@ fn parts(path: &Path) -> io::Result<Vec<&OsStr>> {
     Ok(parts)
 }
 
-/// The folder of that name, and whether it had to be made.
+/// Opens a subdirectory, creating it if needed. Also returns whether it was created.
 fn make_folder(folder: &OwnedFd, name: &OsStr) -> io::Result<(OwnedFd, bool)> {
     let made = rustix::fs::mkdirat(folder, name, Mode::from_raw_mode(0o755));
     match made {
@@ -228,13 +230,13 @@ fn make_folder(folder: &OwnedFd, name: &OsStr) -> io::Result<(OwnedFd, bool)> {
         Ok(folder) => Ok((folder, made.is_ok())),
         Err(Errno::LOOP | Errno::NOTDIR) => Err(io::Error::new(
             io::ErrorKind::NotADirectory,
-            format!("{} is no folder but a file or a link", name.display()),
+            format!("{} is a file or a link, not a directory", name.display()),
         )),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Removes what has that name, if anything.
+/// Removes the named entry recursively, if it exists.
 fn remove(folder: &OwnedFd, name: &OsStr) -> io::Result<()> {
     match rustix::fs::unlinkat(folder, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => return Ok(()),
@@ -245,7 +247,7 @@ fn remove(folder: &OwnedFd, name: &OsStr) -> io::Result<()> {
     Ok(rustix::fs::unlinkat(folder, name, AtFlags::REMOVEDIR)?)
 }
 
-/// Removes all that is in a folder.
+/// Removes all entries of a directory.
 fn clear(folder: &OwnedFd) -> io::Result<()> {
     for entry in Dir::read_from(folder)? {
         let entry = entry?;
@@ -273,7 +275,7 @@ mod tests {
         header
     }
 
-    /// A tar of files with so many bytes each.
+    /// Returns a tar archive of files with `size` bytes each.
     fn tar_of(paths: &[&str], size: u64) -> tar::Builder<Vec<u8>> {
         let mut tar = tar::Builder::new(Vec::new());
         for path in paths {
@@ -282,16 +284,16 @@ mod tests {
         tar
     }
 
-    /// What is wrong with a tar, in an image that has room for so many more files and bytes.
+    /// Unpacks a tar archive with the given number of files and bytes remaining, and returns the error message, if any.
     fn wrong(tar: impl Read, files: u64, bytes: u64) -> String {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("temp dir");
         let empty = Unpacker::new(root.path()).expect("opened");
         let mut unpacker = Unpacker { files: MAX_FILES - files, bytes: MAX_BYTES - bytes, ..empty };
         unpacker.add(tar, LayerKind::Tar, "").err().map(|error| error.to_string()).unwrap_or_default()
     }
 
     #[test]
-    fn headers_are_not_read_for_as_long_as_they_claim_to_be() {
+    fn oversized_headers_are_not_read_in_full() {
         for kind in [EntryType::GNULongName, EntryType::GNULongLink, EntryType::XHeader, EntryType::XGlobalHeader] {
             let mut rest = io::repeat(b'a').take(8 * MAX_HEADERS);
             let said = wrong(header(kind, 3 << 30).as_bytes().chain(&mut rest), MAX_FILES, MAX_BYTES);
@@ -300,15 +302,15 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_bounded() {
+    fn path_depth_and_length_are_limited() {
         let of = |path: String| wrong(&tar_of(&[&path], 0).get_ref()[..], MAX_FILES, MAX_BYTES);
         assert_eq!(of("folder/".repeat(MAX_DEPTH) + "file"), "");
-        assert!(of("folder/".repeat(MAX_DEPTH + 1) + "file").ends_with("it is more than 64 folders deep"));
+        assert!(of("folder/".repeat(MAX_DEPTH + 1) + "file").ends_with("the path is more than 64 directories deep"));
         assert_eq!(of("a".repeat(MAX_PATH + 1)), "a path is longer than 4096 bytes");
     }
 
     #[test]
-    fn files_and_the_folders_on_their_way_count_once() {
+    fn files_and_parent_directories_count_once() {
         for (paths, files) in [(["a", "b", "c"], 3), (["a/b/c/d/e/f", "a/b/g", "h"], 8)] {
             let tar = tar_of(&paths, 1);
             assert_eq!(wrong(&tar.get_ref()[..], files, MAX_BYTES), "");
@@ -317,13 +319,13 @@ mod tests {
     }
 
     #[test]
-    fn all_that_has_to_be_read_counts() {
+    fn all_bytes_read_count_towards_the_limit() {
         const SIZE: u64 = 2 * MAX_HEADERS;
         let is_too_big = |tar: &mut dyn Read| wrong(tar, MAX_FILES, SIZE + 2048).contains("when it is unpacked");
         let mut tar = tar_of(&["a"], SIZE);
         assert_eq!(wrong(&tar.get_ref()[..], MAX_FILES, SIZE + 2048), "");
         assert!(is_too_big(&mut &tar_of(&["a", "b"], SIZE).get_ref()[..]), "files");
-        assert!(is_too_big(&mut tar.get_ref().chain(io::repeat(0).take(SIZE))), "what follows the end");
+        assert!(is_too_big(&mut tar.get_ref().chain(io::repeat(0).take(SIZE))), "trailing data");
         let nameless = header(EntryType::Directory, 0).as_bytes().repeat(2000);
         assert!(is_too_big(&mut &nameless[..]), "headers");
         tar.append_link(&mut header(EntryType::Link, 0), "b", "a").expect("added");

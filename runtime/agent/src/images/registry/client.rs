@@ -1,4 +1,4 @@
-//! A registry, as `oci-client` speaks with it, for one image and one login.
+//! A registry client based on `oci-client`, for one image and one login.
 
 use std::error::Error;
 use std::fmt;
@@ -20,12 +20,12 @@ use super::pull::Pull;
 use crate::images::layout::MAX_DOCUMENT;
 use crate::images::{Digest, Reference, oci};
 
-/// What a manifest may be.
+/// Accepted manifest media types.
 const MANIFESTS: [&str; 4] = [oci::MANIFEST, oci::INDEX, oci::DOCKER_MANIFEST, oci::DOCKER_LIST];
-/// Characters of what a registry says that are shown to people.
+/// Maximum number of characters of a registry's message that are shown to the user.
 const MOST_WORDS: usize = 200;
 
-/// A registry.
+/// A connection to the registry of one image.
 pub(super) struct Registry<'a> {
     client: Client,
     image: &'a Reference,
@@ -33,10 +33,10 @@ pub(super) struct Registry<'a> {
     order: &'a Pull,
 }
 
-/// Bytes of a blob, as they come.
+/// The streaming body of a blob download.
 pub(super) struct Content {
     stream: SizedStream,
-    /// They begin where it was asked for; otherwise it is all of the blob.
+    /// Whether the stream starts at the requested offset. Otherwise it is the whole blob.
     pub(super) goes_on: bool,
     idle: Duration,
     host: String,
@@ -44,7 +44,7 @@ pub(super) struct Content {
 
 impl<'a> Registry<'a> {
     pub(super) fn new(order: &'a Pull, image: &'a Reference, login: Option<&'a Login>) -> Result<Self, PullFailure> {
-        // It is set once for the process, by whoever is first.
+        // The provider is process-wide. An error only means that it is already installed.
         let _ = ring::default_provider().install_default();
         let host = image.registry();
         let certificates = order
@@ -53,7 +53,7 @@ impl<'a> Registry<'a> {
             .map(|pem| Certificate { encoding: CertificateEncoding::Pem, data: pem.clone().into_bytes() });
         let config = ClientConfig {
             protocol: if order.insecure { ClientProtocol::Http } else { ClientProtocol::Https },
-            // Who speaks without TLS needs no certificates, and the system may have none.
+            // Plain HTTP needs no root certificates, and the system may have none.
             accept_invalid_certificates: order.insecure,
             tls_certs_only: certificates.collect(),
             connect_timeout: Some(order.answer),
@@ -63,46 +63,45 @@ impl<'a> Registry<'a> {
         let client = Client::try_from(config).map_err(|error| {
             let what = root_cause(&error);
             let remedy = match what.contains("No CA certificates") {
-                true => ": install the system's, or name those of the registry in husk.registries[].caFile",
+                true => ": install the system CA certificates, or set the registry's in husk.registries[].caFile",
                 false => "",
             };
-            PullFailure::new(WhyNot::Node, format!("can't speak TLS with registry {host}: {what}{remedy}"))
+            PullFailure::new(WhyNot::Node, format!("cannot set up TLS for registry {host}: {what}{remedy}"))
         })?;
         Ok(Self { client, image, login, order })
     }
 
-    /// Says who asks, if the registry wants to know.
+    /// Authenticates, if the registry requires it.
     pub(super) async fn sign_in(&self) -> Result<(), PullFailure> {
         let (reference, auth) = (self.reference(None), self.auth());
         let signing_in = self.client.auth(&reference, &auth, RegistryOperation::Pull);
         self.in_time(signing_in).await.map(drop)
     }
 
-    /// The manifest of the image, or the one with that digest, as the registry has it.
+    /// Fetches the raw manifest of the image, or the manifest with the given digest.
     pub(super) async fn manifest(&self, digest: Option<Digest>) -> Result<(Digest, Vec<u8>), PullFailure> {
         let (reference, auth) = (self.reference(digest), self.auth());
         let (bytes, _) = self.in_time(self.client.pull_manifest_raw(&reference, &auth, &MANIFESTS)).await?;
         if bytes.len() as u64 > MAX_DOCUMENT {
-            return Err(
-                self.refused(format!("its manifest is bigger than the {MAX_DOCUMENT} bytes that this node takes"))
-            );
+            return Err(self.refused(format!("manifest is bigger than this node's limit of {MAX_DOCUMENT} bytes")));
         }
         let found = Digest::of(&bytes);
         match digest.or(self.image.digest()) {
             Some(wanted) if wanted != found => {
-                Err(self.refused(format!("its manifest {wanted} has the digest {found}: it was changed on the way")))
+                Err(self.refused(format!("manifest {wanted} has the digest {found}: it was modified in transit")))
             }
             _ => Ok((found, bytes.to_vec())),
         }
     }
 
-    /// A blob, from that byte on if the registry can do that.
+    /// Starts a blob download at offset `from`, if the registry supports range requests.
     pub(super) async fn blob(&self, blob: Digest, from: u64) -> Result<Content, PullFailure> {
         let (reference, name) = (self.reference(None), blob.to_string());
         let ask = |from| self.client.pull_blob_stream_partial(&reference, name.as_str(), from, None);
         let asked = async {
             match ask(from).await {
-                // More was asked for than it has: it has something else, or something else is here.
+                // The offset is beyond the end of the blob, so either the registry's blob or the partial file is wrong.
+                // Start over.
                 Err(OciDistributionError::ServerError { code: 416, .. }) if from > 0 => Ok((ask(0).await?, false)),
                 answer => Ok((answer?, true)),
             }
@@ -112,19 +111,19 @@ impl<'a> Registry<'a> {
             Ok((BlobResponse::Partial(stream), goes_on)) => (stream, goes_on),
             Err(error) if error.why == WhyNot::Unknown => {
                 let host = self.image.registry();
-                return Err(self.refused(format!("registry {host} has no blob {blob}, which belongs to it")));
+                return Err(self.refused(format!("registry {host} has no blob {blob}, which the image needs")));
             }
             Err(error) => return Err(error),
         };
         Ok(Content { stream, goes_on, idle: self.order.idle, host: self.image.registry().to_owned() })
     }
 
-    /// Without a byte for so long a pull is given up.
+    /// Returns the time without received data after which a pull is aborted.
     pub(super) fn idle(&self) -> Duration {
         self.order.idle
     }
 
-    /// Something is wrong with what it has.
+    /// Returns a failure for invalid content from the registry.
     pub(super) fn refused(&self, what: impl fmt::Display) -> PullFailure {
         PullFailure::new(WhyNot::Refused, format!("{}: {what}", self.image))
     }
@@ -147,7 +146,7 @@ impl<'a> Registry<'a> {
     async fn in_time<T>(&self, asked: impl Future<Output = Result<T, OciDistributionError>>) -> Result<T, PullFailure> {
         match tokio::time::timeout(self.order.answer, asked).await {
             Ok(answer) => answer.map_err(|error| self.failure(&error)),
-            Err(_) => Err(away(self.image.registry(), &format!("it gave no answer within {:?}", self.order.answer))),
+            Err(_) => Err(away(self.image.registry(), &format!("no response within {:?}", self.order.answer))),
         }
     }
 
@@ -160,24 +159,22 @@ impl<'a> Registry<'a> {
             OciDistributionError::ServerError { code, message, .. } => match code {
                 401 | 403 => self.denied(Some(message)),
                 404 => self.unknown(),
-                429 | 500.. => away(host, &format!("it answered with status {code}")),
-                _ => self.refused(format!("registry {host} answered with status {code}: {}", short(message))),
+                429 | 500.. => away(host, &format!("it responded with status {code}")),
+                _ => self.refused(format!("registry {host} responded with status {code}: {}", short(message))),
             },
             OciDistributionError::RequestError(_) => away(host, &explained(&root_cause(error))),
             OciDistributionError::DigestError(error) => {
-                self.refused(format!("its manifest was changed on the way: {error}"))
+                self.refused(format!("manifest was modified in transit: {error}"))
             }
-            other => {
-                self.refused(format!("registry {host} does not speak as registries do: {}", short(&root_cause(other))))
-            }
+            other => self.refused(format!("registry {host} sent an invalid response: {}", short(&root_cause(other)))),
         }
     }
 
-    /// What a registry says in its own words.
+    /// Converts an OCI error response into a failure.
     fn refusal(&self, envelope: &OciEnvelope) -> PullFailure {
         let host = self.image.registry();
         let Some(error) = envelope.errors.first() else {
-            return self.refused(format!("registry {host} gave no reason"));
+            return self.refused(format!("registry {host} returned an error without details"));
         };
         match &error.code {
             OciErrorCode::Unauthorized | OciErrorCode::Denied => self.denied(Some(&error.message)),
@@ -187,8 +184,8 @@ impl<'a> Registry<'a> {
             | OciErrorCode::BlobUnknown
             | OciErrorCode::ManifestBlobUnknown
             | OciErrorCode::NotFound => self.unknown(),
-            OciErrorCode::Toomanyrequests => away(host, &format!("it was asked too often: {}", short(&error.message))),
-            code => self.refused(format!("registry {host} says {code:?}: {}", short(&error.message))),
+            OciErrorCode::Toomanyrequests => away(host, &format!("too many requests: {}", short(&error.message))),
+            code => self.refused(format!("registry {host} returned {code:?}: {}", short(&error.message))),
         }
     }
 
@@ -201,10 +198,10 @@ impl<'a> Registry<'a> {
         let said = said.map(short).filter(|said| !said.is_empty()).map(|said| format!(" ({said})")).unwrap_or_default();
         let message = match self.login {
             Some(login) => {
-                format!("registry {host} refuses {image} to user `{}` of {}{said}", login.username, login.from)
+                format!("registry {host} denies {image} to user `{}` from {}{said}", login.username, login.from)
             }
             None => format!(
-                "registry {host} refuses {image} to who has no credentials{said}: it is not there, or needs some: name a \
+                "registry {host} denies anonymous access to {image}{said}: it does not exist or needs credentials: name a \
                  Secret of type kubernetes.io/dockerconfigjson in imagePullSecrets, or a file in husk.registryCredentials of \
                  the agent (--creds-file of `husk image pull`)"
             ),
@@ -214,15 +211,15 @@ impl<'a> Registry<'a> {
 }
 
 impl Content {
-    /// The next bytes. None at the end.
+    /// Returns the next chunk, or `None` at the end of the blob.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, PullFailure> {
         let stream = &mut self.stream.stream;
         let next = std::future::poll_fn(|context| Pin::new(&mut *stream).poll_next(context));
         match tokio::time::timeout(self.idle, next).await {
-            Ok(next) => {
-                next.transpose().map_err(|error| away(&self.host, &format!("it broke off: {}", root_cause(&error))))
-            }
-            Err(_) => Err(away(&self.host, &format!("it broke off: nothing came for {:?}", self.idle))),
+            Ok(next) => next
+                .transpose()
+                .map_err(|error| away(&self.host, &format!("download interrupted: {}", root_cause(&error)))),
+            Err(_) => Err(away(&self.host, &format!("download interrupted: no data for {:?}", self.idle))),
         }
     }
 }
@@ -231,7 +228,7 @@ fn away(host: &str, what: &str) -> PullFailure {
     PullFailure::new(WhyNot::Away, format!("registry {host} can't be reached: {what}"))
 }
 
-/// The words of what began it: those above say only that something else failed.
+/// Returns the message of the innermost error. The outer errors add no detail.
 fn root_cause(error: &(dyn Error + 'static)) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
@@ -240,24 +237,24 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
     cause.to_string()
 }
 
-/// What can be done about the usual mistakes.
+/// Appends a remedy to the messages of common misconfigurations.
 fn explained(what: &str) -> String {
     let remedy = match what {
         _ if what.contains("InvalidContentType") => {
-            "it speaks without TLS: if that is meant, list it in husk.registries with `insecure: true` (--insecure)"
+            "it does not use TLS: if that is intended, list it in husk.registries with `insecure: true` (--insecure)"
         }
         _ if what.contains("UnknownIssuer") => {
-            "nobody whom this system trusts vouches for it: name its CA in husk.registries[].caFile (--ca-file)"
+            "its certificate is not signed by a trusted CA: set the CA in husk.registries[].caFile (--ca-file)"
         }
         _ if what.contains("invalid peer certificate: Expired") || what.contains("NotValidYet") => {
-            "is the clock of this system right?"
+            "check the system clock"
         }
         _ => return what.to_owned(),
     };
     format!("{what}; {remedy}")
 }
 
-/// What somebody else says, in a line of bounded length.
+/// Truncates untrusted text to a single line of limited length.
 fn short(said: &str) -> String {
     let line: String = said.chars().take(MOST_WORDS).map(|c| if c.is_control() { ' ' } else { c }).collect();
     line.trim().to_owned()

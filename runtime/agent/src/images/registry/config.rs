@@ -1,4 +1,4 @@
-//! What the node's configuration says about registries.
+//! Registry settings of the node's configuration.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -9,38 +9,40 @@ use serde::{Deserialize, Serialize};
 use super::process::Puller;
 use crate::images::Reference;
 
-/// Without a byte for so long a pull is given up.
+/// Default time without received data after which a pull is aborted.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Whether this build can pull from registries at all.
+/// Whether this build supports pulling from registries.
 pub const CAN_PULL: bool = cfg!(feature = "pull");
 
-/// A registry that the configuration says something of.
+/// Settings for one registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RegistryConfig {
-    /// Its host, and the port unless that is the usual one, as in `registry.example.com:5000`.
+    /// Host of the registry, with the port unless it is the default, such as `registry.example.com:5000`.
     pub host: String,
-    /// It speaks HTTP without TLS: whoever is between can see names and passwords, though not change an image that is named by digest.
+    /// Whether to use plain HTTP. An attacker on the network can then read user names and passwords, but cannot modify
+    /// an image that is pinned by digest.
     #[serde(default)]
     pub insecure: bool,
-    /// Certificates in PEM, of whom one has to vouch for it; those of the system if not given.
+    /// PEM file with the CA certificates that verify the registry. Defaults to the system's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
 }
 
-/// The registries of a node, and how images are pulled from them.
+/// The registries of a node and the settings for pulling from them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registries {
-    /// `husk.registries`: those that are not like the others. They are asked before a well-known name means a guest.
+    /// `husk.registries`: explicitly configured registries. They take precedence over built-in aliases such as
+    /// `busybox`.
     pub known: Vec<RegistryConfig>,
-    /// `husk.registryCredentials`: a file as `docker login` writes it.
+    /// `husk.registryCredentials`: a credentials file in the format that `docker login` writes.
     pub credentials: Option<PathBuf>,
-    /// `husk.imagePullProgressTimeout`: without a byte for so long a pull is given up.
+    /// `husk.imagePullProgressTimeout`: time without received data after which a pull is aborted.
     pub patience: Duration,
-    /// `serializeImagePulls` and `maxParallelImagePulls`: pulls at the same time; none for as many as there are.
+    /// `serializeImagePulls` and `maxParallelImagePulls`: maximum number of parallel pulls, or `None` for no limit.
     pub parallel: Option<NonZeroU32>,
-    /// What pulls. Without it a thread of this process does, and nothing bounds its memory.
+    /// The program that pulls. With `None`, a thread of this process pulls without a memory limit.
     pub puller: Option<Puller>,
 }
 
@@ -51,34 +53,34 @@ impl Default for Registries {
 }
 
 impl Registries {
-    /// What is said of a registry; the usual for one of which nothing is.
+    /// Returns the settings of a registry, or the defaults if it is not configured.
     pub(crate) fn of(&self, host: &str) -> RegistryConfig {
         let known = self.known.iter().find(|registry| registry.host == host).cloned();
         known.unwrap_or_else(|| RegistryConfig { host: host.to_owned(), ..RegistryConfig::default() })
     }
 
-    /// Whether it has images for this node in particular.
+    /// Returns whether the registry is explicitly configured.
     pub(crate) fn knows(&self, host: &str) -> bool {
         self.known.iter().any(|registry| registry.host == host)
     }
 
-    /// What is wrong with it: a message for each field.
+    /// Validates the settings and returns one message per invalid field.
     pub(crate) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         for (n, registry) in self.known.iter().enumerate() {
             let (field, host) = (format!("husk.registries[{n}]"), &registry.host);
-            // What can begin a name, and does not mean a registry by being left out.
+            // A valid host is one that parses as the registry part of an image name, and not as a path under the
+            // default registry.
             let named = format!("{host}/name").parse::<Reference>();
             if !named.is_ok_and(|reference| reference.registry() == host) {
-                let remedy = "write a host, and a port if it needs one, as in registry.example.com:5000";
-                problems.push(format!("{field}.host: `{host}` is no registry: {remedy}"));
+                let remedy = "use a host with an optional port, such as registry.example.com:5000";
+                problems.push(format!("{field}.host: `{host}` is not a valid registry: {remedy}"));
             }
             if self.known[..n].iter().any(|before| before.host == *host) {
-                problems.push(format!("{field}.host: `{host}` is there twice"));
+                problems.push(format!("{field}.host: `{host}` is listed twice"));
             }
             if registry.insecure && registry.ca_file.is_some() {
-                problems
-                    .push(format!("{field}.caFile: without TLS (insecure) nobody shows a certificate: leave one out"));
+                problems.push(format!("{field}.caFile: cannot be used with `insecure: true`; remove one of them"));
             }
         }
         if self.patience < Duration::from_secs(1) {
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_hosts() {
+    fn registry_hosts_are_validated() {
         for (host, is_right) in [
             ("registry.example.com", true),
             ("localhost:5000", true),
@@ -117,10 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_said_so() {
+    fn contradictory_settings_are_rejected() {
         let with = |known: Vec<RegistryConfig>| Registries { known, ..Registries::default() }.problems();
         assert!(
-            with(vec![registry("a.b"), registry("a.b")])[0].contains("husk.registries[1].host: `a.b` is there twice")
+            with(vec![registry("a.b"), registry("a.b")])[0].contains("husk.registries[1].host: `a.b` is listed twice")
         );
         let both = RegistryConfig { insecure: true, ca_file: Some("ca.pem".into()), ..registry("a.b") };
         assert!(with(vec![both])[0].contains("husk.registries[0].caFile"));
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn of_others_the_usual_is_taken() {
+    fn unlisted_registry_uses_defaults() {
         let insecure = RegistryConfig { insecure: true, ..registry("localhost:5000") };
         let registries = Registries { known: vec![insecure.clone()], ..Registries::default() };
         assert_eq!(registries.of("localhost:5000"), insecure);

@@ -1,4 +1,4 @@
-//! Why an image could not be pulled.
+//! Errors from pulling an image.
 
 use std::io;
 
@@ -7,30 +7,30 @@ use tokio::task::JoinError;
 
 use crate::images::StoreError;
 
-/// An image could not be pulled. The message says what went wrong and, where there is one, the remedy.
+/// Error returned when a pull fails. The message names the cause and, where there is one, the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct PullFailure {
-    /// Of what kind that is.
+    /// Kind of the failure.
     pub why: WhyNot,
-    /// For people.
+    /// Human-readable description.
     pub message: String,
 }
 
-/// Kinds of failures.
+/// Kind of a pull failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WhyNot {
-    /// The registry can't be reached, breaks off, or is not well: it may be there later.
+    /// The registry is unreachable, dropped the connection, or returned a server error. A retry may succeed.
     Away,
-    /// It wants to know who asks, or knows and refuses.
+    /// The registry requires credentials or rejected them.
     Denied,
-    /// It has no such image.
+    /// The registry does not have the image.
     Unknown,
-    /// What it has is not what was named, or no image for this node.
+    /// The content does not match its digest, or is not an image that this node can run.
     Refused,
-    /// The disk has no room for it.
+    /// The disk has too little free space for the image.
     NoRoom,
-    /// The node can't: its store, or its configuration.
+    /// A local error in the node's store or configuration.
     Node,
 }
 
@@ -39,17 +39,17 @@ impl PullFailure {
         Self { why, message: message.into() }
     }
 
-    /// Whether it may be over in a moment.
+    /// Returns whether the failure may be transient.
     #[cfg(feature = "pull")]
     pub(crate) fn is_passing(&self) -> bool {
         self.why == WhyNot::Away
     }
 
-    /// Something of the node's own can't be read or written.
+    /// Converts an I/O error on a local file.
     pub(crate) fn of_disk(path: &std::path::Path, error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                let remedy = "`husk image gc --all` removes images that nobody uses";
+                let remedy = "`husk image gc --all` removes unused images";
                 Self::new(WhyNot::NoRoom, format!("the disk is full ({}: {error}); {remedy}", path.display()))
             }
             _ => Self::new(WhyNot::Node, format!("{}: {error}", path.display())),
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told_from_other_troubles() {
+    fn full_disk_is_distinguished_from_other_errors() {
         for (kind, why, words) in [
             (io::ErrorKind::StorageFull, WhyNot::NoRoom, "the disk is full (/data/x: "),
             (io::ErrorKind::QuotaExceeded, WhyNot::NoRoom, "husk image gc --all"),

@@ -1,4 +1,5 @@
-//! What a pull does: the manifest, through indexes of platforms, then what the store doesn't have, then as an import.
+//! The steps of a pull: resolve the manifest through any multi-platform indexes, download the blobs that the store
+//! lacks, and import the image.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,11 +20,11 @@ use crate::images::staging::Staging;
 use crate::images::store::layer_limit;
 use crate::images::{ImageStore, Imported, Reference};
 
-/// So often a blob is gone on with before the pull fails. What is there stays for the next one.
+/// Maximum number of attempts to download a blob. The partial blob is kept for the next pull.
 const TRIES: usize = 4;
-/// Between two of them.
+/// Delay between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often it is looked whether somebody else has fetched a blob.
+/// Interval for polling a partial blob that another process has locked.
 const TURN: Duration = Duration::from_millis(200);
 
 /// Pulls the image.
@@ -33,7 +34,7 @@ pub(super) async fn pull(order: &Pull, progress: &mut dyn FnMut(Progress)) -> Re
     let (registry, top, text) = first(order, &image).await?;
     let (digest, text) = for_this_node(&registry, top, text).await?;
     let names = names(&image, top, digest);
-    // Most pulls of a newest image find the one that is there. One that is damaged there is fetched again.
+    // Most update checks find the image that is already stored. A damaged one is downloaded again.
     if store.hold(&image.of_content(digest)).is_ok_and(|held| held.is_some()) {
         store.name(digest, &names)?;
         return Ok(Imported { digest, names, notes: Vec::new() });
@@ -59,7 +60,8 @@ pub(super) async fn pull(order: &Pull, progress: &mut dyn FnMut(Progress)) -> Re
     Ok(imported)
 }
 
-/// The registry, with the login that it takes, and what the image's name means there.
+/// Tries each login in turn. Returns the client that the registry accepts, and the digest and bytes of the image's
+/// top-level manifest.
 async fn first<'a>(order: &'a Pull, image: &'a Reference) -> Result<(Registry<'a>, Digest, Vec<u8>), PullFailure> {
     let logins: Vec<_> = match order.logins.as_slice() {
         [] => vec![None],
@@ -82,7 +84,7 @@ async fn first<'a>(order: &'a Pull, image: &'a Reference) -> Result<(Registry<'a
     Err(PullFailure::new(WhyNot::Denied, denials.join("; ")))
 }
 
-/// Of an image for several platforms the one for Wasm.
+/// Resolves a multi-platform image to the manifest for Wasm.
 async fn for_this_node(
     registry: &Registry<'_>,
     mut digest: Digest,
@@ -93,14 +95,14 @@ async fn for_this_node(
             return Ok((digest, text));
         }
         let index: Index =
-            serde_json::from_slice(&text).map_err(|error| registry.refused(format!("no OCI image index: {error}")))?;
+            serde_json::from_slice(&text).map_err(|error| registry.refused(format!("invalid OCI index: {error}")))?;
         let chosen = index.choose().map_err(|detail| registry.refused(detail))?.digest;
         (digest, text) = registry.manifest(Some(chosen)).await?;
     }
-    Err(registry.refused("indexes within indexes, without an end"))
+    Err(registry.refused("image indexes are nested too deeply"))
 }
 
-/// Whether a document is an index: its media type may be left out.
+/// Returns whether a document is an image index. Its media type is optional.
 fn is_index(text: &[u8]) -> bool {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -116,14 +118,14 @@ fn is_index(text: &[u8]) -> bool {
     })
 }
 
-/// What the image is called from now on: by its tag, and by the digest that was asked for if that is another one's, an index's.
+/// Returns the names to record for the image: its tag, and the requested digest if that is the digest of an index.
 fn names(image: &Reference, top: Digest, digest: Digest) -> Vec<String> {
     let tagged = image.has_tag().then(|| image.tagged());
     let pinned = (image.digest() == Some(top) && top != digest).then(|| image.image_id(top));
     tagged.into_iter().chain(pinned).collect()
 }
 
-/// The blobs that the store doesn't have, each once.
+/// Returns the blobs that the store lacks, without duplicates.
 fn missing<'m>(
     store: &ImageStore,
     registry: &Registry<'_>,
@@ -133,7 +135,7 @@ fn missing<'m>(
     for (n, blob) in manifest.blobs().enumerate() {
         let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(|detail| registry.refused(detail))? };
         if blob.size > limit {
-            let detail = format!("blob {} is bigger than the {limit} bytes that this node takes", blob.digest);
+            let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);
             return Err(registry.refused(detail));
         }
         if !wanted.iter().any(|known| known.digest == blob.digest) && store.checked_blob(blob.digest).is_err() {
@@ -143,7 +145,7 @@ fn missing<'m>(
     Ok(wanted)
 }
 
-/// Before the first byte: a disk that was filled is everybody's trouble.
+/// Checks for free space before the download starts, because a full disk affects the whole node.
 fn check_room(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFailure> {
     let there = |blob: &Descriptor| {
         let path = store.partials().join(blob.digest.hex());
@@ -154,16 +156,16 @@ fn check_room(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFail
     if needed <= disk.available {
         return Ok(());
     }
-    let remedy = "`husk image gc --all` removes images that nobody uses";
+    let remedy = "`husk image gc --all` removes unused images";
     let message = format!(
-        "no room for the image: it takes {needed} more bytes, and {} has {}; {remedy}",
+        "not enough disk space: the image needs {needed} more bytes, and {} has {} free; {remedy}",
         store.folder().display(),
         disk.available
     );
     Err(PullFailure::new(WhyNot::NoRoom, message))
 }
 
-/// Brings a blob into what is staged.
+/// Downloads a blob into the staging directory.
 async fn fetch(
     registry: &Registry<'_>,
     store: &ImageStore,
@@ -174,7 +176,7 @@ async fn fetch(
     let folder = store.partials();
     let disk = |error: std::io::Error| PullFailure::of_disk(&folder, &error);
     let mut partial = take(registry, &folder, blob).await?;
-    // Whoever had it before may have brought it into the store.
+    // The previous holder of the lock may have committed the blob to the store.
     if store.checked_blob(blob.digest).is_ok() {
         return partial.discard().map_err(disk);
     }
@@ -192,18 +194,18 @@ async fn fetch(
                     partial.discard().map_err(disk)?;
                     let (wanted, size) = (blob.digest, blob.size);
                     let detail = format!(
-                        "blob {wanted} of {size} bytes came with the digest {found}: it was damaged or changed"
+                        "blob {wanted} of {size} bytes arrived with the digest {found}: it was damaged or changed"
                     );
                     return Err(registry.refused(detail));
                 }
-                // What was there before may be what is wrong with it, after a power cut.
+                // The resumed part may have been corrupted by a power loss, so retry from the start.
             }
             Err(error) if error.is_passing() && tries > 1 => {
                 tries -= 1;
                 tokio::time::sleep(PAUSE).await;
             }
             Err(error) => {
-                // A disk that is full is not left so.
+                // Do not leave the disk full.
                 if error.why == WhyNot::NoRoom {
                     partial.discard().map_err(disk)?;
                 }
@@ -213,7 +215,7 @@ async fn fetch(
     }
 }
 
-/// What is there of a blob, when nobody else fetches it.
+/// Locks the partial file of a blob, waiting for as long as another process makes progress on it.
 async fn take(registry: &Registry<'_>, folder: &Path, blob: &Descriptor) -> Result<Partial, PullFailure> {
     let (mut known, mut since) = (0, Instant::now());
     loop {
@@ -227,14 +229,14 @@ async fn take(registry: &Registry<'_>, folder: &Path, blob: &Descriptor) -> Resu
         }
         if since.elapsed() > registry.idle() {
             let detail =
-                format!("another process fetches blob {}, and has not got on for {:?}", blob.digest, registry.idle());
+                format!("another process is fetching blob {} with no progress for {:?}", blob.digest, registry.idle());
             return Err(PullFailure::new(WhyNot::Node, registry.refused(detail).message));
         }
         tokio::time::sleep(TURN).await;
     }
 }
 
-/// Fetches what isn't there.
+/// Downloads the missing part of a blob.
 async fn transfer(
     registry: &Registry<'_>,
     partial: &mut Partial,
@@ -253,7 +255,7 @@ async fn transfer(
             let detail = format!("blob {} ends after {} of {} bytes", blob.digest, partial.len(), blob.size);
             return Err(PullFailure::new(WhyNot::Away, registry.refused(detail).message));
         };
-        // What is more than it says is not looked at: its digest is that of something else then.
+        // Ignore bytes beyond the declared size. A blob that really is longer then fails the digest check.
         let rest = usize::try_from(blob.size - partial.len()).unwrap_or(usize::MAX).min(bytes.len());
         partial.append(&bytes[..rest]).map_err(|error| PullFailure::of_disk(partial.path(), &error))?;
         told(partial.len());
@@ -266,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_is_known_by_its_type_or_by_what_is_in_it() {
+    fn index_is_detected_by_media_type_or_content() {
         for (text, is) in [
             (r#"{"mediaType": "application/vnd.oci.image.index.v1+json", "manifests": []}"#, true),
             (r#"{"mediaType": "application/vnd.docker.distribution.manifest.list.v2+json"}"#, true),
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_keeps_the_names_that_it_was_asked_by() {
+    fn image_keeps_its_requested_names() {
         let [index, manifest] = [Digest::of(b"index"), Digest::of(b"manifest")];
         let names = |image: String, top| super::names(&image.parse().expect("a name"), top, manifest);
         assert_eq!(names("a.b/c:1".into(), index), ["a.b/c:1"]);

@@ -1,7 +1,7 @@
-//! Whom a registry may be told that the node is: credentials from Secrets of pods and from a file of the node.
+//! Registry credentials, from `imagePullSecrets` and the node's Docker config.
 //!
-//! Which of them are for an image is decided as the kubelet does it: by host, in which `*` stands for letters of one label, by port, and
-//! by how the image's path begins; the longer names first, and all that fit are tried in turn.
+//! Credentials are matched to an image as in the kubelet: by host, where `*` matches within one label, by port, and by
+//! path prefix. All matches are tried in turn, the most specific first.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,40 +14,40 @@ use serde_json::Value;
 
 use crate::images::{Reference, files};
 
-/// Bytes of a file with credentials: as many as a Secret may have.
+/// Maximum size of a credentials file in bytes, equal to the size limit of a Secret.
 const MOST_BYTES: u64 = 1 << 20;
-/// What `docker login` calls the registry that needs no name.
+/// Name that `docker login` uses for the default registry.
 const DEFAULT_REGISTRY: &str = "index.docker.io";
-/// The name that it has in a reference.
+/// Name of the default registry in an image reference.
 const DEFAULT_DOMAIN: &str = "docker.io";
 
-/// Types of Secrets, the key that matters in each, and whether the registries are under `auths` there.
+/// Supported Secret types, each with its data key and whether the entries are nested under `auths`.
 const SECRETS: [(&str, &str, bool); 2] =
     [("kubernetes.io/dockerconfigjson", ".dockerconfigjson", true), ("kubernetes.io/dockercfg", ".dockercfg", false)];
 
-/// Credentials.
+/// A set of registry credentials.
 #[derive(Clone, Debug, Default)]
 pub struct Keyring {
-    /// Of pods, then of the node: those that fit are tried in this order.
+    /// Credentials of the pod, then those of the node. Matches are tried in this order.
     rings: [Ring; 2],
-    /// What can't be used, and why.
+    /// Descriptions of the credentials that are unusable.
     problems: Vec<String>,
 }
 
-/// By registry, in the names that were written, without schemes.
+/// Logins by registry, keyed by the name as written but without a scheme.
 #[derive(Clone, Debug, Default)]
 struct Ring(BTreeMap<String, Vec<Login>>);
 
-/// A name and a password.
+/// A user name and password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Login {
     pub(crate) username: String,
     pub(crate) password: String,
-    /// Where it was written, for people.
+    /// Origin of the login, for error messages.
     pub(crate) from: String,
 }
 
-/// `config.json` of docker, as far as it matters here.
+/// The relevant fields of Docker's `config.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct DockerConfig {
@@ -68,7 +68,7 @@ struct Entry {
 }
 
 impl Keyring {
-    /// What the Secrets of a pod have. Those of other types have nothing.
+    /// Adds the credentials in a pod's image pull Secret. A Secret of another type is recorded as a problem.
     pub(crate) fn add_secret(&mut self, name: &str, secret: &Secret) {
         let from = format!("Secret `{name}`");
         let kind = secret.type_.as_deref().unwrap_or_default();
@@ -83,7 +83,7 @@ impl Keyring {
         self.add(0, content, has_auths, &from);
     }
 
-    /// What a file of the node has: `config.json` as `docker login` writes it.
+    /// Adds the credentials in a node's `config.json`, in the format that `docker login` writes.
     pub fn add_file(&mut self, path: &Path) {
         let from = path.display().to_string();
         match files::read(path, MOST_BYTES) {
@@ -103,10 +103,10 @@ impl Keyring {
         };
         let config = match parsed {
             Ok(config) => config,
-            // Where the mistake is, and not what is there: that may be a password.
+            // Report only the position of the error, because the text there may be a password.
             Err(error) => {
                 let place = format!("line {}, column {}", error.line(), error.column());
-                return self.problems.push(format!("{from} has no credentials as docker writes them ({place})"));
+                return self.problems.push(format!("{from} is not a valid Docker config ({place})"));
             }
         };
         for (registry, entry) in config.auths {
@@ -120,11 +120,11 @@ impl Keyring {
             }
         }
         if config.creds_store.is_some() || !config.cred_helpers.is_empty() {
-            self.problems.push(format!("{from} names credential helpers, which are not asked"));
+            self.problems.push(format!("{from} names credential helpers, which are not supported"));
         }
     }
 
-    /// Those that are for an image, in the order in which they are tried.
+    /// Returns the logins that match an image, in the order in which to try them.
     pub(crate) fn of(&self, image: &Reference) -> Vec<Login> {
         let mut found: Vec<Login> = Vec::new();
         for login in self.rings.iter().flat_map(|ring| ring.of(image)) {
@@ -136,7 +136,7 @@ impl Keyring {
         found
     }
 
-    /// What can't be used, and why.
+    /// Returns descriptions of the credentials that are unusable.
     pub fn problems(&self) -> &[String] {
         &self.problems
     }
@@ -144,7 +144,7 @@ impl Keyring {
 
 impl Ring {
     fn of(&self, image: &Reference) -> Vec<&Login> {
-        // Upstream's order: those that begin alike and are longer come first.
+        // Reverse order, as in the kubelet, puts longer keys before their prefixes.
         let fitting = self.0.iter().rev().filter(|(key, _)| fits(key, image.repository()));
         let found: Vec<&Login> = fitting.flat_map(|(_, logins)| logins).collect();
         if found.is_empty() && image.registry() == DEFAULT_DOMAIN {
@@ -173,7 +173,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Base64, with padding or without.
+/// Decodes base64 with or without padding.
 fn decoded(text: &str) -> Option<Vec<u8>> {
     let text = text.trim().trim_end_matches('=');
     let padded = format!("{text}{}", "=".repeat(text.len().wrapping_neg() % 4));
@@ -194,7 +194,7 @@ fn key_of(registry: &str) -> String {
     }
 }
 
-/// Whether a registry, or the beginning of a path in one, is where an image is.
+/// Returns whether a key, which is a registry with an optional path prefix, matches a repository.
 fn fits(key: &str, repository: &str) -> bool {
     let split = |text: &'_ str| text.find('/').map_or((text.len(), text.len()), |slash| (slash, slash));
     let ((key_host, key_path), (host, path)) = (split(key), split(repository));
@@ -208,7 +208,7 @@ fn fits(key: &str, repository: &str) -> bool {
 
 fn with_port(host: &str) -> (&str, Option<&str>) {
     match host.rsplit_once(':') {
-        // Those of an IPv6 address are in brackets.
+        // The colons of an IPv6 address are inside brackets.
         Some((name, port)) if !port.ends_with(']') && (!name.contains(':') || name.ends_with(']')) => {
             (name, Some(port))
         }
@@ -216,11 +216,11 @@ fn with_port(host: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Whether a text is like a pattern, in which `*` stands for anything and `?` for one character. Looks at each character of the text
-/// at most once for each star.
+/// Matches a glob pattern, in which `*` matches any sequence and `?` one character. Examines each character of the text
+/// at most once per star.
 fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
-    // Where to go on when what follows the last star does not fit.
+    // Position to backtrack to if the text after the last star does not match.
     let mut star: Option<(usize, usize)> = None;
     while t < text.len() {
         match pattern.get(p) {
@@ -245,7 +245,7 @@ fn matches(pattern: &[u8], text: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// A keyring of a Secret with these entries, each with the user that is called as the registry.
+    /// Returns a keyring from a Secret with these entries. Each entry's user name is its registry key.
     fn ring(registries: &[&str]) -> Keyring {
         let auths: BTreeMap<_, _> = registries
             .iter()
@@ -269,7 +269,7 @@ mod tests {
         ring.of(&image.parse().expect(image)).into_iter().map(|login| login.username).collect()
     }
 
-    /// Upstream's own table (`TestURLsMatch`), and what its documentation has.
+    /// Cases from upstream's `TestURLsMatch` and from its documentation.
     #[test]
     fn hosts_match_label_by_label() {
         for (key, image, fits) in [
@@ -299,14 +299,14 @@ mod tests {
             ("reg*stry*.io", "registry.io", true),
             ("reg*story.io", "registry.io", false),
         ] {
-            // An image has a path.
+            // An image name needs a path.
             let image = if image.contains('/') { image.to_owned() } else { format!("{image}/image") };
             assert_eq!(!users(&ring(&[key]), &image).is_empty(), fits, "{key} for {image}");
         }
     }
 
     #[test]
-    fn registries_are_written_as_docker_writes_them() {
+    fn docker_registry_keys_are_normalized() {
         for (key, image) in [
             ("https://registry.io", "registry.io/image"),
             ("http://registry.io/", "registry.io/image"),
@@ -323,10 +323,10 @@ mod tests {
     }
 
     #[test]
-    fn all_that_fit_are_tried_the_longer_ones_first_and_those_of_the_pod_before_the_nodes() {
+    fn matches_are_ordered_longest_first_pod_before_node() {
         let mut ring = ring(&["registry.io", "*.io", "registry.io/team", "other.io"]);
         assert_eq!(users(&ring, "registry.io/team/image"), ["registry.io/team", "registry.io", "*.io"]);
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temp dir");
         let file = folder.path().join("config.json");
         // dXNlcjpwOnE= is user:p:q.
         std::fs::write(&file, r#"{"auths": {"registry.io/team/image": {"auth": "dXNlcjpwOnE="}}, "HttpHeaders": {}}"#)
@@ -335,17 +335,17 @@ mod tests {
         assert_eq!(users(&ring, "registry.io/team/image:1"), ["registry.io/team", "registry.io", "*.io", "user"]);
         let last = ring.of(&"registry.io/team/image".parse().expect("a name")).pop().expect("one");
         assert_eq!((last.password.as_str(), last.from), ("p:q", file.display().to_string()));
-        // The same again is not tried again.
+        // Duplicate credentials are tried only once.
         ring.add_file(&file);
         assert_eq!(users(&ring, "registry.io/team/image").len(), 4);
     }
 
     #[test]
-    fn entries_are_read_as_upstream_reads_them() {
+    fn entries_are_parsed_as_upstream() {
         for (entry, login) in [
             (r#"{"auth": "dXNlcjpwYXNz"}"#, Some(("user", "pass"))),
             (r#"{"auth": "YTpi"}"#, Some(("a", "b"))),
-            // Without padding, with it, and with the zeros that docker once wrote.
+            // Without padding, with padding, and with the trailing zeros that old Docker versions wrote.
             (r#"{"auth": "dXNlcjpw"}"#, Some(("user", "p"))),
             (r#"{"auth": "dXNlcjo"}"#, Some(("user", ""))),
             (r#"{"auth": "dXNlcjo="}"#, Some(("user", ""))),
@@ -370,13 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_used_is_said_without_what_is_in_it() {
+    fn problems_do_not_leak_credentials() {
         let opaque = Secret { type_: Some("Opaque".into()), ..Secret::default() };
         let empty = Secret { type_: Some("kubernetes.io/dockerconfigjson".into()), ..Secret::default() };
         for (secret, words) in [
             (opaque, "Secret `key` has the type `Opaque`, not kubernetes.io/dockerconfigjson"),
             (empty, "Secret `key` has no `.dockerconfigjson`"),
-            (secret(".dockerconfigjson", "hunter2"), "Secret `key` has no credentials as docker writes them (line 1"),
+            (secret(".dockerconfigjson", "hunter2"), "Secret `key` is not a valid Docker config (line 1"),
             (
                 secret(".dockerconfigjson", r#"{"auths": {"registry.io": {"auth": "hunter2!"}}}"#),
                 "Secret `key`: registry.io: its `auth` is not the base64 of username:password",

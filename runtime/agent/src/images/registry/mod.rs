@@ -1,7 +1,7 @@
-//! Images from registries over the network.
+//! Pulls images from registries over the network.
 //!
-//! What comes from there is somebody else's: it is fetched by a process of its own that has bounds, checked against its digests, and
-//! comes into the store as an import does. What was fetched before a cut stays, and the next pull goes on behind it.
+//! Registry content is untrusted. It is downloaded by a separate process with resource limits, verified against its
+//! digests, and enters the store like an import. An interrupted download is kept, and the next pull resumes it.
 
 #[cfg(feature = "pull")]
 mod client;

@@ -1,4 +1,4 @@
-//! A blob on its way: its file outlives whoever fetches it, so that the next one goes on behind what is there.
+//! A partially downloaded blob. Its file outlives the downloading process, so that the next pull can resume it.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -8,19 +8,19 @@ use std::path::{Path, PathBuf};
 use crate::images::Digest;
 use crate::images::digest::Hashing;
 
-/// So many bytes are lost by a power cut, at most.
+/// Number of bytes between syncs, and thus the most that a power loss can lose.
 const SYNC_EVERY: u64 = 4 << 20;
 
-/// A blob that is being fetched by this process, and by no other.
+/// A blob download that this process has locked exclusively.
 pub(super) struct Partial {
     path: PathBuf,
-    /// Locked, and written to behind what is there, which it has the digest of.
+    /// The locked file, opened for appending, with the running digest of its contents.
     content: Hashing<File>,
     unsynced: u64,
 }
 
 impl Partial {
-    /// What is there of a blob, in a folder of such. None as long as somebody else fetches it.
+    /// Opens and locks the partial file of a blob in a directory. Returns `None` while another process holds it.
     pub(super) fn take(folder: &Path, blob: Digest, size: u64) -> io::Result<Option<Self>> {
         let path = folder.join(blob.hex());
         let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
@@ -29,7 +29,7 @@ impl Partial {
             Err(TryLockError::WouldBlock) => return Ok(None),
             Err(TryLockError::Error(error)) => return Err(error),
         }
-        // Who had it may have moved or removed it between the two.
+        // The previous holder may have moved or removed the file between the open and the lock.
         let is_it = fs::symlink_metadata(&path).and_then(|named| {
             Ok((named.dev(), named.ino()) == {
                 let own = file.metadata()?;
@@ -48,7 +48,7 @@ impl Partial {
         Ok(Some(partial))
     }
 
-    /// Bytes that are there.
+    /// Returns the number of bytes downloaded.
     pub(super) fn len(&self) -> u64 {
         self.content.passed()
     }
@@ -57,7 +57,7 @@ impl Partial {
         &self.path
     }
 
-    /// More of it.
+    /// Appends downloaded bytes.
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.content.write_all(bytes)?;
         self.unsynced += bytes.len() as u64;
@@ -68,7 +68,7 @@ impl Partial {
         Ok(())
     }
 
-    /// What is there is not wanted.
+    /// Discards the downloaded bytes and starts over.
     pub(super) fn restart(&mut self) -> io::Result<()> {
         let file = self.content.inner().try_clone()?;
         file.set_len(0)?;
@@ -76,18 +76,18 @@ impl Partial {
         Ok(())
     }
 
-    /// Its digest so far.
+    /// Returns the digest of the bytes downloaded so far.
     pub(super) fn digest(&self) -> Digest {
         self.content.digest()
     }
 
-    /// It is whole, and goes where it is wanted.
+    /// Syncs the complete blob and moves it to `to`.
     pub(super) fn finish(self, to: &Path) -> io::Result<()> {
         self.content.inner().sync_all()?;
         fs::rename(&self.path, to)
     }
 
-    /// It is not wanted any more.
+    /// Deletes the partial file.
     pub(super) fn discard(self) -> io::Result<()> {
         fs::remove_file(&self.path)
     }
@@ -102,11 +102,11 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_later_goes_on_behind_what_is_there() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn next_download_resumes_partial_file() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let mut first = at(folder.path(), 10).expect("free");
         first.append(b"01234").expect("written");
-        assert!(at(folder.path(), 10).is_none(), "somebody else has it");
+        assert!(at(folder.path(), 10).is_none(), "the file is locked");
         drop(first);
         let mut second = at(folder.path(), 10).expect("free");
         assert_eq!(second.len(), 5);
@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_or_wrong_begins_anew() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn oversized_or_wrong_partial_restarts() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let path = folder.path().join(Digest::of(b"0123456789").hex());
         fs::write(&path, b"0123456789abc").expect("written");
         let mut partial = at(folder.path(), 10).expect("free");
@@ -136,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_replaced_meanwhile_is_not_the_one() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn unlinked_partial_does_not_block_a_new_one() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let first = at(folder.path(), 10).expect("free");
         fs::remove_file(first.path()).expect("removed");
         assert_eq!(at(folder.path(), 10).expect("another one").len(), 0);

@@ -1,7 +1,8 @@
-//! Pulling in a process of its own, which has bounds: what a registry sends is as long as it likes, and what is in an image as well. It is
-//! ended with whoever wants the image, and what it took of memory is free afterwards.
+//! Pulls in a child process with resource limits, because the size of a registry's responses and of an image's contents
+//! is unbounded. The child is killed when the caller goes away, and its memory is released when it exits.
 //!
-//! The order comes in by standard input; what becomes of it goes out by standard output, a line for each thing.
+//! The child reads the request from standard input, and writes progress and the result to standard output, one message
+//! per line.
 
 use std::env;
 use std::ffi::OsString;
@@ -21,19 +22,19 @@ use super::failure::{PullFailure, WhyNot};
 use super::pull::{Progress, Pull};
 use crate::images::Imported;
 
-/// Bytes of memory of the process: a module is looked at as a whole.
+/// Memory limit of the child in bytes. It must hold a whole module for validation.
 const MEMORY: u64 = Image::MAX_MODULE + (128 << 20);
-/// Below the agent and above no guest.
+/// Nice value of the child: lower priority than the agent, and no higher than any guest.
 const NICE: i32 = 5;
-/// Bytes of an order.
+/// Maximum size of a request in bytes.
 const MOST_ORDER: u64 = 8 << 20;
-/// Bytes that are read of what it says about what it has done, and about what is wrong.
+/// Maximum number of bytes read of one message on standard output, and of standard error.
 const MOST_ANSWERS: u64 = 1 << 20;
 const MOST_WORDS: u64 = 16 << 10;
-/// How often it says how far it is.
+/// Interval between progress reports.
 const REPORTS: Duration = Duration::from_millis(200);
 
-/// What of the environment is for it.
+/// Environment variables that are passed to the child.
 const VARIABLES: [&str; 10] = [
     "ALL_PROXY",
     "HTTPS_PROXY",
@@ -47,16 +48,16 @@ const VARIABLES: [&str; 10] = [
     "no_proxy",
 ];
 
-/// A program that pulls: it calls [`pull_as_told`].
+/// A program that pulls images by calling [`pull_as_told`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Puller {
-    /// Where it is.
+    /// Path of the program.
     pub program: PathBuf,
-    /// Its arguments.
+    /// Arguments of the program.
     pub arguments: Vec<OsString>,
 }
 
-/// What the process says, a line for each.
+/// A message from the child, sent as one line.
 #[derive(Debug, Serialize, Deserialize)]
 enum Said {
     Progress(Progress),
@@ -64,8 +65,9 @@ enum Said {
     Failed(PullFailure),
 }
 
-/// Pulls what standard input says, within bounds. What a program does that is started as a [`Puller`].
-#[must_use = "it is how the process ends"]
+/// Runs the pull that is requested on standard input, under resource limits. This is the entry point of a [`Puller`]
+/// program.
+#[must_use = "this is the exit code of the process"]
 pub fn pull_as_told() -> ExitCode {
     let mut told = Instant::now();
     let mut progress = |progress: Progress| {
@@ -83,7 +85,7 @@ pub fn pull_as_told() -> ExitCode {
 }
 
 fn say(said: &Said) {
-    // Who reads it may be gone, which ends this process as well.
+    // Ignore write errors: if the parent is gone, this process is killed as well.
     let Ok(mut line) = serde_json::to_vec(said) else { return };
     line.push(b'\n');
     let _ = io::stdout().lock().write_all(&line).and_then(|()| io::stdout().flush());
@@ -93,16 +95,16 @@ fn order() -> io::Result<Pull> {
     let mut text = Vec::new();
     io::stdin().lock().take(MOST_ORDER).read_to_end(&mut text)?;
     serde_json::from_slice(&text)
-        .map_err(|_| io::Error::other("it is started by an agent, to pull an image; use `husk image pull`"))
+        .map_err(|_| io::Error::other("this command is internal to the agent; to pull an image, use `husk image pull`"))
 }
 
-/// What follows is bounded, less important than what else the node does, and ends with who ordered it.
+/// Applies the resource limits, lowers the priority, and arranges for this process to be killed when its parent exits.
 fn bound_this_process() -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     let _ = rustix::process::nice(NICE);
-    // Where there is too little memory it is this that goes, before any pod and the agent.
+    // Make the OOM killer choose this process before any pod and the agent.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
-    // There are passwords in it.
+    // Core dumps are disabled because the memory holds passwords.
     for (resource, bound) in [(Resource::Data, MEMORY), (Resource::Core, 0)] {
         let before = rustix::process::getrlimit(resource);
         let lower = |before: Option<u64>| Some(before.map_or(bound, |before| before.min(bound)));
@@ -113,17 +115,18 @@ fn bound_this_process() -> io::Result<()> {
 }
 
 impl Puller {
-    /// Has an image pulled, and waits for it.
+    /// Pulls an image in a child process and blocks until it is done.
     ///
     /// # Errors
-    /// Why it can't be pulled.
+    /// Returns the reason why the pull failed.
     pub fn run(&self, order: &Pull, progress: &mut (dyn FnMut(Progress) + Send)) -> Result<Imported, PullFailure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("can't start: {error}")))?;
+        let runtime =
+            runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("cannot start Tokio: {error}")))?;
         runtime.block_on(self.pull(order, progress))
     }
 
-    /// Has an image pulled. Whoever gives this up ends the process.
+    /// Pulls an image in a child process. Dropping the future kills the child.
     pub(crate) async fn pull(
         &self,
         order: &Pull,
@@ -146,7 +149,7 @@ impl Puller {
             .map_err(cannot)?;
         let (stdin, stdout, stderr) = (process.stdin.take(), process.stdout.take(), process.stderr.take());
         let give = async move {
-            // One that ended before it had read everything says why.
+            // Ignore write errors: a child that exits before reading everything reports the reason itself.
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(&text).await;
             }
@@ -173,9 +176,9 @@ impl Puller {
             _ => {
                 let why = match words.contains("memory allocation of") {
                     true => {
-                        format!("it takes more than {MEMORY} bytes of memory, which is the most that a pull may take")
+                        format!("the pull needs more than {MEMORY} bytes of memory, which is its limit")
                     }
-                    false => format!("what was to pull it ended with {status}: {words}"),
+                    false => format!("the pull process ended with {status}: {words}"),
                 };
                 Err(PullFailure::new(WhyNot::Node, why))
             }
@@ -183,7 +186,7 @@ impl Puller {
     }
 }
 
-/// The lines of a process. It is ours, and still what it reads is not: none is longer than it may be.
+/// Parser for the child's output. The line length is limited, because the child processes untrusted input.
 #[derive(Default)]
 struct Answers {
     line: Vec<u8>,
@@ -204,7 +207,7 @@ impl Answers {
                         match serde_json::from_slice(&self.line) {
                             Ok(Said::Progress(made)) => progress(made),
                             Ok(said) => self.last = Some(said),
-                            // None of its words.
+                            // Ignore a line that is not a message.
                             Err(_) => {}
                         }
                         self.line.clear();

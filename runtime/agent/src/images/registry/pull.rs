@@ -1,4 +1,4 @@
-//! The order to pull one image: all that whoever carries it out has to know.
+//! A self-contained request to pull one image.
 
 use std::fmt;
 use std::future::Future;
@@ -13,44 +13,44 @@ use super::failure::{PullFailure, WhyNot};
 use super::keyring::{Keyring, Login};
 use crate::images::{ImageStore, Imported, Reference, files};
 
-/// Bytes of a file with certificates: those of all the world are a quarter of that.
+/// Maximum size of a CA file in bytes. A full set of public root certificates is about a quarter of this.
 const MOST_CERTIFICATES: u64 = 1 << 20;
 
-/// An image that is to be pulled into a store.
+/// A request to pull an image into a store.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Pull {
-    /// Its name, completed.
+    /// Fully qualified image name.
     pub(super) image: String,
-    /// The folder of the store.
+    /// Directory of the store.
     pub(super) store: PathBuf,
-    /// Without TLS.
+    /// Whether to use plain HTTP.
     pub(super) insecure: bool,
-    /// Who may vouch for the registry.
+    /// PEM certificates of the CAs that verify the registry.
     pub(super) ca: Option<String>,
-    /// What it may be told, in this order.
+    /// Credentials to try, in order.
     pub(super) logins: Vec<Login>,
-    /// What of the credentials could not be used.
+    /// Descriptions of the credentials that were unusable.
     pub(super) problems: Vec<String>,
-    /// So long it has to answer.
+    /// Timeout for a response from the registry.
     pub(super) answer: Duration,
-    /// So long nothing may come of what it sends.
+    /// Maximum time without received data during a download.
     pub(super) idle: Duration,
 }
 
-/// How far a pull is.
+/// Progress of a pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// Bytes that are there.
+    /// Number of bytes downloaded.
     pub done: u64,
-    /// Bytes that were not there at the beginning.
+    /// Total size in bytes of the blobs that the store lacked at the start.
     pub total: u64,
 }
 
 impl Pull {
-    /// Looks up what is said of the image's registry; waits for the disk.
+    /// Creates a request from the settings of the image's registry. Blocks on disk I/O.
     ///
     /// # Errors
-    /// A file that the configuration names can't be used, or this node takes images of signed bundles only.
+    /// Fails if a configured file is unusable, or if this node accepts only images from signed bundles.
     pub fn new(
         store: &ImageStore,
         image: &Reference,
@@ -83,22 +83,22 @@ impl Pull {
         })
     }
 
-    /// The registry has no longer than this to say whether it has the image.
+    /// Limits the time that the registry may take to respond to a request.
     #[must_use]
     pub(crate) fn answered_within(mut self, longest: Duration) -> Self {
         self.answer = self.answer.min(longest);
         self
     }
 
-    /// Does it. What was fetched stays if it fails.
+    /// Runs the pull on the current thread. Downloaded data is kept if it fails.
     ///
     /// # Errors
-    /// Why it can't be done.
+    /// Returns the reason why the pull failed.
     pub fn run(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
         self.run_until(std::future::pending(), progress)
     }
 
-    /// The same in a thread of this process. Whoever gives this up ends it.
+    /// Runs the pull on a blocking thread of this process. Dropping the future cancels it.
     pub(crate) async fn run_here(self) -> Result<Imported, PullFailure> {
         let (wanted, unwanted) = oneshot::channel::<()>();
         let nobody_needs_it = async {
@@ -109,21 +109,22 @@ impl Pull {
         done?
     }
 
-    /// The same, until nobody needs it any more.
+    /// Runs the pull until it finishes or the cancellation future completes.
     pub(super) fn run_until(
         &self,
         nobody_needs_it: impl Future<Output = ()>,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Imported, PullFailure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("can't start: {error}")))?;
+        let runtime =
+            runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("cannot start Tokio: {error}")))?;
         let done = runtime.block_on(async {
             tokio::select! {
                 done = self.carry_out(progress) => done,
-                () = nobody_needs_it => Err(PullFailure::new(WhyNot::Node, "nobody needs the image any more")),
+                () = nobody_needs_it => Err(PullFailure::new(WhyNot::Node, "the pull was cancelled")),
             }
         });
-        // A name that is still being looked up is waited for by nobody.
+        // Do not wait for a DNS lookup that is still in progress.
         runtime.shutdown_background();
         done
     }
@@ -135,12 +136,12 @@ impl Pull {
 
     #[cfg(not(feature = "pull"))]
     async fn carry_out(&self, _: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
-        const REMEDY: &str = "import the image with `husk image import`, or name a folder with it in husk.imageSources";
-        Err(PullFailure::new(WhyNot::Node, format!("this husk is built without pulling from registries: {REMEDY}")))
+        const REMEDY: &str = "import the image with `husk image import`, or add its directory to husk.imageSources";
+        Err(PullFailure::new(WhyNot::Node, format!("this husk is built without registry support: {REMEDY}")))
     }
 }
 
-/// Without passwords.
+/// Omits the passwords.
 impl fmt::Debug for Pull {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pull").field("image", &self.image).field("logins", &self.logins).finish_non_exhaustive()
