@@ -1,52 +1,55 @@
-//! Which events become objects of their own (NODE-02). As upstream's correlator has it, those that differ only in what they say become
-//! one after a while, and who has very much to say is heard from time to time: no pod pushes out what there is to say of others.
+//! Aggregation and rate limiting of events (NODE-02), as in upstream's event correlator.
+//!
+//! Events that differ only in their messages are combined. Events are also rate-limited per object, to a burst of 25
+//! and then one every 5 minutes, so that one pod cannot displace the events of others.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// So many that differ only in their messages, with no longer a pause between them than [`PAUSE`], are combined.
+/// Number of events that differ only in their messages at which aggregation starts. A gap longer than [`PAUSE`] resets
+/// the count.
 const SIMILAR: usize = 10;
 const PAUSE: Duration = Duration::from_mins(10);
-/// So many events of an object are heard at once, ...
+/// Number of events per object that are accepted in a burst.
 const BURST: u32 = 25;
-/// ... and one more each time this has passed.
+/// Interval after which an object may emit one more event.
 const REFILL: Duration = Duration::from_mins(5);
-/// So many objects, and so many kinds of events, are remembered: the ones heard of last.
+/// Capacity of each LRU cache: one for objects and one for groups of similar events.
 const MOST_REMEMBERED: usize = 4096;
 
-/// What becomes of an event.
+/// The correlator's decision for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// An object for all that say the same.
+    /// Record it in the series of identical events.
     Own,
-    /// An object for all that are similar.
+    /// Record it in the combined series of similar events.
     Combined,
-    /// Nothing.
+    /// Drop it because of the rate limit.
     Dropped,
 }
 
-/// What is compared of an event.
+/// The event fields that the correlator compares.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Compared<'a> {
-    /// Who says it, and of which object.
+    /// Source component and identity of the involved object.
     pub(crate) object: &'a [&'a str],
     /// Type and reason.
     pub(crate) what: [&'a str; 2],
-    /// In words.
+    /// Message of the event.
     pub(crate) message: &'a str,
 }
 
-/// Remembers what was heard.
+/// State for event aggregation and rate limiting.
 #[derive(Debug, Default)]
 pub(crate) struct Correlator {
-    /// Messages of similar events.
+    /// Message hashes per group of similar events.
     similar: Latest<Vec<u64>>,
-    /// When everything that an object may say at once has been refilled.
+    /// Per object, the time at which its token bucket is full again.
     refilled: Latest<Option<Instant>>,
 }
 
 impl Correlator {
-    /// Takes an event.
+    /// Registers an event and returns how to record it.
     pub(crate) fn take(&mut self, now: Instant, event: Compared<'_>) -> Verdict {
         let group = hash(event.object.iter().chain(&event.what).copied());
         let verdict = self.compare(now, group, hash([event.message]));
@@ -79,18 +82,18 @@ impl Correlator {
     }
 }
 
-/// The same for the same words (FNV-1a).
+/// Hashes a sequence of strings deterministically (FNV-1a).
 pub(crate) fn hash<'a>(words: impl IntoIterator<Item = &'a str>) -> u64 {
     let bytes = words.into_iter().flat_map(|word| word.bytes().chain([0]));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Something of many, of which those are remembered that were asked for last.
+/// A cache that evicts the least recently used entry.
 #[derive(Debug, Default)]
 struct Latest<T>(HashMap<u64, (Instant, T)>);
 
 impl<T: Default> Latest<T> {
-    /// When it was asked for before, if it was, and what is remembered.
+    /// Returns the time of the previous access (`now` for a new key) and the entry.
     fn of(&mut self, now: Instant, key: u64) -> (Instant, &mut T) {
         if self.0.len() >= MOST_REMEMBERED
             && !self.0.contains_key(&key)
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn similar_ones_are_combined_from_the_tenth_on_until_there_was_a_pause() {
+    fn tenth_similar_event_is_combined_until_pause() {
         let (mut correlator, mut now) = (Correlator::default(), Instant::now());
         let mut say = |correlator: &mut Correlator, after: Duration, reason: &str, message: &str| {
             now += after;
@@ -124,13 +127,17 @@ mod tests {
         for n in 9..100 {
             assert_eq!(say(&mut correlator, REFILL, "Unhealthy", &n.to_string()), Verdict::Combined, "{n}");
         }
-        assert_eq!(say(&mut correlator, REFILL, "Unhealthy", "0"), Verdict::Own, "what was said before is no other");
-        assert_eq!(say(&mut correlator, REFILL, "BackOff", "x"), Verdict::Own, "what isn't similar isn't combined");
+        assert_eq!(
+            say(&mut correlator, REFILL, "Unhealthy", "0"),
+            Verdict::Own,
+            "a known message keeps its own series"
+        );
+        assert_eq!(say(&mut correlator, REFILL, "BackOff", "x"), Verdict::Own, "a different reason is not combined");
         assert_eq!(say(&mut correlator, PAUSE + REFILL, "Unhealthy", "x"), Verdict::Own);
     }
 
     #[test]
-    fn who_says_much_is_heard_from_time_to_time_and_others_all_the_same() {
+    fn rate_limit_applies_per_object() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
         let said = |correlator: &mut Correlator, now, pod: &str, times: u32| {
             (0..times).filter(|_| take(correlator, now, pod, "Pulled", "x") != Verdict::Dropped).count()
@@ -142,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn caches_are_bounded() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
         for n in 0..2 * MOST_REMEMBERED {
             let now = now + Duration::from_nanos(u64::try_from(n).expect("small"));

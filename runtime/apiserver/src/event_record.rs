@@ -1,4 +1,4 @@
-//! Events of the core as objects: bounded, one object for a series.
+//! Recording of the core's events as `Event` objects, with one object per series and a limit on their number.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -15,33 +15,33 @@ use crate::objects::Objects;
 use crate::resources::{EVENTS, NAMESPACES};
 use crate::storage::{Key, Shared, StorageError};
 
-/// As upstream.
+/// Time to live of an event, as upstream.
 const KEPT_FOR: SignedDuration = SignedDuration::from_hours(1);
-/// The oldest ones beyond go first.
+/// Maximum number of stored events. The oldest are deleted first.
 const MOST_EVENTS: usize = 1000;
-/// So many are made room for at once.
+/// Number of new events between two garbage collections.
 const ROOM: usize = 100;
 
-/// When an event happened, as people tell the time.
+/// Wall-clock times of an event series.
 #[derive(Clone, Copy, Debug)]
 pub struct EventTimes {
-    /// The first of its series.
+    /// Time of the first occurrence.
     pub first: Timestamp,
-    /// The last one.
+    /// Time of the latest occurrence.
     pub last: Timestamp,
 }
 
-/// What an event is about.
+/// The object that an event refers to.
 #[derive(Clone, Copy, Debug)]
 pub enum Involved<'a> {
-    /// A pod: its object, or as much of it as names it.
+    /// A pod, given as its object or at least its identifying metadata.
     Pod(&'a Value),
-    /// The node. As upstream its events stand in the namespace `default`, and its uid in them is its name.
+    /// The node. As upstream, its events are in the namespace `default` and use its name as the UID.
     Node,
 }
 
 impl Involved<'_> {
-    /// Its kind, and what names it.
+    /// Returns the kind and an object with the identifying metadata.
     fn named(self, node: &str) -> (&'static str, Value) {
         match self {
             Self::Pod(pod) => ("Pod", pod.clone()),
@@ -51,7 +51,7 @@ impl Involved<'_> {
 }
 
 impl Objects {
-    /// Records an event about a pod, which the node has counted: a new one, or the next of a series.
+    /// Records a pod event whose occurrences the node has already counted. Creates or updates its series.
     pub async fn record_event(
         &self,
         pod: &Value,
@@ -62,7 +62,7 @@ impl Objects {
         self.record(Involved::Pod(pod), event, times, node, Some(event.count)).await
     }
 
-    /// Records an event that nobody counts: a new one, or once more the same.
+    /// Records one occurrence of an event. Creates its series or increments the count.
     pub async fn record_remark(
         &self,
         about: Involved<'_>,
@@ -85,7 +85,8 @@ impl Objects {
         self.record(about, &event, EventTimes { first: now, last: now }, node, None).await
     }
 
-    /// Similar ones are one, and too many are none. Nothing new comes to a namespace that ends or is gone.
+    /// Passes an event through the correlator and stores it. No series is created in a terminating or deleted
+    /// namespace.
     async fn record(
         &self,
         about: Involved<'_>,
@@ -114,7 +115,7 @@ impl Objects {
         self.write_event((about, node), series, &event, times, count).await
     }
 
-    /// Shows a series as another node has it, however often that is said.
+    /// Mirrors an event series from another node. This operation is idempotent.
     pub async fn copy_event(
         &self,
         about: Involved<'_>,
@@ -159,13 +160,14 @@ impl Objects {
 
     async fn begin_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {
         match self.create(key, event).await {
-            // Somebody else recorded the same: it is there.
+            // A conflict means that the same series was created concurrently.
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Looks at them once for [`ROOM`] new ones: to look at all is much more work than to keep one.
+    /// Deletes expired and surplus events once per [`ROOM`] new ones, because listing all events costs much more than
+    /// storing one.
     pub(crate) async fn make_room_for_events(&self) -> Result<(), StorageError> {
         if !self.events.fetch_add(1, Ordering::Relaxed).is_multiple_of(ROOM) {
             return Ok(());
@@ -228,7 +230,7 @@ fn object(kind: &str, about: &Value, event: &Event, times: EventTimes, node: &st
     object
 }
 
-/// Who says so.
+/// Returns the component that the event is attributed to.
 fn component(event: &Event) -> &'static str {
     match &*event.reason {
         "Scheduled" | "FailedScheduling" | "Preempted" => "default-scheduler",

@@ -1,4 +1,4 @@
-//! Evictions: deletions that ask the disruption budgets first.
+//! The eviction subresource: pod deletion subject to disruption budgets.
 
 use husk_core::time::Instant;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use crate::selection::labels;
 use crate::status::{ApiError, Cause};
 use crate::storage::{Key, Shared};
 
-/// Evicts a pod if its budgets let it go.
+/// Evicts a pod if its disruption budget allows it.
 pub(crate) async fn evict(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
     let eviction = body.object()?.value;
     let named = eviction["metadata"]["name"].as_str().unwrap_or_default();
@@ -35,7 +35,8 @@ pub(crate) async fn evict(api: &Api, ask: &Ask, body: Body) -> Result<Response, 
     let key = PODS.key(ask.place.namespace(), ask.name());
     let found = api.objects().get(&key).await.map_err(|error| api_error(error, &PODS, ask.name()))?;
     let pod = found.ok_or_else(|| ApiError::not_found(&PODS, ask.name()))?;
-    // Before anything is charged or said; from here on it is about this pod, not about the next one of its name.
+    // Check preconditions before charging the budget or changing the status. Then pin the UID, so that a new pod with
+    // the same name is not affected.
     delete::preconditions(&PODS, ask.name(), &pod, &options)?;
     options.preconditions.get_or_insert_default().uid = pod["metadata"]["uid"].as_str().map(str::to_owned);
     if needs_leave(&pod) {
@@ -51,13 +52,13 @@ pub(crate) async fn evict(api: &Api, ask: &Ask, body: Body) -> Result<Response, 
     Ok(respond::json(201, &status))
 }
 
-/// A pod that doesn't run any more, or not yet, or goes anyway, is missed by nobody.
+/// Returns whether budgets apply to the pod. They do not if it is pending, finished or already being deleted.
 fn needs_leave(pod: &Value) -> bool {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     !matches!(phase, "Succeeded" | "Failed" | "Pending") && pod["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Asks the pod's budget, and takes the disruption from it.
+/// Checks the pod's budget and decrements its allowed disruptions.
 async fn leave(api: &Api, ask: &Ask, pod: &Shared, dry_run: bool) -> Result<(), ApiError> {
     let scope = BUDGETS.scope(ask.place.namespace.as_deref());
     let page = api.objects().list(&scope).await.map_err(|error| api_error(error, &BUDGETS, ""))?;
@@ -74,7 +75,7 @@ async fn leave(api: &Api, ask: &Ask, pod: &Shared, dry_run: bool) -> Result<(), 
         }
     };
     let key = BUDGETS.key(ask.place.namespace(), budget["metadata"]["name"].as_str().unwrap_or_default());
-    // As it is now, not as it was when it was last looked at.
+    // Recompute the status, which may be stale.
     budgets::refresh(api.objects(), &key).await.map_err(|error| api_error(error, &BUDGETS, &key.name))?;
     let mut refusal = None;
     let at = instant(now());
@@ -90,7 +91,8 @@ async fn leave(api: &Api, ask: &Ask, pod: &Shared, dry_run: bool) -> Result<(), 
     refusal.map_or(Ok(()), Err)
 }
 
-/// Pods that aren't healthy may go without leave, if the budget is kept or says so.
+/// Returns whether an unhealthy pod may be evicted without charging the budget: the budget is met, or its policy is
+/// `AlwaysAllow`.
 fn is_free(budget: &Value, pod: &Value) -> bool {
     let status = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
     let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
@@ -106,7 +108,7 @@ fn refused(budget: &Value, pod: &Value) -> Result<(), ApiError> {
     let name = budget["metadata"]["name"].as_str().unwrap_or_default();
     let (needed, current) = (status("desiredHealthy"), status("currentHealthy"));
     let message = "Cannot evict pod as it would violate the pod's disruption budget.";
-    // No time to come back is given: clients would wait that long again and again before they say anything.
+    // Omit `retryAfterSeconds`. With it, clients retry silently many times before they report the error.
     Err(ApiError::new(429, "TooManyRequests", message).causes([Cause {
         reason: "DisruptionBudget",
         message: format!("The disruption budget {name} needs {needed} healthy pods and has {current} currently"),
@@ -120,7 +122,8 @@ fn take(budget: &mut Value, pod: &str, at: Instant) {
     budget["status"]["disruptedPods"][pod] = delete::timestamp(at).to_string().into();
 }
 
-/// Says in the pod's status who ends it. The version that was asked for is that of before.
+/// Adds the `DisruptionTarget` condition. This changes the resource version, so that precondition is checked here and
+/// then cleared.
 async fn mark(api: &Api, key: &Key, options: &mut DeleteOptions) -> Result<(), ApiError> {
     use husk_core::disruption::Disruption;
 

@@ -1,4 +1,4 @@
-//! Processes in containers, over a WebSocket: `exec` and `attach`.
+//! The `exec` and `attach` subresources, over WebSocket.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ use crate::route::Place;
 use crate::status::ApiError;
 use crate::websocket::{Broken, Message, Reader, Writer, accept};
 
-/// The newest first.
+/// Supported subprotocols, newest first.
 const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 
-/// Says whose process somebody is attached to. Upstream's has no such thing, and whoever doesn't know it doesn't miss it.
+/// Response header with the ID of the attached container instance. It is a Husk extension that other clients ignore.
 const CONTAINER_ID: HeaderName = HeaderName::from_static("husk-container-id");
 
 const STDIN: u8 = 0;
@@ -40,12 +40,12 @@ const CLOSE: u8 = 255;
 
 const NORMAL: u16 = 1000;
 
-/// So many pieces may wait in each direction.
+/// Number of chunks buffered in each direction.
 const PIECES: usize = 16;
-/// How long more output is waited for after a process has ended: its writers are gone by then.
+/// Idle timeout for output after the process has exited.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Answers with a connection to a process.
+/// Handles an exec or attach request by upgrading the connection.
 pub(crate) async fn answer(
     api: &Api,
     place: &Place,
@@ -80,7 +80,7 @@ pub(crate) async fn answer(
         let session = async {
             match upgraded.await {
                 Ok(connection) => serve(TokioIo::new(connection), ends, exit).await,
-                Err(error) => tracing::debug!(%error, "the client didn't wait for the other protocol"),
+                Err(error) => tracing::debug!(%error, "the client disconnected before the WebSocket upgrade"),
             }
         };
         tokio::select! {
@@ -91,7 +91,7 @@ pub(crate) async fn answer(
     Ok(handshake.answer(container_id.as_deref()))
 }
 
-/// What a client says to change to the other protocol.
+/// A validated WebSocket upgrade request.
 struct Handshake {
     accept: String,
     protocol: &'static str,
@@ -104,18 +104,18 @@ impl Handshake {
         let has =
             |name: HeaderName, word: &str| header(name).split(',').any(|part| part.trim().eq_ignore_ascii_case(word));
         if has(UPGRADE, "SPDY/3.1") {
-            return Err(ApiError::bad_request("SPDY is not served here: use kubectl 1.30 or newer"));
+            return Err(ApiError::bad_request("SPDY is not supported: use kubectl 1.30 or newer"));
         }
         if !has(CONNECTION, "upgrade") || !has(UPGRADE, "websocket") {
             return Err(ApiError::bad_request("Upgrade request required"));
         }
         let key = header(SEC_WEBSOCKET_KEY);
         if header(SEC_WEBSOCKET_VERSION) != "13" || key.is_empty() {
-            return Err(ApiError::bad_request("only version 13 of WebSocket is served"));
+            return Err(ApiError::bad_request("only WebSocket version 13 is supported"));
         }
         let offered = PROTOCOLS.into_iter().find(|protocol| has(SEC_WEBSOCKET_PROTOCOL, protocol));
         let protocol = offered.ok_or_else(|| {
-            ApiError::bad_request(format!("none of the protocols is served; {} are", PROTOCOLS.join(", ")))
+            ApiError::bad_request(format!("no requested subprotocol is supported; use one of {}", PROTOCOLS.join(", ")))
         })?;
         Ok(Self { accept: accept(key), protocol })
     }
@@ -137,7 +137,7 @@ impl Handshake {
     }
 }
 
-/// The client's ends of a process' streams.
+/// The client side of a process's streams.
 struct Ends {
     input: Input,
     stdout: Option<mpsc::Receiver<Bytes>>,
@@ -156,23 +156,23 @@ fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, Ends) {
     }
     let (stdin, stdin_end) = pipe(stdin);
     let (stdout_end, stdout) = pipe(stdout);
-    // A terminal has one output.
+    // A terminal merges stderr into stdout.
     let (stderr_end, stderr) = pipe(stderr && !tty);
     let (resize, resize_end) = pipe(tty);
     let streams = Streams { stdin: stdin_end, stdout: stdout_end, stderr: stderr_end, resize: resize_end };
     (streams, Ends { input: Input { stdin, resize }, stdout, stderr })
 }
 
-/// Carries data between a client and a process until one of them ends.
+/// Relays data between a client and a process until either ends.
 async fn serve<C: AsyncRead + AsyncWrite>(connection: C, ends: Ends, exit: BoxFuture<Exit>) {
     let (reader, writer) = tokio::io::split(connection);
     let (pings, pongs) = mpsc::channel(PIECES);
     let Ends { input, stdout, stderr } = ends;
     tokio::select! {
-        // Reading ends when the client is gone, and the process with it.
-        error = receive(Reader::new(reader), input, pings) => tracing::debug!(%error, "a client is gone"),
+        // Reading ends when the client disconnects, which drops the process's future.
+        error = receive(Reader::new(reader), input, pings) => tracing::debug!(%error, "client disconnected"),
         result = send(Writer(writer), stdout, stderr, pongs, exit) => if let Err(error) = result {
-            tracing::debug!(%error, "a client is gone");
+            tracing::debug!(%error, "client disconnected");
         },
     }
 }
@@ -182,7 +182,7 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: Reader<R>, mut input: Input, 
         let data = match reader.next().await {
             Ok(Message::Data(data)) => data,
             Ok(Message::Ping(data)) => {
-                // Pongs that can't be written are not missed.
+                // It is safe to drop a pong if the queue is full.
                 let _ = pings.try_send(data);
                 continue;
             }
@@ -194,13 +194,13 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: Reader<R>, mut input: Input, 
                 if let Some(stdin) = &input.stdin
                     && stdin.send(data.slice(1..)).await.is_err()
                 {
-                    // The process doesn't read any more.
+                    // The process has closed its stdin.
                     input.stdin = None;
                 }
             }
             Some((&RESIZE, size)) => {
                 if let (Some(resize), Ok(size)) = (&input.resize, serde_json::from_slice(size)) {
-                    // Only the last size counts, and it comes again with the next change.
+                    // Drop the size if the queue is full. The next change sends a current one.
                     let _ = resize.try_send(size);
                 }
             }
@@ -235,7 +235,7 @@ async fn send<W: AsyncWrite + Unpin>(
             },
             Some(data) = pongs.recv() => {
                 writer.pong(&data).await?;
-                // No progress: clients ping as long as they are there.
+                // Do not reset the timeout: clients ping for as long as they are connected.
                 continue;
             }
             ended = &mut exit, if outcome.is_none() => outcome = Some(ended),
@@ -251,7 +251,7 @@ async fn send<W: AsyncWrite + Unpin>(
     writer.close(NORMAL).await
 }
 
-/// The next piece of a stream; never of one that isn't there.
+/// Receives the next chunk of a stream. Never resolves if the stream is absent.
 async fn piece(stream: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes> {
     match stream {
         Some(stream) => stream.recv().await,
@@ -285,16 +285,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn output_that_still_comes_after_the_end_is_waited_for() {
+    async fn output_after_exit_is_drained() {
         let (connection, mut client) = tokio::io::duplex(1 << 10);
         let (stdout, pieces) = mpsc::channel(1);
         let (_pings, pongs) = mpsc::channel(1);
         tokio::spawn(async move {
             for _ in 0..4 {
                 tokio::time::sleep(DRAIN / 2).await;
-                stdout.send(Bytes::from_static(b"x")).await.expect("somebody waits");
+                stdout.send(Bytes::from_static(b"x")).await.expect("the receiver is open");
             }
-            // Held by something that the process left behind: that isn't waited for.
+            // Keep the stream open, as a leftover process would. The server must not wait for it.
             std::future::pending::<()>().await;
         });
         let exit: BoxFuture<Exit> = Box::pin(std::future::ready(Exit::Code(0)));

@@ -1,7 +1,8 @@
-//! `/livez`, `/readyz` and `/healthz`: checks by name, in the form of a kube-apiserver.
+//! `/livez`, `/readyz` and `/healthz`: named checks in the format of kube-apiserver.
 //!
-//! What is not live should be started anew, what is not ready may be waited for. `/healthz` means the same as `/livez`, as a kubelet's does:
-//! watchdogs ask it. Reasons are told: who can ask may see everything.
+//! An agent that is not live should be restarted, and one that is not ready may still recover. As in the kubelet,
+//! `/healthz` is equivalent to `/livez`, because watchdogs poll it. Failure reasons are included, because every client
+//! has full access.
 
 use std::fmt::Write;
 
@@ -12,17 +13,17 @@ use crate::respond::{self, Response};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Something that is looked at when somebody asks how the server is.
+/// A named health check.
 pub struct Check {
-    /// As in `[+]NAME ok`.
+    /// Name of the check, as in `[+]NAME ok`.
     pub name: &'static str,
-    /// Would it help to start it anew if this fails? If so, it is part of `/livez` and `/healthz`.
+    /// Whether a restart could fix a failure. If so, the check is part of `/livez` and `/healthz` as well as `/readyz`.
     pub is_vital: bool,
-    /// Why it isn't well, if it isn't.
+    /// Runs the check and returns the reason if it fails.
     pub look: Box<dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync>,
 }
 
-/// Which question.
+/// A health endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Question {
     /// `/livez`
@@ -34,7 +35,7 @@ pub(crate) enum Question {
 }
 
 impl Question {
-    /// As in a path.
+    /// Parses the endpoint's path segment.
     pub(crate) fn of(word: &str) -> Option<Self> {
         [Self::Live, Self::Ready, Self::Healthy].into_iter().find(|question| question.as_str() == word)
     }
@@ -52,7 +53,7 @@ impl Question {
     }
 }
 
-/// Answers one of them, or one check of it. None if there is no such check.
+/// Serves a health endpoint or one of its checks. Returns `None` if the named check does not exist.
 pub(crate) async fn answer(api: &Api, question: Question, name: Option<&str>, query: &Query) -> Option<Response> {
     let ping = ping();
     let all = || std::iter::once(&ping).chain(api.checks()).filter(|check| question.has(check));
@@ -66,7 +67,7 @@ pub(crate) async fn answer(api: &Api, question: Question, name: Option<&str>, qu
     let mut excluded: Vec<&str> = query.all("exclude").filter(|name| !name.is_empty()).collect();
     let (mut text, mut is_well) = (String::new(), true);
     for check in all() {
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = if excluded.contains(&check.name) {
             writeln!(text, "[+]{} excluded: ok", check.name)
         } else {
@@ -92,7 +93,7 @@ pub(crate) async fn answer(api: &Api, question: Question, name: Option<&str>, qu
     })
 }
 
-/// Who answers is there.
+/// Returns the `ping` check, which always passes.
 fn ping() -> Check {
     Check { name: "ping", is_vital: true, look: Box::new(|| Box::pin(async { Ok(()) })) }
 }
@@ -127,12 +128,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn checks_are_told_as_upstream_tells_them() {
+    async fn output_matches_upstream_format() {
         let live = (200, "ok".to_owned());
         assert_eq!(ask(Question::Live, None, "").await, Some(live));
         let verbose = "[+]ping ok\n[+]syncloop ok\nlivez check passed\n";
         assert_eq!(ask(Question::Live, None, "verbose").await, Some((200, verbose.into())));
-        // What fails is told whether it was asked for or not, on one line.
+        // Failures are listed even without `verbose`, each on one line.
         let failed = "[+]ping ok\n[+]syncloop ok\n[-]store failed: no space left on the disk\nreadyz check failed\n";
         assert_eq!(ask(Question::Ready, None, "").await, Some((500, failed.into())));
         let healthz = verbose.replace("livez", "healthz");

@@ -1,4 +1,4 @@
-//! Objects on their way in: what is unknown in them, and what the server sets itself.
+//! Decoding of incoming objects: field validation and server-managed metadata.
 
 use husk_api::RawObject;
 use jiff::Timestamp;
@@ -8,19 +8,19 @@ use crate::query::Query;
 use crate::resource::{Reading, Resource};
 use crate::status::ApiError;
 
-/// What is done about fields that are unknown or stand there twice.
+/// Handling of unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FieldValidation {
-    /// They are an error.
+    /// Reject the request.
     Strict,
-    /// The client is warned.
+    /// Return a warning to the client.
     Warn,
-    /// Nothing.
+    /// Ignore them.
     Ignore,
 }
 
 impl FieldValidation {
-    /// What a query asks for.
+    /// Reads the `fieldValidation` query parameter.
     pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
         match query.get("fieldValidation") {
             Some("Strict") => Ok(Self::Strict),
@@ -33,7 +33,7 @@ impl FieldValidation {
     }
 }
 
-/// Reads an object as one of its kind. Gives what there is to warn about.
+/// Decodes an object of the resource's kind. Also returns warnings for the client.
 pub(crate) fn read(
     resource: &Resource,
     decoded: &RawObject,
@@ -77,7 +77,7 @@ fn kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The object's namespace and name must be those of the path, or not given.
+/// Sets the object's namespace and name from the request path. Fails if the object specifies different ones.
 pub(crate) fn place(resource: &Resource, object: &mut Value, namespace: &str, name: &str) -> Result<(), ApiError> {
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     let (own_namespace, own_name) = (text("namespace").to_owned(), text("name"));
@@ -100,13 +100,13 @@ pub(crate) fn place(resource: &Resource, object: &mut Value, namespace: &str, na
     Ok(())
 }
 
-/// Now, in whole seconds as everywhere in the API.
+/// Returns the current time, truncated to whole seconds like all API times.
 pub(crate) fn now() -> Timestamp {
     let now = Timestamp::now();
     Timestamp::from_second(now.as_second()).unwrap_or(now)
 }
 
-/// Removes a field of the metadata.
+/// Removes fields from the object's metadata.
 pub(crate) fn remove_metadata(object: &mut Value, fields: &[&str]) {
     if let Some(metadata) = object["metadata"].as_object_mut() {
         for field in fields {

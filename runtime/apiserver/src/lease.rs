@@ -1,4 +1,4 @@
-//! The node's lease: that it lives, without a word more (NODE-01).
+//! The node's heartbeat lease (NODE-01).
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -8,11 +8,11 @@ use crate::objects::Objects;
 use crate::resources::{LEASES, NODES};
 use crate::storage::StorageError;
 
-/// As upstream: who has not been heard of for so long is not there.
+/// Lease duration in seconds, as upstream.
 const SECONDS: i64 = 40;
 
 impl Objects {
-    /// Says that the node lives now.
+    /// Renews the node's lease, creating it if necessary.
     pub async fn renew_lease(&self, node: &str) -> Result<(), StorageError> {
         let key = LEASES.key("kube-node-lease", node);
         let time = format!("{:.6}", Timestamp::now());

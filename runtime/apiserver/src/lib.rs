@@ -1,12 +1,15 @@
-//! The Kubernetes API of a device: the REST paths that `kubectl` and other clients use, over a Unix socket and loopback TCP.
+//! The Kubernetes API server of a Husk node. It serves the REST API for `kubectl` and other clients over a Unix socket
+//! and TCP.
 //!
-//! * [`RESOURCES`] is the table of what is served. Handlers are the same for all resources; what differs stands in the table.
-//! * [`Storage`] keeps objects, [`Memory`] is one for nodes that run for a while. [`Backend`] is the way into containers.
-//! * [`Api`] answers requests, [`serve`] takes connections.
+//! * [`RESOURCES`] lists the served resources. The handlers are generic, and this table holds all resource-specific
+//!   behaviour.
+//! * [`Storage`] stores objects, and [`Memory`] implements it for short-lived nodes. [`Backend`] provides access to
+//!   containers.
+//! * [`Api`] handles requests, and [`serve`] accepts connections.
 //!
-//! What runs the pods watches [`Objects`] as a kubelet watches its API server: a pod that is created or changed, that gets a
-//! `deletionTimestamp`, and that is gone. It writes statuses with [`Objects::update`], and ends a graceful deletion with
-//! [`Objects::remove`].
+//! The component that runs the pods watches [`Objects`] as a kubelet watches its API server, and sees pods being
+//! created, modified, marked with a `deletionTimestamp` and deleted. It writes statuses with [`Objects::update`] and
+//! completes a graceful deletion with [`Objects::remove`].
 
 mod api;
 mod backend;

@@ -1,4 +1,4 @@
-//! Output of containers.
+//! The `log` subresource.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use jiff::{SignedDuration, Timestamp};
@@ -12,12 +12,12 @@ use crate::respond::{self, Response};
 use crate::route::Place;
 use crate::status::ApiError;
 
-/// So many pieces may wait for a client; then the container's log goes on without it.
+/// Number of chunks buffered for a client. The container's log does not wait for a slower client.
 const PIECES: usize = 16;
-/// What is there is sent in pieces of about so many bytes.
+/// Approximate size in bytes of the chunks in which existing lines are sent.
 const PIECE: usize = 16 << 10;
 
-/// Which part of a log, and how it is written.
+/// Options that select and format log lines.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Excerpt {
     tail: Option<u64>,
@@ -69,7 +69,7 @@ impl Excerpt {
     }
 }
 
-/// Answers with the output of a container.
+/// Handles a log request.
 pub(crate) async fn answer(api: &Api, place: &Place, query: &Query) -> Result<Response, ApiError> {
     let pod = container::pod(api, place).await?;
     let name = container::named(&pod, query.get("container"))?;
@@ -82,7 +82,7 @@ pub(crate) async fn answer(api: &Api, place: &Place, query: &Query) -> Result<Re
     let api = api.clone();
     tokio::spawn(async move {
         tokio::select! {
-            // An end before the log's is that of the client or of its limit.
+            // An error means only that the client disconnected or the byte limit was reached.
             _ = send(source, &excerpt, Sink { pieces, left: excerpt.limit }) => {}
             () = api.ended() => {}
         }
@@ -90,7 +90,7 @@ pub(crate) async fn answer(api: &Api, place: &Place, query: &Query) -> Result<Re
     Ok(respond::stream("text/plain", receiver))
 }
 
-/// Nothing more is wanted.
+/// Signals that the client disconnected or the byte limit was reached.
 struct Enough;
 
 struct Sink {
@@ -138,7 +138,7 @@ async fn send(source: LogSource, excerpt: &Excerpt, mut sink: Sink) -> Result<()
     }
 }
 
-/// Where the last `tail` lines begin. Pieces of a line are one line.
+/// Returns the index at which the last `tail` lines start. The fragments of a line count as one line.
 fn first_of_tail(lines: &[&LogLine], tail: u64) -> usize {
     let begins = |at: usize| at == 0 || !lines[at - 1].partial;
     let mut beginnings = (0..lines.len()).rev().filter(|at| begins(*at));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pieces_of_a_line_are_one_line() {
+    async fn partial_entries_form_one_line() {
         let piece = |second, text| LogLine { partial: true, ..line(second, text) };
         let lines = || vec![line(1, "one"), piece(2, "t"), piece(3, "w"), line(4, "o"), piece(5, "three")];
         assert_eq!(sent("", lines()).await, "one\ntwo\nthree");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_excerpt_is_cut_at_both_ends() {
+    async fn tail_since_and_limit_select_lines() {
         let lines = || vec![line(1, "one"), line(2, "two"), line(3, "three")];
         assert_eq!(sent("", lines()).await, "one\ntwo\nthree\n");
         assert_eq!(sent("tailLines=2", lines()).await, "two\nthree\n");

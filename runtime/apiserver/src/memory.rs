@@ -1,4 +1,4 @@
-//! A storage that lasts as long as the process: for nodes that are run for a while, and for events.
+//! In-memory storage, for short-lived nodes and for events.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,10 +10,10 @@ use serde_json::Value;
 use crate::changes::{Change, Changes, Watch};
 use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of, set_revision};
 
-/// So many changes are remembered for watches.
+/// Default number of changes retained for watches.
 const CHANGES: usize = 1024;
 
-/// Keeps objects in memory.
+/// A storage that keeps objects in memory.
 #[derive(Debug)]
 pub struct Memory {
     objects: Mutex<BTreeMap<Key, Shared>>,
@@ -27,7 +27,7 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Remembers so many changes for watches.
+    /// Creates an empty storage that retains up to `changes` changes for watches.
     pub fn new(changes: usize) -> Self {
         // Revision 0 means "any" to clients.
         Self { objects: Mutex::default(), changes: Changes::new(changes, 1) }

@@ -1,4 +1,4 @@
-//! Looks after namespaces that are being deleted: what is in them goes first.
+//! The namespace controller, which deletes the contents of terminating namespaces.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::resources::{NAMESPACES, RESOURCES};
 use crate::status::ApiError;
 use crate::storage::{Shared, StorageError};
 
-/// Namespaces that are always there.
+/// System namespaces, which cannot be deleted.
 pub(crate) const ALWAYS: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
 
-/// After a failure that might repeat itself.
+/// Delay before retrying after a failure.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Creates the namespaces that every client expects.
@@ -40,7 +40,7 @@ pub(crate) async fn create_default(api: &Api) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Empties namespaces that are being deleted and removes them, until it is dropped.
+/// Empties and removes terminating namespaces until the future is dropped.
 pub(crate) async fn look_after(api: &Api) -> Result<(), StorageError> {
     let scope = NAMESPACES.scope(None);
     let mut changes = api.objects().watch(scope.clone(), api.objects().storage(&scope.resource).revision())?;
@@ -57,7 +57,7 @@ pub(crate) async fn look_after(api: &Api) -> Result<(), StorageError> {
         tokio::select! {
             change = changes.next() => {
                 let change = change?;
-                // Once is enough: when the deletion begins.
+                // Start only one task per namespace, when its deletion begins.
                 let was_ending = change.before.as_ref().is_some_and(is_ending);
                 if let Some(namespace) = change.after.as_ref().filter(|_| !was_ending) {
                     begin(&mut ending, namespace);
@@ -72,7 +72,7 @@ fn is_ending(namespace: &Shared) -> bool {
     !namespace["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Deletes what is in a namespace until nothing is found, and finishes the namespace. What fails is tried again.
+/// Deletes the contents of a namespace until none remain, then finalizes it. Failures are retried.
 async fn end(api: Api, namespace: Shared) {
     let text = |field: &str| namespace["metadata"][field].as_str().unwrap_or_default();
     let (name, uid) = (text("name"), text("uid"));
@@ -83,13 +83,13 @@ async fn end(api: Api, namespace: Shared) {
             Err(error) => Err(error),
         };
         let Err(error) = result else { return };
-        tracing::warn!(namespace = %name, %error, "emptying a namespace is tried again");
+        tracing::warn!(namespace = %name, %error, "failed to delete namespace contents; retrying");
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Deletes what is in a namespace and waits until all of it is gone. Says whether nothing was found: something may have come to
-/// one resource while another was waited for.
+/// Deletes the contents of a namespace and waits until they are gone. Returns whether it was already empty. If not,
+/// another pass is needed, because objects may have been created during the wait.
 async fn empty(api: &Api, namespace: &str) -> Result<bool, ApiError> {
     let mut was_empty = true;
     let can_go = |resource: &&&Resource| resource.namespaced && resource.verbs.contains(&"delete");
@@ -124,7 +124,8 @@ async fn clear(api: &Api, resource: &Resource, namespace: &str) -> Result<bool, 
     }
 }
 
-/// Nothing is in it any more: it goes, unless a finalizer of somebody else's keeps it. Then it goes with the last of those.
+/// Clears the spec finalizers of an empty namespace and removes it. If it has other finalizers, it is removed with the
+/// last of them.
 async fn finish(api: &Api, name: &str, uid: &str) -> Result<(), ApiError> {
     let key = NAMESPACES.key("", name);
     let failed = |error| api_error(error, &NAMESPACES, name);

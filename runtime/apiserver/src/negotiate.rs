@@ -1,13 +1,13 @@
-//! In which form a client wants its answer.
+//! Content negotiation.
 
 use crate::status::ApiError;
 
-/// A form of an answer.
+/// A response format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// The object as JSON.
     Json,
-    /// The object as YAML, which JSON is.
+    /// The object as YAML, which is served as JSON text.
     Yaml,
     /// A table.
     Table,
@@ -15,7 +15,7 @@ pub(crate) enum Form {
     Metadata,
 }
 
-/// The first form of an `Accept` header that can be given.
+/// Returns the first supported format in an `Accept` header.
 pub(crate) fn form(accept: Option<&str>) -> Result<Form, ApiError> {
     let Some(accept) = accept.filter(|accept| !accept.trim().is_empty()) else { return Ok(Form::Json) };
     accept.split(',').find_map(offered).ok_or_else(ApiError::not_acceptable)
@@ -42,8 +42,8 @@ fn offered(clause: &str) -> Option<Form> {
     }
 }
 
-/// Does the client take the newer form of discovery? With an answer in a form that it didn't ask for it finds nothing, and
-/// doesn't say so.
+/// Returns whether the client accepts aggregated discovery. A client that receives a format it did not request silently
+/// finds no resources.
 pub(crate) fn takes_aggregated_discovery(accept: Option<&str>) -> bool {
     accept.into_iter().flat_map(|accept| accept.split(',')).any(|clause| {
         let has = |wanted: &str| clause.split(';').any(|part| part.trim() == wanted);
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_form_that_can_be_given_is() {
+    fn first_supported_format_is_chosen() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         assert_eq!(form(Some(kubectl)), Ok(Form::Table));
         assert_eq!(form(Some("application/vnd.kubernetes.protobuf,application/json")), Ok(Form::Json));
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_version_that_was_asked_for_is_given() {
+    fn aggregated_discovery_requires_v2() {
         let accept = |version: &str| {
             format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList,application/json")
         };

@@ -1,4 +1,4 @@
-//! The node object: what this device is and how it is (NODE-01).
+//! The `Node` object (NODE-01).
 
 use std::collections::BTreeMap;
 
@@ -10,31 +10,32 @@ use crate::objects::Objects;
 use crate::resources::NODES;
 use crate::storage::StorageError;
 
-/// What there is to say about a device.
+/// Information about a node, from which its `Node` status is built.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeFacts {
-    /// Its name.
+    /// Name of the node.
     pub name: String,
-    /// Its address in its network, if it has one.
+    /// Internal IP address, if any.
     pub address: Option<String>,
-    /// What it has, as in `memory` → `512Mi`.
+    /// Total resources, as in `memory` → `512Mi`.
     pub capacity: BTreeMap<String, String>,
-    /// What of that pods may use.
+    /// Resources available to pods.
     pub allocatable: BTreeMap<String, String>,
-    /// As in `nodeInfo`: `osImage`, `kernelVersion`, `kubeletVersion`, `containerRuntimeVersion`, `machineID`, `bootID`, `systemUUID`.
+    /// Fields of `nodeInfo`: `osImage`, `kernelVersion`, `kubeletVersion`, `containerRuntimeVersion`, `machineID`,
+    /// `bootID`, `systemUUID`.
     pub info: BTreeMap<String, String>,
-    /// Why it isn't ready; ready if none.
+    /// Reason why the node is not ready, or `None` if it is ready.
     pub not_ready: Option<String>,
-    /// It is short of memory.
+    /// Whether the node is under memory pressure.
     pub memory_pressure: bool,
-    /// It is short of disk.
+    /// Whether the node is under disk pressure.
     pub disk_pressure: bool,
-    /// It is short of process ids.
+    /// Whether the node is under PID pressure.
     pub pid_pressure: bool,
 }
 
 impl Objects {
-    /// Writes the node object: all of it at first, its status later. What clients have set of it stays.
+    /// Creates the `Node` object, or updates its status and well-known labels. Fields set by clients are preserved.
     pub async fn report_node(&self, facts: &NodeFacts) -> Result<(), StorageError> {
         let key = NODES.key("", &facts.name);
         let labels = labels(facts);
@@ -44,7 +45,7 @@ impl Objects {
                 node["metadata"]["labels"][label] = value.as_str().into();
             }
             node["status"] = status(facts, &before["status"]);
-            // A heartbeat alone is worth no write: leases are for that.
+            // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
             !same_but_heartbeat(&before, node)
         });
         if updated.await?.is_some() {
@@ -75,13 +76,13 @@ fn labels(facts: &NodeFacts) -> BTreeMap<String, String> {
     pairs.into_iter().map(|(label, value)| (format!("kubernetes.io/{label}"), value.to_owned())).collect()
 }
 
-/// Operating system and architecture: those of this machine, unless the facts are of another.
+/// Returns the operating system and the architecture. They default to those of this machine.
 fn platform(facts: &NodeFacts) -> (&str, &str) {
     let said = |field| facts.info.get(field).map(String::as_str);
     (said("operatingSystem").unwrap_or("linux"), said("architecture").unwrap_or(architecture()))
 }
 
-/// As Go calls it.
+/// Returns this machine's architecture under its Go name.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -121,7 +122,7 @@ fn status(facts: &NodeFacts, before: &Value) -> Value {
 }
 
 fn conditions(facts: &NodeFacts, before: &Value) -> Value {
-    // In upstream's words.
+    // These reasons and messages match upstream's.
     let pressure = |kind: &str, is_short: bool, [short, enough]: [(&str, &str); 2]| {
         let (reason, message) = if is_short { short } else { enough };
         (kind.to_owned(), is_short, format!("KubeletHas{reason}"), format!("kubelet has {message}"))

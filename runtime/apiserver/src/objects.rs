@@ -1,4 +1,4 @@
-//! Objects for those who look after them: the handlers here, and the agent.
+//! The object store shared by the request handlers and the agent.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
@@ -14,56 +14,57 @@ use crate::resources::EVENTS;
 use crate::status::ApiError;
 use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of};
 
-/// So often a change is tried if others come in between.
+/// Maximum number of attempts for a write that conflicts with concurrent writes.
 const ATTEMPTS: usize = 16;
 
-/// All objects. Clones share them.
+/// The store of all API objects. Clones share the same state.
 #[derive(Clone)]
 pub struct Objects {
     storage: Arc<dyn Storage>,
-    /// Resources that are kept elsewhere.
+    /// Resources that have their own storage.
     others: Vec<(Arc<str>, Arc<dyn Storage>)>,
-    /// How many events were created.
+    /// Number of events created.
     pub(crate) events: Arc<AtomicUsize>,
-    /// What was heard of them.
+    /// Aggregation and rate-limiting state for events.
     pub(crate) correlator: Arc<Mutex<Correlator>>,
 }
 
 impl Objects {
-    /// Objects in a storage.
+    /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         Self { storage, others: Vec::new(), events: Arc::default(), correlator: Arc::default() }
     }
 
-    /// With one resource in another storage: events don't have to survive a power cut, and shouldn't wear the flash.
+    /// Uses a separate storage for one resource. Events, for example, need not survive a power cut and should not wear
+    /// out the flash.
     #[must_use]
     pub fn with(mut self, resource: &str, storage: Arc<dyn Storage>) -> Self {
         self.others.push((resource.into(), storage));
         self
     }
 
-    /// The storage of a resource.
+    /// Returns the storage of a resource.
     pub fn storage(&self, resource: &str) -> &dyn Storage {
         let other = self.others.iter().find(|(name, _)| **name == *resource);
         other.map_or(&*self.storage, |(_, storage)| &**storage)
     }
 
-    /// An object.
+    /// Returns an object, if it exists.
     pub async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
         self.storage(&key.resource).get(key).await
     }
 
-    /// All objects of a scope.
+    /// Lists all objects in a scope.
     pub async fn list(&self, scope: &Scope) -> Result<Page, StorageError> {
         self.storage(&scope.resource).list(scope, None).await
     }
 
-    /// What changes in a scope after a revision.
+    /// Watches a scope for changes after the revision `since`.
     pub fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
         self.storage(&scope.resource).watch(scope, since)
     }
 
-    /// Writes an object that isn't there yet.
+    /// Creates an object. Fails with a conflict if it already exists.
     pub async fn create(&self, key: &Key, object: Value) -> Result<Shared, StorageError> {
         if &*key.resource == EVENTS.plural {
             self.make_room_for_events().await?;
@@ -71,8 +72,9 @@ impl Objects {
         self.storage(&key.resource).put(key, Expected::Absent, object).await
     }
 
-    /// Changes an object, whatever others do to it meanwhile; gives it as it is afterwards, and none if it isn't there. `change` says
-    /// whether there is anything to write, and may be asked again about a newer object.
+    /// Modifies an object, retrying on conflicts. Returns the resulting object, or `None` if it does not exist.
+    ///
+    /// `change` returns whether the object needs to be written. It may be called again with a newer version.
     pub async fn update(
         &self,
         key: &Key,
@@ -90,10 +92,10 @@ impl Objects {
                 other => return other.map(Some),
             }
         }
-        Err(StorageError::Failed(format!("{} is changed all the time", key.name)))
+        Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
     }
 
-    /// Removes an object, if it still is the one with that uid.
+    /// Removes an object if it still has the given UID.
     pub async fn remove(&self, key: &Key, uid: &str) -> Result<(), StorageError> {
         let storage = self.storage(&key.resource);
         for _ in 0..ATTEMPTS {
@@ -105,12 +107,13 @@ impl Objects {
                 other => return other.map(|_| ()),
             }
         }
-        Err(StorageError::Failed(format!("{} is changed all the time", key.name)))
+        Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
     }
 }
 
 impl Objects {
-    /// A pod's node has ended it: the object goes now, or, where somebody's finalizer keeps it, with the last of those.
+    /// Completes the deletion of a pod that the node has terminated. The object is removed immediately or, if it has
+    /// finalizers, with the last of them.
     pub async fn end(&self, key: &Key, uid: &str) -> Result<(), StorageError> {
         let ended = self.update(key, |object| {
             let metadata = &mut object["metadata"];
@@ -136,7 +139,7 @@ impl std::fmt::Debug for Objects {
     }
 }
 
-/// What a client is told about a failure of the storage.
+/// Converts a storage error to an API error.
 pub(crate) fn api_error(error: StorageError, resource: &Resource, name: &str) -> ApiError {
     match error {
         StorageError::Conflict => ApiError::outdated(resource, name),

@@ -1,4 +1,4 @@
-//! OpenAPI: as much as clients need to leave the checking of fields to the server.
+//! Minimal OpenAPI documents, just enough for clients to delegate field validation to the server.
 
 use serde_json::{Map, Value, json};
 
@@ -7,10 +7,10 @@ use crate::resources::RESOURCES;
 use crate::respond::{self, Response};
 use crate::status::ApiError;
 
-/// Clients keep a document until its hash is another one.
+/// Cache key of the documents. Clients refetch a document when it changes.
 const HASH: &str = concat!("husk-", env!("CARGO_PKG_VERSION"));
 
-/// `/openapi/v3`
+/// Serves `/openapi/v3`.
 pub(crate) fn index() -> Response {
     let entries = RESOURCES.iter().map(|resource| {
         let path = root(resource.group, resource.version);
@@ -20,7 +20,7 @@ pub(crate) fn index() -> Response {
     respond::json(200, &json!({"paths": entries.collect::<Map<_, _>>()}))
 }
 
-/// `/openapi/v3/…`
+/// Serves `/openapi/v3/…`.
 pub(crate) fn document(group: &str, version: &str) -> Response {
     let served: Vec<&Resource> =
         RESOURCES.iter().copied().filter(|resource| resource.group == group && resource.version == version).collect();
@@ -37,7 +37,7 @@ pub(crate) fn document(group: &str, version: &str) -> Response {
     respond::json(200, &document)
 }
 
-/// `/openapi/v2`: an empty document in the only form that old clients read.
+/// Serves `/openapi/v2`: an empty document in protobuf, the only format that old clients read.
 pub(crate) fn v2() -> Response {
     respond::bytes(200, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf", bytes::Bytes::new())
 }
@@ -46,7 +46,7 @@ fn root(group: &str, version: &str) -> String {
     if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
-/// The operation that tells a client that the server checks fields.
+/// Returns the path item whose `patch` operation advertises server-side field validation.
 fn path(resource: &Resource) -> (String, Value) {
     let namespace = if resource.namespaced { "/namespaces/{namespace}" } else { "" };
     let path = format!("/{}{namespace}/{}/{{name}}", root(resource.group, resource.version), resource.plural);

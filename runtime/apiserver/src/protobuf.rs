@@ -1,38 +1,38 @@
-//! Protobuf bodies: newer clients send some objects so, and never anything else instead.
+//! Decoding of protobuf request bodies. Newer clients send some kinds as protobuf and do not fall back to JSON.
 //!
-//! A table of fields turns them into JSON. Field numbers are those of the published `.proto` files.
+//! A table of fields converts them to JSON. The field numbers are those of the published `.proto` files.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
-/// Every Kubernetes protobuf body begins so.
+/// Prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
 
-/// Messages lie in messages only so deep.
+/// Maximum nesting depth of messages.
 const MOST_NESTED: usize = 32;
 
-/// Why a body can't be read.
+/// An error in decoding a body.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Error {
-    /// It is an object that the table doesn't have.
+    /// The kind is not in the table.
     UnknownKind(String),
-    /// It is something else.
+    /// The body is not a valid protobuf object.
     Malformed,
 }
 
-/// What stands in a field.
+/// Type of a field.
 enum Type {
     Text,
     /// Base64 in JSON.
     Bytes,
     Bool,
     Int,
-    /// A quantity is a message with a text.
+    /// A message that holds either an integer or a string.
     IntOrString,
     Time,
     Message(&'static [Field]),
-    /// Keys are texts.
+    /// A map with string keys.
     Map(&'static Type),
 }
 
@@ -125,7 +125,7 @@ static KINDS: &[(&str, &str, &[Field])] = &[
 static TYPE_META: &[Field] = &[one(1, "apiVersion", Text), one(2, "kind", Text)];
 static UNKNOWN: &[Field] = &[one(1, "typeMeta", Message(TYPE_META)), one(2, "raw", Bytes)];
 
-/// Reads an object.
+/// Decodes an object to JSON.
 pub(crate) fn object(bytes: &[u8]) -> Result<Value, Error> {
     let envelope = bytes.strip_prefix(MAGIC).and_then(|bytes| message(bytes, UNKNOWN, 0)).ok_or(Error::Malformed)?;
     let text = |name: &str| envelope["typeMeta"][name].as_str().unwrap_or_default();
@@ -193,11 +193,11 @@ fn wire<'a>(bytes: &mut &'a [u8], kind: u64) -> Option<Wire<'a>> {
     }
 }
 
-/// The outer none is an error, the inner one an absent value.
+/// Converts a wire value. Returns `None` on error and `Some(None)` for an absent value.
 fn value(ty: &Type, wire: Wire<'_>, depth: usize) -> Option<Option<Value>> {
     let value = match (ty, wire) {
         (Text, Wire::Bytes(bytes)) => match std::str::from_utf8(bytes).ok()? {
-            // An empty text is one that isn't there, as Go has it.
+            // As in Go, an empty string is equivalent to unset.
             "" if depth > 0 => return Some(None),
             text => text.into(),
         },
@@ -223,7 +223,7 @@ fn value(ty: &Type, wire: Wire<'_>, depth: usize) -> Option<Option<Value>> {
     Some(Some(value))
 }
 
-/// An entry of a map is a message of its key and its value.
+/// Decodes a map entry, which is a message with a key and a value.
 fn entry(mut bytes: &[u8], ty: &Type, depth: usize) -> Option<Value> {
     let (mut key, mut content) = (String::new(), Value::from(""));
     while !bytes.is_empty() {
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_map_is_read() {
+    fn decodes_config_map() {
         let metadata = [field(1, b"settings"), field(11, &[field(1, b"app"), field(2, b"web")].concat())].concat();
         let data = [field(1, b"key"), field(2, b"value")].concat();
         let raw = [field(1, &metadata), field(2, &data), vec![4 << 3, 1]].concat();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_an_error() {
+    fn malformed_and_unknown_bodies_are_rejected() {
         assert_eq!(object(b""), Err(Error::Malformed));
         assert_eq!(object(&body("Pod", b"")), Err(Error::UnknownKind("Pod of v1".into())));
         let whole = body("ConfigMap", &field(1, &field(1, b"settings")));

@@ -1,46 +1,47 @@
-//! The query of a request.
+//! Query string parsing.
 
 use crate::status::ApiError;
 
-/// Longer ones don't occur; a limit keeps decoding cheap.
+/// Maximum number of parameters parsed. Real requests have far fewer, and the limit keeps decoding cheap.
 const MOST_PARAMETERS: usize = 1024;
 
-/// Parameters in the order given; names may be repeated (`command` of exec is).
+/// Query parameters in order. A name may repeat, as `command` does for exec.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads what stands behind the `?`.
+    /// Parses the part of a URL after the `?`.
     pub(crate) fn parse(text: &str) -> Self {
         // Some clients begin with `?&`.
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).take(MOST_PARAMETERS);
         Self(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(k, v)| (plain(k), plain(v))).collect())
     }
 
-    /// The first value of a parameter; none if it is absent or empty.
+    /// Returns the first value of a parameter, or `None` if it is absent or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let first = self.0.iter().find(|(key, _)| key == name);
         first.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// Every value of a parameter.
+    /// Returns all values of a parameter.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Is it set? As Kubernetes reads it: anything but `false` and `0` is true, an empty value too.
+    /// Reads a boolean parameter. As in Kubernetes, any value other than `false` and `0` is true, including an empty
+    /// one.
     pub(crate) fn flag(&self, name: &str) -> bool {
         self.all(name).next().is_some_and(|value| !matches!(value, "false" | "0"))
     }
 
-    /// A number.
+    /// Reads an integer parameter.
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let wrong = || ApiError::bad_request(format!("query parameter {name}: {text:?} is not a whole number"));
         text.parse().map(Some).map_err(|_| wrong())
     }
 
-    /// A number that is not negative.
+    /// Reads a non-negative integer parameter.
     pub(crate) fn count(&self, name: &str) -> Result<Option<u64>, ApiError> {
         match self.number(name)? {
             None => Ok(None),
@@ -50,7 +51,7 @@ impl Query {
         }
     }
 
-    /// Was a dry run asked for?
+    /// Returns whether the request is a dry run.
     pub(crate) fn dry_run(&self) -> Result<bool, ApiError> {
         match self.get("dryRun") {
             None => Ok(false),
@@ -60,7 +61,7 @@ impl Query {
     }
 }
 
-/// Decodes `%41` and `+`. What is malformed stays as it is.
+/// Decodes percent escapes and `+`. Malformed escapes are left unchanged.
 pub(crate) fn plain(text: &str) -> String {
     let bytes = text.as_bytes();
     let (mut decoded, mut at) = (Vec::with_capacity(bytes.len()), 0);
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_decoded_and_flags_are_kubernetes_own() {
+    fn decodes_values_flags_and_counts() {
         let query = Query::parse("&labelSelector=a%3Db%2Cc&command=ls&command=-l&watch&follow=0&x=%zz%4&s=a+b");
         assert_eq!(query.get("labelSelector"), Some("a=b,c"));
         assert_eq!(query.all("command").collect::<Vec<_>>(), ["ls", "-l"]);

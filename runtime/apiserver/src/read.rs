@@ -1,4 +1,4 @@
-//! Get and list.
+//! The `get` and `list` verbs.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +14,7 @@ use crate::status::ApiError;
 use crate::storage::{Shared, StorageError};
 use crate::table::{Include, metadata_only, table};
 
-/// One object.
+/// Handles `get`.
 pub(crate) async fn get(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     let resource = ask.place.resource;
     let found = api.objects().get(&ask.key()).await.map_err(|error| api_error(error, resource, ask.name()))?;
@@ -22,7 +22,7 @@ pub(crate) async fn get(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     one(ask, 200, &object)
 }
 
-/// The answer that is one object.
+/// Builds a response with one object in the negotiated format.
 pub(crate) fn one(ask: &Ask, code: u16, object: &Value) -> Result<Response, ApiError> {
     Ok(match ask.form {
         Form::Table => {
@@ -35,7 +35,7 @@ pub(crate) fn one(ask: &Ask, code: u16, object: &Value) -> Result<Response, ApiE
     })
 }
 
-/// Objects.
+/// Handles `list`.
 pub(crate) async fn list(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     let resource = ask.place.resource;
     let selection = Selection::of(resource, &ask.query)?;
@@ -47,7 +47,8 @@ pub(crate) async fn list(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     let after = start.as_ref().map(|start| resource.key(&start.namespace, &start.name));
     let page = storage.list(&scope, after.as_ref()).await.map_err(|error| api_error(error, resource, ""))?;
     let mut items: Vec<Shared> = page.items.into_iter().filter(|object| selection.has(object)).collect();
-    // A later page is as it is now. With the first one's revision a watch tells again whatever has changed in between.
+    // Later pages show the current state but report the first page's revision, so that a watch from it replays all
+    // changes since then.
     let revision = start.map_or(page.revision, |start| start.revision);
     let mut metadata = json!({"resourceVersion": revision.to_string()});
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -80,16 +81,16 @@ pub(crate) async fn list(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     })
 }
 
-/// A list without its items.
+/// Returns a list object without `items`.
 pub(crate) fn list_head(ask: &Ask, metadata: &Value) -> Value {
     let resource = ask.place.resource;
     json!({"kind": format!("{}List", resource.kind), "apiVersion": resource.api_version(), "metadata": metadata})
 }
 
-/// Writes shared objects as they are, without a copy of each.
+/// Builds a list response by serializing the shared objects without cloning them.
 pub(crate) fn whole_list(head: &Value, items: &[Shared]) -> Response {
     let mut bytes = serde_json::to_vec(head).unwrap_or_default();
-    // Instead of the closing brace.
+    // Replace the closing brace with the items.
     bytes.pop();
     bytes.extend_from_slice(b",\"items\":[");
     for (index, item) in items.iter().enumerate() {
@@ -103,14 +104,14 @@ pub(crate) fn whole_list(head: &Value, items: &[Shared]) -> Response {
     respond::bytes(200, "application/json", bytes.into())
 }
 
-/// Which revision a client wants to see: any that isn't older, or exactly one, which is only there if it is the newest.
+/// Checks the requested `resourceVersion`. An `Exact` match can be served only for the current revision.
 fn revision_asked(ask: &Ask, continues: bool, current: u64) -> Result<(), ApiError> {
     let resource = ask.place.resource;
     let matching = ask.query.get("resourceVersionMatch");
     let Some(asked) = ask.query.get("resourceVersion").filter(|version| *version != "0") else {
         return match matching {
             Some("Exact") => {
-                Err(ApiError::bad_request("resourceVersionMatch Exact needs a resourceVersion, which is not 0"))
+                Err(ApiError::bad_request("resourceVersionMatch Exact requires a resourceVersion other than 0"))
             }
             _ => Ok(()),
         };
@@ -129,7 +130,7 @@ fn revision_asked(ask: &Ask, continues: bool, current: u64) -> Result<(), ApiErr
     }
 }
 
-/// Where the next page begins.
+/// Contents of a `continue` token: the position after which the next page starts.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Continue {
     #[serde(rename = "rv")]
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_leads_to_the_next() {
+    fn continue_token_round_trips() {
         let start = Continue { revision: 7, namespace: "a".into(), name: "b".into() };
         assert_eq!(Continue::read(&start.written()), Ok(start));
         assert!(Continue::read("nonsense").is_err());

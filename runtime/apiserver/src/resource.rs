@@ -1,4 +1,4 @@
-//! What the server knows about a resource. Handlers are the same for all; what differs stands in a [`Resource`].
+//! Resource definitions. The handlers are generic, and a [`Resource`] holds all resource-specific behaviour.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::api::Device;
 use crate::storage::{Key, Scope};
 
-/// One resource: a row of the table in [`crate::RESOURCES`].
+/// Definition of one resource in [`crate::RESOURCES`].
 pub struct Resource {
     /// API group; empty for the core group.
     pub group: &'static str,
@@ -17,50 +17,50 @@ pub struct Resource {
     pub version: &'static str,
     /// Kind of its objects.
     pub kind: &'static str,
-    /// As in paths.
+    /// Plural name, as used in paths.
     pub plural: &'static str,
-    /// As `kubectl` prints it.
+    /// Singular name, as printed by `kubectl`.
     pub singular: &'static str,
-    /// As people type it.
+    /// Abbreviations, such as `cm`.
     pub short_names: &'static [&'static str],
-    /// Are its objects in namespaces?
+    /// Whether objects belong to a namespace.
     pub namespaced: bool,
-    /// Groups of resources that it belongs to, as in `all`.
+    /// Categories that include the resource, such as `all`.
     pub categories: &'static [&'static str],
-    /// What can be done with it.
+    /// Supported verbs.
     pub verbs: &'static [&'static str],
-    /// What there is below an object's path.
+    /// Subresources of each object.
     pub subresources: &'static [Subresource],
-    /// How objects are read, filled in and checked.
+    /// Decoding, defaulting and validation of objects.
     pub strategy: Strategy,
-    /// How lists in its objects are merged; lists that aren't named are replaced.
+    /// Merge rules for lists, by path. Other lists are replaced as a whole.
     pub lists: &'static [(&'static str, ListMerge)],
     /// Columns of the table that `kubectl get` prints.
     pub columns: &'static [Column],
-    /// The cells of an object's row.
+    /// Returns the cells of an object's table row.
     pub row: fn(&Value, Timestamp) -> Vec<Value>,
-    /// Fields that may stand in a field selector, besides the name and the namespace.
+    /// Fields allowed in a field selector, in addition to the name and the namespace.
     pub selectable: &'static [&'static str],
 }
 
-/// All verbs of a resource that clients may change.
+/// The verbs of a fully writable resource.
 pub(crate) const ALL_VERBS: &[&str] =
     &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
-/// Something below an object's path.
+/// Definition of a subresource.
 #[derive(Debug)]
 pub struct Subresource {
-    /// As in the path.
+    /// Name, as used in paths.
     pub name: &'static str,
-    /// Which door it is.
+    /// The endpoint that serves the subresource.
     pub door: Door,
-    /// Group, version and kind of what goes through it, if not the object itself.
+    /// Group, version and kind of the subresource's payload, if they differ from the parent's.
     pub kind: Option<(&'static str, &'static str, &'static str)>,
-    /// What can be done with it.
+    /// Supported verbs.
     pub verbs: &'static [&'static str],
 }
 
-/// By which door a request comes to an object; each lets only some changes through.
+/// The endpoint through which a request accesses an object. It determines which fields the request may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Door {
     /// The object's own path.
@@ -79,129 +79,131 @@ pub enum Door {
     Exec,
     /// `attach`.
     Attach,
-    /// `timeline`, which is Husk's own.
+    /// `timeline`, a Husk extension.
     Timeline,
 }
 
-/// What is done to objects on their way in.
+/// Resource-specific steps of create, update and delete, like upstream's REST strategies.
 pub struct Strategy {
-    /// Reads JSON as an object of the kind; the error is for people.
+    /// Decodes JSON as an object of the kind. The error is a human-readable message.
     pub read: fn(&Value) -> Result<Reading, String>,
-    /// Fills in what wasn't said.
+    /// Applies the defaults.
     pub default: fn(&mut Value),
-    /// Sets what only the server may set, before an object is created.
+    /// Sets the server-managed fields of a new object.
     pub prepare_create: fn(&mut Value),
-    /// Keeps what must not change by that door. Says what was kept although another value was asked for.
+    /// Restores the fields that the endpoint may not change. Returns warnings about requested changes that were
+    /// discarded.
     pub prepare_update: fn(&Value, &mut Value, Door) -> Vec<String>,
-    /// Takes away fields of features that are off, unless the object that is changed uses them. Says what was taken away.
+    /// Drops the fields of disabled features, unless the old object uses them. Returns warnings about the dropped
+    /// fields.
     pub drop_disabled: fn(Option<&Value>, &mut Value, &Device) -> Vec<String>,
-    /// Sets what follows from the device, after everything was checked.
+    /// Sets the fields that derive from the node, after validation.
     pub settle: fn(&mut Value, &Device),
-    /// Everything that is wrong with a new object.
+    /// Validates a new object.
     pub validate: fn(&Value, &Device) -> Vec<FieldError>,
-    /// Everything that is wrong with a change.
+    /// Validates an update.
     pub validate_update: fn(&Value, &Value, Door, &Device) -> Vec<FieldError>,
-    /// How objects go.
+    /// Deletion behaviour.
     pub removal: Removal,
 }
 
-/// How objects of a resource go.
+/// Deletion behaviour of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// At once.
+    /// Objects are deleted immediately.
     AtOnce,
-    /// When the node has ended them, within their grace.
+    /// Objects are deleted after the node has terminated them within their grace period.
     Graceful,
-    /// When what is in them is gone.
+    /// Objects are deleted after their contents.
     WithContents,
 }
 
-/// An object as it was read.
+/// A decoded object and the diagnostics for its fields.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// With fields of its kind only.
+    /// The object, without unknown fields.
     pub object: Value,
-    /// Fields that its kind doesn't have.
+    /// Paths of unknown fields.
     pub unknown: Vec<String>,
-    /// Fields that have no effect here, with what happens instead.
+    /// Warnings about fields that have no effect in Husk.
     pub remarks: Vec<String>,
-    /// Fields that can't be honoured and mustn't be ignored.
+    /// Fields that are not supported and cannot safely be ignored.
     pub refused: Vec<FieldError>,
 }
 
-/// How a list is merged.
+/// Merge strategy of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListMerge {
-    /// Objects, told apart by this field.
+    /// Merge objects by this key field.
     ByKey(&'static str),
-    /// The same, and what the patch doesn't name in `$retainKeys` goes.
+    /// Merge objects by this key field, and remove the fields that `$retainKeys` does not list.
     ByKeyRetaining(&'static str),
-    /// Plain values, as a set.
+    /// Merge scalar values as a set.
     Set,
 }
 
 /// A column of a table.
 pub struct Column {
-    /// Its heading.
+    /// Column heading.
     pub name: &'static str,
     /// `string`, `integer` or `date`.
     pub kind: &'static str,
     /// Shown with `-o wide` only.
     pub wide: bool,
-    /// What it shows.
+    /// Description of the column.
     pub description: &'static str,
 }
 
 impl Column {
-    /// Of texts.
+    /// Creates a string column.
     pub const fn text(name: &'static str, description: &'static str) -> Self {
         Self { name, kind: "string", wide: false, description }
     }
 
-    /// Of texts, for `-o wide`.
+    /// Creates a string column that is shown only with `-o wide`.
     pub const fn wide(name: &'static str, description: &'static str) -> Self {
         Self { name, kind: "string", wide: true, description }
     }
 
-    /// Of numbers.
+    /// Creates an integer column.
     pub const fn number(name: &'static str, description: &'static str) -> Self {
         Self { name, kind: "integer", wide: false, description }
     }
 }
 
 impl Resource {
-    /// As in `poddisruptionbudgets.policy`.
+    /// Returns the group-qualified resource name, as in `poddisruptionbudgets.policy`.
     pub fn qualified(&self) -> String {
         if self.group.is_empty() { self.plural.into() } else { format!("{}.{}", self.plural, self.group) }
     }
 
-    /// As in `PodDisruptionBudget.policy`.
+    /// Returns the group-qualified kind, as in `PodDisruptionBudget.policy`.
     pub fn qualified_kind(&self) -> String {
         if self.group.is_empty() { self.kind.into() } else { format!("{}.{}", self.kind, self.group) }
     }
 
-    /// As in `v1` or `policy/v1`.
+    /// Returns the `apiVersion`, as in `v1` or `policy/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.into() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// The key of an object.
+    /// Returns the storage key of an object.
     pub fn key(&self, namespace: &str, name: &str) -> Key {
         Key::new(Arc::from(self.qualified()), if self.namespaced { namespace } else { "" }, name)
     }
 
-    /// The objects of a namespace, or of all.
+    /// Returns the scope of the objects in one namespace, or in all namespaces.
     pub fn scope(&self, namespace: Option<&str>) -> Scope {
         let namespace = namespace.filter(|_| self.namespaced).map(str::to_owned);
         Scope { resource: Arc::from(self.qualified()), namespace }
     }
 
-    /// The subresource of that name.
+    /// Returns the subresource with the given name.
     pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
         self.subresources.iter().find(|subresource| subresource.name == name)
     }
 
-    /// The value of a field that may stand in a field selector; none if it may not.
+    /// Returns the value of a field for a field selector, or `None` if the field is not selectable.
     pub fn field<'a>(&self, object: &'a Value, name: &str) -> Option<&'a str> {
         if !self.can_select(name) {
             return None;
@@ -210,7 +212,7 @@ impl Resource {
         Some(value.and_then(Value::as_str).unwrap_or_default())
     }
 
-    /// May the field stand in a selector?
+    /// Returns whether the field is allowed in a field selector.
     pub fn can_select(&self, name: &str) -> bool {
         name == "metadata.name" || (name == "metadata.namespace" && self.namespaced) || self.selectable.contains(&name)
     }

@@ -1,6 +1,6 @@
-//! Server-side apply: managers say all they want of an object, and the server knows who wants what.
+//! Server-side apply: each manager submits its full desired state, and the server tracks field ownership.
 //!
-//! Who owns what is recorded from the first apply on: objects that nobody applies carry no `managedFields`.
+//! Tracking starts with the first apply. Objects that were never applied have no `managedFields`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,15 @@ use crate::incoming::now;
 use crate::resource::Resource;
 use crate::status::{ApiError, Cause};
 
-/// A manager of fields: its name, how it writes, and by which door.
+/// Identity of a field manager: name, operation and subresource.
 type Manager = (String, String, String);
 
-/// Who applies, and how.
+/// The field manager of a request and its options.
 #[derive(Clone, Debug)]
 pub(crate) struct Applier {
     /// `fieldManager`.
     pub(crate) manager: String,
-    /// Fields of others are taken over.
+    /// Whether to take ownership of conflicting fields.
     pub(crate) force: bool,
     /// Name of the subresource; empty for the object itself.
     pub(crate) subresource: String,
@@ -32,7 +32,7 @@ impl Applier {
         (self.manager.clone(), operation.into(), self.subresource.clone())
     }
 
-    /// Applies to an object that is there.
+    /// Applies a configuration to an existing object.
     pub(crate) fn apply(&self, wanted: &Value, current: &Value, resource: &Resource) -> Result<Value, ApiError> {
         let lists = Lists(resource.lists);
         let mut managed = Managed::of(current);
@@ -50,7 +50,7 @@ impl Applier {
         }
         let mut object = current.clone();
         strategic::apply(wanted, &mut object, resource.lists)?;
-        // From the outside in: an item goes as a whole, and one that stays keeps what tells it apart.
+        // Visit parents first, so that an item is removed as a whole. An item that remains keeps its merge key.
         for path in before.0.iter().filter(|path| !set.0.contains(*path) && !is_key(path)) {
             let is_wanted =
                 |set: &FieldSet| set.0.range(path.clone()..).next().is_some_and(|next| next.starts_with(path));
@@ -63,14 +63,14 @@ impl Applier {
         Ok(object)
     }
 
-    /// The record of a new object.
+    /// Records the field ownership of a new object.
     pub(crate) fn created(&self, wanted: &Value, object: &mut Value, resource: &Resource) {
         let mut managed = Managed::default();
         managed.put(self.key("Apply"), FieldSet::of(wanted, Lists(resource.lists)), object, resource);
         managed.write(object);
     }
 
-    /// Records a change that wasn't an apply: what is changed belongs to who changed it.
+    /// Records a write other than an apply. The writer becomes the owner of the changed fields.
     pub(crate) fn updated(&self, current: &Value, object: &mut Value, resource: &Resource) {
         let mut managed = Managed::of(current);
         if managed.0.is_empty() {
@@ -95,12 +95,12 @@ impl Applier {
     }
 }
 
-/// Is it the field that tells an item apart?
+/// Returns whether the path is the merge key of a list item.
 fn is_key(path: &Path) -> bool {
     matches!(path.as_slice(), [.., Step::Item(name, _), Step::Field(field)] if name == field)
 }
 
-/// Fields of one manager.
+/// The fields owned by one manager.
 #[derive(Clone, Debug, Default)]
 struct Owned {
     set: FieldSet,
@@ -124,14 +124,14 @@ impl Managed {
         Self(entries.map(read).collect())
     }
 
-    /// Sets the fields of a manager. If they are what they were, the time stays, so that there is nothing to write.
+    /// Sets the fields of a manager. If they are unchanged, the timestamp is kept, so that the apply is a no-op.
     fn put(&mut self, manager: Manager, set: FieldSet, current: &Value, resource: &Resource) {
         let before = Self::of(current).0.remove(&manager).filter(|owned| owned.set == set);
         let time = before.map_or_else(|| now().to_string(), |owned| owned.time);
         self.0.insert(manager, Owned { set, version: resource.api_version(), time });
     }
 
-    /// Fields that others want to be something else.
+    /// Returns the fields that other managers own and whose values would change.
     fn conflicts(&self, set: &FieldSet, wanted: &Value, current: &Value) -> Vec<(Manager, Path)> {
         let theirs = self.0.iter().flat_map(|(manager, owned)| owned.set.0.iter().map(move |path| (manager, path)));
         let differs = |path: &Path| {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_applied_any_more_goes_if_nobody_else_wants_it() {
+    fn omitted_fields_are_removed_unless_shared() {
         let live = created(
             "m",
             pod(json!({"a": "1", "b": "2"}), json!([{"name": "x", "image": "i"}, {"name": "y", "image": "j"}])),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_want_is_a_conflict_unless_forced() {
+    fn fields_of_other_managers_conflict_unless_forced() {
         let live = created("m", pod(json!({"a": "1"}), json!([{"name": "x", "image": "i"}])));
         let wanted = pod(json!({"a": "2"}), json!([{"name": "x", "image": "k"}]));
         let error = applier("n", false).apply(&wanted, &live, &PODS).expect_err("a conflict");
@@ -247,13 +247,13 @@ mod tests {
         assert_eq!(causes[1]["field"], ".spec.containers[name=\"x\"].image");
         let forced = applier("n", true).apply(&wanted, &live, &PODS).expect("forced");
         assert_eq!(forced["metadata"]["labels"]["a"], "2");
-        // What was taken over is lost to the first one.
+        // The first manager no longer owns the field, so omitting it does not remove it.
         let first = applier("m", false).apply(&pod(json!({}), json!([])), &forced, &PODS).expect("no conflict");
         assert_eq!(first["metadata"]["labels"]["a"], "2");
     }
 
     #[test]
-    fn who_changes_a_field_owns_it() {
+    fn update_takes_ownership_of_changed_fields() {
         let live = created("m", pod(json!({"a": "1"}), json!([])));
         let mut changed = live.clone();
         changed["metadata"]["labels"]["a"] = "2".into();

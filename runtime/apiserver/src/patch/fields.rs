@@ -1,4 +1,4 @@
-//! Sets of fields, as `managedFields` has them.
+//! Field sets, as stored in `managedFields`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,24 +8,24 @@ use serde_json::{Map, Value};
 use super::lists::Lists;
 use crate::resource::ListMerge;
 
-/// One step to a field. Its text is that of `fieldsV1`.
+/// One element of a field path. It is displayed in `fieldsV1` notation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     /// A field of an object.
     Field(String),
-    /// An item of a list, by the field that tells it apart and the JSON of its value.
+    /// A list item, identified by the name of its merge key and the key's value as JSON.
     Item(String, String),
-    /// A value in a set, by its JSON.
+    /// A member of a set, identified by its JSON.
     Member(String),
 }
 
 pub(crate) type Path = Vec<Step>;
 
-/// Fields by their paths.
+/// A set of field paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldSet(pub(crate) BTreeSet<Path>);
 
-/// What everybody knows of an object, so that nobody owns it.
+/// Identity and server-managed metadata fields, which no manager owns.
 const NOBODYS: [&str; 12] = [
     "name",
     "namespace",
@@ -42,7 +42,7 @@ const NOBODYS: [&str; 12] = [
 ];
 
 impl FieldSet {
-    /// All fields of an object.
+    /// Collects all ownable fields of an object.
     pub(crate) fn of(object: &Value, lists: Lists) -> Self {
         let mut set = Self::default();
         for (key, value) in object.as_object().into_iter().flatten() {
@@ -87,7 +87,7 @@ impl FieldSet {
         }
     }
 
-    /// Reads `fieldsV1`.
+    /// Parses `fieldsV1`.
     pub(crate) fn read(fields: &Value) -> Self {
         let mut set = Self::default();
         set.read_below(fields, &mut Vec::new());
@@ -113,7 +113,7 @@ impl FieldSet {
         }
     }
 
-    /// Writes `fieldsV1`.
+    /// Serializes the set as `fieldsV1`.
     pub(crate) fn written(&self) -> Value {
         let mut root = Map::new();
         for path in &self.0 {
@@ -138,7 +138,7 @@ impl Step {
         }
     }
 
-    /// The place of the item in a list.
+    /// Returns the index of the item that this step identifies.
     pub(crate) fn place(&self, items: &[Value]) -> Option<usize> {
         items.iter().position(|item| match self {
             Self::Field(_) => false,
@@ -168,7 +168,7 @@ fn write(path: &[Step], fields: &mut Map<String, Value>) {
     write(rest, below);
 }
 
-/// As people read it: `.spec.containers[name="main"].image`.
+/// Formats a path for messages, as in `.spec.containers[name="main"].image`.
 pub(crate) fn shown(path: &[Step]) -> String {
     let step = |step: &Step| match step {
         Step::Field(name) => format!(".{name}"),
@@ -178,7 +178,7 @@ pub(crate) fn shown(path: &[Step]) -> String {
     path.iter().map(step).collect()
 }
 
-/// What stands at a path.
+/// Returns the value at a path.
 pub(crate) fn value_at<'a>(object: &'a Value, path: &[Step]) -> Option<&'a Value> {
     path.iter().try_fold(object, |value, step| match step {
         Step::Field(name) => value.get(name),
@@ -186,7 +186,7 @@ pub(crate) fn value_at<'a>(object: &'a Value, path: &[Step]) -> Option<&'a Value
     })
 }
 
-/// Removes what stands at a path.
+/// Removes the value at a path.
 pub(crate) fn remove_at(object: &mut Value, path: &[Step]) {
     let Some((last, parents)) = path.split_last() else { return };
     let parent = parents.iter().try_fold(object, |value, step| match step {
@@ -210,7 +210,7 @@ pub(crate) fn remove_at(object: &mut Value, path: &[Step]) {
     }
 }
 
-/// Values are told apart by their JSON.
+/// Returns the JSON text by which a value is identified.
 fn written(value: &Value) -> String {
     value.to_string()
 }
@@ -230,7 +230,7 @@ mod tests {
     use crate::resources::PODS;
 
     #[test]
-    fn a_set_is_written_and_read() {
+    fn field_set_round_trips() {
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": "a", "labels": {"app": "a"}, "finalizers": ["x/y"]},
@@ -246,13 +246,13 @@ mod tests {
         });
         assert_eq!(set.written(), expected);
         assert_eq!(FieldSet::read(&expected), set);
-        let image = set.0.iter().find(|path| shown(path).ends_with("args")).expect("it is there");
+        let image = set.0.iter().find(|path| shown(path).ends_with("args")).expect("the path exists");
         assert_eq!(shown(image), ".spec.containers[name=\"c\"].args");
         assert_eq!(value_at(&pod, image), Some(&json!(["1"])));
     }
 
     #[test]
-    fn nonsense_is_no_field() {
+    fn malformed_fields_are_ignored() {
         for fields in [json!(null), json!(5), json!({"x": {}}), json!({"k:{": {}}), json!({"k:{}": {}})] {
             assert_eq!(FieldSet::read(&fields), FieldSet::default(), "{fields}");
         }

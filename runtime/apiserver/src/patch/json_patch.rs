@@ -5,60 +5,61 @@ use serde_json::Value;
 
 use crate::status::ApiError;
 
-/// As upstream.
+/// Maximum number of operations in a patch, as upstream.
 const MOST_OPERATIONS: usize = 10_000;
-/// Copies could make a small patch into a large object.
+/// Maximum total number of bytes copied. Without it, a small patch could produce a huge object.
 const MOST_COPIED: usize = 3 << 20;
-/// And into a deep one, which nobody could walk through: bodies are read no deeper either.
+/// Maximum nesting depth of the result, so that recursive traversals cannot overflow the stack. Request bodies cannot
+/// be deeper either.
 const DEEPEST: usize = 128;
 
-/// One step.
+/// A JSON patch operation.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "op", rename_all = "lowercase")]
 pub(crate) enum Operation {
     /// Sets a field or inserts an item.
     Add {
-        /// Where.
+        /// Target location.
         path: String,
-        /// What.
+        /// Value to add.
         value: Value,
     },
-    /// Removes what is there.
+    /// Removes a value.
     Remove {
-        /// Where.
+        /// Target location.
         path: String,
     },
-    /// Replaces what is there.
+    /// Replaces an existing value.
     Replace {
-        /// Where.
+        /// Target location.
         path: String,
-        /// By what.
+        /// New value.
         value: Value,
     },
-    /// Removes and adds.
+    /// Moves a value.
     Move {
-        /// From where.
+        /// Source location.
         from: String,
-        /// To where.
+        /// Target location.
         path: String,
     },
-    /// Adds what is elsewhere.
+    /// Copies a value.
     Copy {
-        /// From where.
+        /// Source location.
         from: String,
-        /// To where.
+        /// Target location.
         path: String,
     },
-    /// Goes on only if that is there.
+    /// Fails the patch unless the target equals `value`.
     Test {
-        /// Where.
+        /// Target location.
         path: String,
-        /// What.
+        /// Expected value.
         value: Value,
     },
 }
 
-/// Reads the steps.
+/// Parses the operations of a patch.
 pub(super) fn read(patch: Value) -> Result<Vec<Operation>, ApiError> {
     let operations: Vec<Operation> = serde_json::from_value(patch)
         .map_err(|error| ApiError::bad_request(format!("error decoding patch: {error}")))?;
@@ -69,7 +70,7 @@ pub(super) fn read(patch: Value) -> Result<Vec<Operation>, ApiError> {
     Ok(operations)
 }
 
-/// Takes the steps.
+/// Applies the operations in order.
 pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), ApiError> {
     let mut copied = 0;
     for operation in operations {
@@ -137,7 +138,7 @@ fn remove(object: &mut Value, path: &str) -> Result<Value, ApiError> {
     removed.ok_or_else(|| missing("remove", path))
 }
 
-/// Would a value reach too deep at that path?
+/// Checks that placing `value` at `path` does not exceed the depth limit.
 fn not_too_deep(path: &str, value: &Value) -> Result<(), ApiError> {
     let above = path.bytes().filter(|byte| *byte == b'/').count();
     if above + depth(value) <= DEEPEST {
@@ -146,7 +147,7 @@ fn not_too_deep(path: &str, value: &Value) -> Result<(), ApiError> {
     Err(unprocessable(format!("the value at {path} would nest deeper than {DEEPEST} levels")))
 }
 
-/// How many levels there are in a value. Nothing that was let in is deeper than can be walked through.
+/// Returns the nesting depth of a value. The recursion is safe because all accepted values are depth-limited.
 fn depth(value: &Value) -> usize {
     match value {
         Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
@@ -182,7 +183,7 @@ mod tests {
         (0..levels).fold(json!(1), |value, _| json!([value]))
     }
 
-    /// Each step puts a copy of all into its own deepest place: twice as deep each time, and hardly larger.
+    /// Returns a patch in which each operation copies the root to its deepest position, doubling the depth.
     fn doubled() -> Value {
         let steps = (0..18).map(|step| {
             let depth = (1 << step) - 1;
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_does_what_it_says() {
+    fn applies_each_operation() {
         let object = json!({"a": {"b/c": 1}, "l": [1, 2]});
         for (patch, result) in [
             (json!([{"op": "add", "path": "/a/x", "value": 2}]), json!({"a": {"b/c": 1, "x": 2}, "l": [1, 2]})),
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_apply_is_refused() {
+    fn invalid_patches_are_rejected() {
         let object = json!({"l": [1]});
         for patch in [
             json!([{"op": "remove", "path": "/x"}]),

@@ -1,19 +1,19 @@
-//! How the lists of a resource are merged, by their paths.
+//! Merge strategies for the lists in a resource, by path.
 
 use super::fields::Step;
 use crate::resource::ListMerge;
 
-/// The rules of a resource.
+/// The list merge rules of a resource.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lists(pub(crate) &'static [(&'static str, ListMerge)]);
 
-/// What `{containers}` in a rule stands for.
+/// The fields that `{containers}` matches in a rule.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
 
 impl Lists {
-    /// The rule of a list; none if it is replaced as a whole. In paths `*` is any item.
+    /// Returns the merge rule of a list, or `None` if it is replaced as a whole. In a path, `*` matches any item.
     pub(crate) fn rule(self, path: &[&str]) -> Option<ListMerge> {
-        // Every object has these.
+        // These rules apply to all resources.
         match path {
             ["metadata", "finalizers"] => return Some(ListMerge::Set),
             ["metadata", "ownerReferences"] => return Some(ListMerge::ByKey("uid")),
@@ -22,7 +22,7 @@ impl Lists {
         self.0.iter().find(|(pattern, _)| matches(pattern, path)).map(|(_, rule)| *rule)
     }
 
-    /// The same for a path of steps.
+    /// Returns the merge rule of the list at a field path.
     pub(crate) fn rule_of(self, path: &[Step]) -> Option<ListMerge> {
         let steps: Vec<&str> = path
             .iter()

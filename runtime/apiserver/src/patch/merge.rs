@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-/// Changes an object: what is null goes, objects are merged, everything else is replaced.
+/// Applies a merge patch: null removes a field, objects are merged, and all other values are replaced.
 pub(super) fn apply(patch: &Value, object: &mut Value) {
     let Value::Object(fields) = patch else {
         *object = patch.clone();
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn examples_of_the_rfc() {
+    fn matches_rfc_examples() {
         for (object, patch, result) in [
             (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
             (json!({"a": "b", "b": "c"}), json!({"a": null}), json!({"b": "c"})),

@@ -1,4 +1,4 @@
-//! The ways to say what is to be changed about an object.
+//! The supported patch formats.
 
 mod apply;
 mod fields;
@@ -18,26 +18,26 @@ use crate::status::ApiError;
 const TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
     application/strategic-merge-patch+json, application/apply-patch+yaml";
 
-/// A change of an object.
+/// A parsed patch.
 #[derive(Debug)]
 pub(crate) enum Patch {
     /// RFC 6902.
     Json(Vec<json_patch::Operation>),
     /// RFC 7386.
     Merge(Value),
-    /// Kubernetes' own: it knows which lists are maps.
+    /// Strategic merge patch, which merges lists by key.
     Strategic(Value),
-    /// What a manager wants of the object, all of it.
+    /// Server-side apply.
     Apply {
-        /// The object as the manager wants it.
+        /// The manager's full desired state.
         object: Value,
-        /// Keys that stand in it twice.
+        /// Paths of duplicate keys.
         duplicates: Vec<String>,
     },
 }
 
 impl Patch {
-    /// Reads a patch.
+    /// Parses a patch according to the body's media type.
     pub(crate) fn read(body: &Body) -> Result<Self, ApiError> {
         match body.media_type.as_str() {
             "application/json-patch+json" => json_patch::read(body.json()?.value).map(Self::Json),
@@ -51,7 +51,7 @@ impl Patch {
         }
     }
 
-    /// The object with the change made.
+    /// Returns a patched copy of `current`.
     pub(crate) fn apply_to(&self, applier: &Applier, resource: &Resource, current: &Value) -> Result<Value, ApiError> {
         let mut object = current.clone();
         match self {

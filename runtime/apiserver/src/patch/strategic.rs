@@ -1,4 +1,4 @@
-//! Strategic merge patch: a merge patch that knows which lists are maps, with directives for what it can't say otherwise.
+//! Strategic merge patch: a merge patch that merges lists by key and supports directives such as `$patch`.
 
 use std::collections::HashMap;
 
@@ -8,16 +8,16 @@ use super::lists::Lists;
 use crate::resource::ListMerge;
 use crate::status::ApiError;
 
-/// `replace`, `delete` or `merge`.
+/// Directive with the value `replace`, `delete` or `merge`.
 const DIRECTIVE: &str = "$patch";
-/// Keys that stay; all others go.
+/// Directive that lists the keys to keep. All others are removed.
 const RETAIN: &str = "$retainKeys";
-/// Values that leave a set.
+/// Prefix of the directive that removes values from a set.
 const DELETE_FROM: &str = "$deleteFromPrimitiveList/";
-/// The order that a list has afterwards.
+/// Prefix of the directive that sets the order of a list.
 const ORDER: &str = "$setElementOrder/";
 
-/// Changes an object as the patch says.
+/// Applies a strategic merge patch.
 pub(super) fn apply(
     patch: &Value,
     object: &mut Value,
@@ -35,7 +35,7 @@ struct Merge {
 }
 
 impl Merge {
-    /// `path` leads to the object, with `*` for any item of a list.
+    /// Merges an object. `path` is its location, with `*` for a list item.
     fn object<'a>(
         &self,
         patch: &'a Map<String, Value>,
@@ -131,7 +131,7 @@ impl Merge {
         Ok(())
     }
 
-    /// Merges a list of objects that are told apart by a field.
+    /// Merges a list of objects by the merge key `name`.
     fn items<'a>(
         &self,
         patch: &'a [Value],
@@ -139,7 +139,7 @@ impl Merge {
         name: &str,
         path: &mut Vec<&'a str>,
     ) -> Result<(), ApiError> {
-        // An item that is nothing but this directive is about the whole list.
+        // An item that contains only this directive replaces the whole list.
         let is_replace =
             |item: &Value| item.as_object().is_some_and(|item| item.len() == 1) && item[DIRECTIVE] == "replace";
         if patch.iter().any(is_replace) {
@@ -181,7 +181,7 @@ impl Merge {
     }
 }
 
-/// The value of a patch where there is nothing to patch.
+/// Returns the patch as a plain value, without directives and nulls.
 fn without_directives(patch: &Map<String, Value>) -> Value {
     let clean = |value: &Value| match value {
         Value::Object(fields) => without_directives(fields),
@@ -191,7 +191,7 @@ fn without_directives(patch: &Map<String, Value>) -> Value {
     Value::Object(fields.map(|(key, value)| (key.clone(), clean(value))).collect())
 }
 
-/// Puts items into the order that the patch names; those that it doesn't name keep their place among the others.
+/// Sorts the items into the order given by the patch. Unlisted items keep their relative positions.
 fn in_order(items: &mut Vec<Value>, wanted: &[Value], rule: Option<ListMerge>) {
     let identity = |item: &Value| match rule {
         Some(ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name)) => item[name].to_string(),
@@ -220,7 +220,7 @@ fn malformed(key: &str) -> ApiError {
 }
 
 fn unknown_directive(directive: &str) -> ApiError {
-    ApiError::bad_request(format!("unknown value for $patch: {directive:?}; replace, delete and merge are known"))
+    ApiError::bad_request(format!("unknown value for $patch: {directive:?}; use replace, delete or merge"))
 }
 
 #[cfg(test)]
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_does_not_name_keeps_its_place() {
+    fn unlisted_items_keep_their_position() {
         let mut items = vec![json!({"name": "s"}), json!({"name": "a"}), json!({"name": "t"}), json!({"name": "b"})];
         in_order(&mut items, &[json!({"name": "b"}), json!({"name": "a"})], Some(ListMerge::ByKey("name")));
         let names: Vec<&str> = items.iter().filter_map(|item| item["name"].as_str()).collect();

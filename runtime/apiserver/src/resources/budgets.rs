@@ -21,7 +21,7 @@ pub(crate) static BUDGETS: Resource = Resource {
     strategy: Strategy {
         prepare_create: |budget| {
             budget["metadata"]["generation"] = 1.into();
-            // Until it is computed nothing may be evicted.
+            // Allow no evictions until the controller has computed the status.
             budget["status"] =
                 json!({"currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0});
         },
@@ -31,10 +31,10 @@ pub(crate) static BUDGETS: Resource = Resource {
     lists: &[("status.conditions", ListMerge::ByKey("type"))],
     columns: &[
         Column::text("Name", "Name of the budget"),
-        Column::text("Min Available", "What must stay"),
-        Column::text("Max Unavailable", "What may be missing"),
+        Column::text("Min Available", "Minimum number of pods that must be available"),
+        Column::text("Max Unavailable", "Maximum number of pods that may be unavailable"),
         Column::number("Allowed Disruptions", "How many pods may be evicted now"),
-        Column::text("Age", "Since it was created"),
+        Column::text("Age", "Time since creation"),
     ],
     row,
     selectable: &[],

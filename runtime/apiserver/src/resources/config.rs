@@ -25,8 +25,8 @@ pub static CONFIG_MAPS: Resource = Resource {
     lists: &[],
     columns: &[
         Column::text("Name", "Name of the object"),
-        Column::number("Data", "How many entries it has"),
-        Column::text("Age", "Since it was created"),
+        Column::number("Data", "Number of entries"),
+        Column::text("Age", "Time since creation"),
     ],
     row: |object, now| {
         let count = entries(object, "/data") + entries(object, "/binaryData");
@@ -62,9 +62,9 @@ pub static SECRETS: Resource = Resource {
     lists: &[],
     columns: &[
         Column::text("Name", "Name of the object"),
-        Column::text("Type", "What it is for"),
-        Column::number("Data", "How many entries it has"),
-        Column::text("Age", "Since it was created"),
+        Column::text("Type", "Type of the Secret"),
+        Column::number("Data", "Number of entries"),
+        Column::text("Age", "Time since creation"),
     ],
     row: secret_row,
     selectable: &["type"],
@@ -82,7 +82,7 @@ fn default_secret(secret: &mut Value) {
     }
 }
 
-/// `stringData` is another way to write `data`, and is never shown.
+/// Merges the write-only `stringData` into `data`.
 fn take_strings(secret: &mut Value) {
     let Value::Object(strings) = secret["stringData"].take() else {
         return typed::put(secret, "stringData", Value::Null);

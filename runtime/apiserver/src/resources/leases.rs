@@ -1,4 +1,4 @@
-//! Leases: who says of itself that it lives.
+//! Leases, which carry node heartbeats.
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -22,8 +22,8 @@ pub(crate) static LEASES: Resource = Resource {
     lists: &[],
     columns: &[
         Column::text("Name", "Name of the lease"),
-        Column::text("Holder", "Who lives"),
-        Column::text("Age", "Since it was created"),
+        Column::text("Holder", "Identity of the current holder"),
+        Column::text("Age", "Time since creation"),
     ],
     row: |lease: &Value, now: Timestamp| {
         let name = text(lease, "/metadata/name", "");

@@ -1,4 +1,5 @@
-//! What pods and the node use (<https://kubernetes.io/docs/reference/external-api/metrics.v1beta1/>): nobody writes it, it is measured.
+//! The read-only resource metrics of pods and the node
+//! (<https://kubernetes.io/docs/reference/external-api/metrics.v1beta1/>).
 
 use husk_core::quantity::Quantity;
 use jiff::Timestamp;
@@ -7,34 +8,34 @@ use serde_json::{Value, json};
 use super::typed::{self, text};
 use crate::resource::{Column, Removal, Resource, Strategy};
 
-/// Figures can be looked at only, and of the past nothing is kept.
+/// Metrics are read-only. No history is kept, so they cannot be watched.
 const VERBS: &[&str] = &["get", "list"];
 
-/// What pods use.
+/// Resource usage of pods.
 pub static POD_METRICS: Resource = Resource {
     kind: "PodMetrics",
     plural: "pods",
     namespaced: true,
     columns: &[
         Column::text("Name", "Name of the pod"),
-        Column::text("CPU", "Processors that it uses"),
-        Column::text("Memory", "Bytes that it holds"),
-        Column::text("Window", "Over which time this was measured"),
+        Column::text("CPU", "CPU usage in cores"),
+        Column::text("Memory", "Memory usage in bytes"),
+        Column::text("Window", "Length of the measurement window"),
     ],
     row: pod_row,
     ..METRICS
 };
 
-/// What the node uses.
+/// Resource usage of the node.
 pub static NODE_METRICS: Resource = Resource {
     kind: "NodeMetrics",
     plural: "nodes",
     namespaced: false,
     columns: &[
         Column::text("Name", "Name of the node"),
-        Column::text("CPU", "Processors that are busy"),
-        Column::text("Memory", "Bytes that are in use"),
-        Column::text("Window", "Over which time this was measured"),
+        Column::text("CPU", "CPU usage in cores"),
+        Column::text("Memory", "Memory usage in bytes"),
+        Column::text("Window", "Length of the measurement window"),
     ],
     row: node_row,
     ..METRICS
@@ -58,9 +59,9 @@ const METRICS: Resource = Resource {
     selectable: &[],
 };
 
-/// Not asked for, as nothing is written: no verb does.
+/// Placeholder strategy. It is never used, because no verb writes metrics.
 const UNWRITTEN: Strategy = Strategy {
-    read: |_| Err("what is measured can't be written".into()),
+    read: |_| Err("metrics are read-only".into()),
     default: typed::as_it_is,
     prepare_create: typed::as_it_is,
     prepare_update: typed::keep_nothing,

@@ -1,4 +1,4 @@
-//! The table of resources: what the server serves.
+//! The table of served resources.
 
 mod budgets;
 mod config;
@@ -12,7 +12,7 @@ mod typed;
 
 use crate::resource::Resource;
 
-/// Every resource. To serve another one, write its row and add it here.
+/// All served resources. To add one, define its `Resource` and list it here.
 pub static RESOURCES: &[&Resource] = &[
     &config::CONFIG_MAPS,
     &events::EVENTS,
@@ -36,7 +36,7 @@ pub use nodes::NODES;
 pub use pods::PODS;
 pub use pods::mirrors::{STATIC_POD_UID, node_pod_uid};
 
-/// The resource of that group, version and plural name.
+/// Returns the resource with the given group, version and plural name.
 pub(crate) fn find(group: &str, version: &str, plural: &str) -> Option<&'static Resource> {
     RESOURCES.iter().copied().find(|r| r.group == group && r.version == version && r.plural == plural)
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::typed::{self, CREATED, age, text};
 use crate::resource::{Column, Door, ListMerge, Removal, Resource, Strategy, Subresource};
 
-/// The label that each namespace has, so that selectors can name it.
+/// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Namespaces.
@@ -45,8 +45,8 @@ pub static NAMESPACES: Resource = Resource {
     lists: &[("status.conditions", ListMerge::ByKey("type"))],
     columns: &[
         Column::text("Name", "Name of the namespace"),
-        Column::text("Status", "Active, or Terminating while what is in it goes"),
-        Column::text("Age", "Since it was created"),
+        Column::text("Status", "Active, or Terminating while its contents are being deleted"),
+        Column::text("Age", "Time since creation"),
     ],
     row: |object: &Value, now| {
         let name = text(object, "/metadata/name", "");
