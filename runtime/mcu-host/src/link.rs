@@ -1,4 +1,4 @@
-//! A board's serial line: requests, sent again until they are answered.
+//! Request/response link over a board's serial line. Requests are retransmitted until they are answered.
 
 use std::fmt;
 use std::fs::File;
@@ -15,19 +15,19 @@ use husk_mcu_wire::message::{Refusal, Request, Response, Subject, Summary};
 use rustix::event::{PollFd, PollFlags, poll};
 
 const BAUD: u32 = 115_200;
-/// After this a request is sent again; it doubles each time.
+/// Initial retransmission timeout. It doubles on each retry.
 const AGAIN: Duration = Duration::from_millis(250);
-/// A board that hangs is back by then: its watchdog waits for eight seconds.
+/// Overall timeout of a request. A hung board recovers within it, because its watchdog fires after eight seconds.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// More bytes than any board has to say of one thing.
+/// Maximum size of a response in bytes. No board produces one this large.
 const MOST: u32 = 1 << 20;
 
-/// Where a board is.
+/// Address of a board.
 #[derive(Clone, Debug)]
 pub enum Address {
-    /// `serial:/dev/ttyUSB0`.
+    /// A serial port, such as `serial:/dev/ttyUSB0`.
     Serial(PathBuf),
-    /// `tcp:HOST:PORT`: an emulator, or what passes a serial line on.
+    /// `tcp:HOST:PORT`: an emulator or a serial-to-TCP bridge.
     Tcp(String),
 }
 
@@ -38,7 +38,7 @@ impl FromStr for Address {
         match text.split_once(':') {
             Some(("serial", path)) => Ok(Self::Serial(path.into())),
             Some(("tcp", address)) => Ok(Self::Tcp(address.into())),
-            _ => Err("write serial:/dev/ttyUSB0 or tcp:HOST:PORT"),
+            _ => Err("expected serial:/dev/ttyUSB0 or tcp:HOST:PORT"),
         }
     }
 }
@@ -52,7 +52,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// A line that is open. Everything blocks, for half a minute at most; what a board refuses is an error that is a [`Refusal`].
+/// An open connection to a board. Each request blocks for at most 30 seconds. If the board rejects it, the error is a
+/// [`Refusal`].
 #[derive(Debug)]
 pub struct Link {
     address: Address,
@@ -62,7 +63,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Opens it.
+    /// Opens a connection to the board.
     pub fn open(address: &Address) -> Result<Self> {
         let open = || -> Result<File> {
             match address {
@@ -73,29 +74,29 @@ impl Link {
                 }
                 Address::Serial(path) => {
                     let port = husk_agent::serial_port(path, BAUD)?;
-                    port.try_lock().ok().context("another program has it")?;
+                    port.try_lock().ok().context("in use by another program")?;
                     Ok(port)
                 }
             }
         };
         let line = open().with_context(|| format!("no board at {address}"))?;
-        // An answer to who had the line before is not taken for one to us.
+        // Start at a random sequence number, so that a response to the previous client is not mistaken for ours.
         let sequence = uuid::Uuid::new_v4().as_u128() as u16;
         Ok(Self { address: address.clone(), line, reader: Reader::default(), sequence })
     }
 
-    /// Has something done.
+    /// Sends a request and waits for its acknowledgement.
     pub fn order(&mut self, request: Request<'_>) -> Result<()> {
         self.ask(request).map(drop)
     }
 
-    /// All of something.
+    /// Reads all parts of a subject.
     pub fn read(&mut self, subject: Subject) -> Result<Vec<u8>> {
         let (mut whole, begun) = (Vec::new(), Instant::now());
         loop {
             match self.ask(Request::Read { subject, offset: whole.len() as u32 }) {
                 Ok(Part { total, checksum, bytes }) => {
-                    ensure!(total < MOST, "{}: its answer has no end", self.address);
+                    ensure!(total < MOST, "{}: the response is too large", self.address);
                     whole.extend(&bytes);
                     if whole.len() < total as usize && !bytes.is_empty() {
                         continue;
@@ -111,17 +112,18 @@ impl Link {
         }
     }
 
-    /// How the board is.
+    /// Reads the board's status summary.
     pub fn summary(&mut self) -> Result<Summary> {
         Ok(postcard::from_bytes(&self.read(Subject::Summary)?)?)
     }
 
-    /// Has it start anew. That is said once, for twice would be two resets; and so only to a board that is heard to listen.
+    /// Resets the board. The request is not retransmitted, because that could reset twice, so this first checks that
+    /// the board responds.
     pub fn reset(&mut self) -> Result<()> {
         self.summary().and_then(|_| self.order(Request::Reset))
     }
 
-    /// Writes a bundle to the slot that is not in use, and tells how many of its bytes are there.
+    /// Writes a bundle to the inactive slot, and calls `progress` with the number of bytes written.
     pub fn upload(&mut self, bundle: &[u8], progress: &mut dyn FnMut(usize)) -> Result<()> {
         self.order(Request::Begin(bundle.len().try_into()?))?;
         for (offset, bytes) in (0..).step_by(MAX_PART).zip(bundle.chunks(MAX_PART)) {
@@ -131,10 +133,12 @@ impl Link {
         Ok(())
     }
 
-    /// Has the board change to what was uploaded, and waits until it has settled: true if that is on the new bundle.
+    /// Activates the uploaded bundle and waits until the update has settled. Returns `true` if the new bundle runs, and
+    /// `false` after a rollback.
     pub fn apply(&mut self, ready_within: u32) -> Result<bool> {
         let before = self.summary()?.bundle.map(|bundle| (bundle.generation, bundle.slot));
-        // Where the first answer was lost the second is this refusal: what the board does then tells.
+        // If the first response was lost, the retransmission is rejected as `Interrupted`. The board's state then shows
+        // the outcome.
         self.order(Request::Apply { ready_within })
             .or_else(|error| is(&error, Refusal::Interrupted).then_some(()).ok_or(error))?;
         loop {
@@ -154,12 +158,15 @@ impl Link {
         let (begun, mut wait) = (Instant::now(), if request == Request::Reset { PATIENCE } else { AGAIN });
         while begun.elapsed() < PATIENCE {
             let heard = self.line.write_all(bytes).and_then(|()| self.hear(Instant::now() + wait));
-            if let Some(answer) = heard.with_context(|| format!("the line to {} broke", self.address))? {
+            if let Some(answer) = heard.with_context(|| format!("the connection to {} was lost", self.address))? {
                 return Ok(answer?);
             }
             wait = (wait * 2).min(8 * AGAIN);
         }
-        bail!("{} doesn't answer: is the board on, with Husk's firmware, and nobody else on its line?", self.address)
+        bail!(
+            "{} does not respond: check that the board is on, runs Husk's firmware and has no other client",
+            self.address
+        )
     }
 
     fn hear(&mut self, until: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
@@ -187,7 +194,7 @@ impl Link {
     }
 }
 
-/// A [`Response::Part`]; an empty one for what is done.
+/// An owned [`Response::Part`]. It is empty for an acknowledgement.
 #[derive(Default)]
 struct Part {
     total: u32,

@@ -1,4 +1,4 @@
-//! The way into a board's containers: their output, and no more.
+//! API server backend for a board's containers. It supports only logs.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ pub(crate) struct Logs {
     pub(crate) objects: Objects,
 }
 
-/// How far the output of an instance was read.
+/// Read position in the log of a container instance.
 struct Cursor {
     subject: Subject,
-    /// `containerID`.
+    /// The instance's `containerID`.
     id: Value,
     next: u64,
 }
@@ -72,7 +72,7 @@ impl Backend for Logs {
         let (mirror, objects) = (self.mirror.clone(), self.objects.clone());
         let (key, uid, container) = (key(&PODS, target.pod), target.uid().to_owned(), target.container.to_owned());
         tokio::spawn(async move {
-            // Once more after its end, for its last words.
+            // Read once more after the container exits, to get its final output.
             let mut runs = follow;
             while runs && !sender.is_closed() {
                 tokio::time::sleep(PAUSE).await;
@@ -91,10 +91,10 @@ impl Backend for Logs {
     }
 
     async fn exec(&self, _: Target<'_>, _: Vec<String>, _: bool, _: Streams) -> Result<BoxFuture<Exit>, ApiError> {
-        Err(ApiError::bad_request("a board runs no command but those of its bundle, which is signed"))
+        Err(ApiError::bad_request("exec is not supported: a board runs only the commands in its signed bundle"))
     }
 
     async fn attach(&self, _: Target<'_>, _: bool, _: Streams) -> Result<Attached, ApiError> {
-        Err(ApiError::bad_request("containers of a board have no input: `husk logs -f` shows their output"))
+        Err(ApiError::bad_request("containers of a board have no input: use `husk logs -f` to see their output"))
     }
 }

@@ -1,4 +1,4 @@
-//! What a board has, as objects of the API; and deletions of those, as requests.
+//! Mirrors a board's state as API objects, and forwards their deletions to the board as requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,21 +23,22 @@ pub(crate) struct Mirror {
     pub(crate) board: &'static Board,
     pub(crate) wall: Wall,
     objects: Objects,
-    /// The last one.
+    /// The most recent summary.
     summary: Summary,
-    /// As they are in the bundle, with their uids.
+    /// Pod objects as stored in the bundle, with their UIDs added.
     pub(crate) pods: Vec<Value>,
-    /// Those that have an object: how they stood, and the grace of the deletion that the board knows of.
+    /// Pods that have an API object: their last admission state, and the deletion grace period that the board already
+    /// has.
     shown: BTreeMap<u8, (Standing, Option<u64>)>,
-    /// The number of the node's next event.
+    /// Sequence number of the next node event.
     next_event: u64,
 }
 
 impl Mirror {
     pub(crate) fn new(mut link: Link, objects: Objects) -> Result<Self> {
         let summary = link.summary()?;
-        let board =
-            Board::named(&summary.board).with_context(|| format!("this husk knows no board {:?}", summary.board))?;
+        let board = Board::named(&summary.board)
+            .with_context(|| format!("this husk does not support board {:?}", summary.board))?;
         Ok(Self {
             link,
             board,
@@ -50,7 +51,7 @@ impl Mirror {
         })
     }
 
-    /// Tells the board what was deleted, and asks it what is new.
+    /// Forwards deletions to the board and fetches its changes.
     pub(crate) async fn sync(&mut self) -> Result<()> {
         self.pass_on_deletions().await?;
         let before = std::mem::replace(&mut self.summary, self.link.summary()?);
@@ -68,7 +69,7 @@ impl Mirror {
         for (number, standing) in (0..=u8::MAX).zip(self.summary.bundle.clone().map(|it| it.pods).unwrap_or_default()) {
             if was_reset || self.shown.get(&number).is_none_or(|shown| shown.0 != standing) {
                 match self.show_pod(number, standing).await {
-                    // It went just now, which the next summary says.
+                    // The pod has just been removed. The next summary will show that.
                     Err(error) if link::is(&error, Refusal::NotFound) => {}
                     shown => shown?,
                 }
@@ -92,7 +93,7 @@ impl Mirror {
 
     async fn show_pod(&mut self, number: u8, standing: Standing) -> Result<()> {
         if self.pods.len() == usize::from(number) {
-            // As a pod first, so that it is known to be one.
+            // Decode as a `Pod` first, to validate the object.
             let mut pod: husk_api::k8s::Pod =
                 husk_api::from_json(&serde_json::from_slice(&self.link.read(Subject::Object(number))?)?)?;
             pod.metadata.uid = Some(manifest::uid(generation(&self.summary), number.into()));
@@ -170,7 +171,7 @@ impl Mirror {
         Ok(self.objects.copy_event(about, event, times, self.board.name).await?)
     }
 
-    /// Finds out what is used, by what is added within a second (RES-13).
+    /// Measures resource usage from the difference between two samples taken one second apart (RES-13).
     pub(crate) async fn measure(&mut self) -> Result<()> {
         let before = self.link.summary()?;
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -207,7 +208,7 @@ impl Mirror {
         self.put(&NODE_METRICS, measured(json!({"name": self.board.name}), "usage", used)).await
     }
 
-    /// Writes an object, which is as old as the bundle.
+    /// Creates or replaces an object. Its creation timestamp is the start of the board's clock.
     async fn put(&self, resource: &Resource, mut object: Value) -> Result<()> {
         (object["kind"], object["apiVersion"]) = (resource.kind.into(), resource.api_version().into());
         object["metadata"]["creationTimestamp"] = json!(self.wall.time(Instant::ZERO));
@@ -231,7 +232,7 @@ fn generation(summary: &Summary) -> u32 {
     summary.bundle.as_ref().map_or(0, |bundle| bundle.generation)
 }
 
-/// A board knows no date: what it says is now, is now (RESTART-12).
+/// Anchors the board's clock to the host's current time, because a board has no wall clock (RESTART-12).
 fn wall(summary: &Summary) -> Result<Wall> {
     Ok(Wall(Timestamp::now().checked_sub(Duration::from_millis(summary.now))?))
 }

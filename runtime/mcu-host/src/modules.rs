@@ -1,4 +1,5 @@
-//! Modules for a board: held to what it has, compiled for Pulley, and weighed.
+//! Prepares modules for a board: validates them against its features, compiles them for Pulley, and estimates their
+//! heap usage.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +11,23 @@ use wasmparser::types::{EntityType, TypesRef};
 use wasmparser::{ElementItems, FuncType, Parser, Payload, ValType, Validator, WasmFeatures};
 use wasmtime::{Config, Engine, OptLevel};
 
-/// WebAssembly 2.0 without vectors and references to the host's objects, with pages of any size.
+/// WebAssembly 2.0 without SIMD and host references, plus custom page sizes.
 const FEATURES: WasmFeatures = WasmFeatures::WASM2
     .difference(WasmFeatures::SIMD.union(WasmFeatures::GC_TYPES))
     .union(WasmFeatures::CUSTOM_PAGE_SIZES)
     .union(WasmFeatures::EXTENDED_CONST)
     .union(WasmFeatures::TAIL_CALL);
 
-/// Bytes of heap that wasmtime 48 takes on 32 bits, measured and rounded up.
-/// Where one is too small the board rejects a pod or ends a container, and says why.
+/// Heap usage of wasmtime 48 on 32-bit targets in bytes, measured and rounded up. If a value is too small, the board
+/// rejects a pod or terminates a container, and reports the reason.
 mod weight {
     pub(super) const ENGINE: usize = 2048;
-    /// Each import, while its module is linked.
+    /// Cost of each import while its module is being linked.
     pub(super) const CALL: usize = 400;
-    /// Each type that any module has, and each parameter and result of it.
+    /// Cost of each distinct type across all modules, and of each of its parameters and results.
     pub(super) const TYPE: usize = 380;
     pub(super) const VALUE: usize = 40;
-    /// What a module has: once, and in each instance. Stacks are not among it.
+    /// Cost of each item of a module, as `[per module, per instance]`. Stacks are not included.
     pub(super) const MODULE: [usize; 2] = [1280, 5560];
     pub(super) const FUNCTION: [usize; 2] = [24, 0];
     pub(super) const IMPORT: [usize; 2] = [200, 40];
@@ -38,33 +39,33 @@ mod weight {
     pub(super) const OWN_TYPE: [usize; 2] = [32, 0];
 }
 
-/// What is known of a module.
+/// Metadata of a compiled module.
 #[derive(Clone)]
 pub(crate) struct Module {
     pub(crate) number: u8,
     pub(crate) place: manifest::Module,
     pub(crate) calls: Vec<Call>,
-    /// Exports that take nothing, and give nothing or an exit code.
+    /// Exported functions that take no parameters and return nothing or an exit code.
     pub(crate) functions: BTreeSet<String>,
-    /// Bytes of its memory at the start.
+    /// Initial size of the linear memory in bytes.
     pub(crate) memory: u64,
-    /// Bytes of heap for each instance.
+    /// Heap usage of each instance in bytes.
     pub(crate) heap: u32,
 }
 
-/// Those of a bundle, each once.
+/// The modules of a bundle, without duplicates.
 #[derive(Default)]
 pub(crate) struct Modules {
     pub(crate) all: Vec<(Vec<u8>, Module)>,
     pub(crate) code: Vec<u8>,
     types: Vec<FuncType>,
-    /// Bytes of heap that they keep, and the most that they had while they were loaded.
+    /// Heap bytes that the loaded modules retain, and the peak usage during loading.
     heap: usize,
     peak: usize,
 }
 
 impl Modules {
-    /// Bytes of heap for the engine with all of them.
+    /// Returns the heap bytes that the engine needs to load all modules.
     pub(crate) fn heap(&self) -> u32 {
         saturated(weight::ENGINE + self.peak)
     }
@@ -75,9 +76,9 @@ impl Modules {
         }
         ensure!(
             !Parser::is_component(&binary),
-            "it is a component, and a board runs core modules: build it for wasm32v1-none"
+            "it is a component, but a board runs only core modules: build it for wasm32v1-none"
         );
-        let types = Validator::new_with_features(FEATURES).validate_all(&binary).context("a board can't run it")?;
+        let types = Validator::new_with_features(FEATURES).validate_all(&binary).context("not valid for a board")?;
         let types = types.as_ref();
         let letters_of =
             |entity| if let EntityType::Func(id) = entity { letters(types[id].unwrap_func()) } else { String::new() };
@@ -86,7 +87,7 @@ impl Modules {
             let known = Call::named(module, name).filter(|(_, wanted)| *wanted == letters_of(entity));
             let missing = || {
                 format!(
-                    "it imports {module}::{name}, and a board has none of that type: build it without `std` or a C library"
+                    "it imports {module}::{name}, which no board provides with that type: build it without `std` or a C library"
                 )
             };
             calls.push(known.with_context(missing)?.0);
@@ -123,10 +124,10 @@ impl Modules {
     }
 }
 
-/// Bytes of heap for a module, and for each instance of it.
+/// Estimates the heap usage in bytes of a module and of each of its instances.
 fn weigh(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
     let mut parts = vec![(weight::MODULE, 1)];
-    // A table has a word for each place, whatever is put there.
+    // A table takes one word per slot, regardless of its contents.
     parts.extend((0..types.table_count()).map(|at| ([4, 4], saturated(types.table_at(at).initial))));
     for payload in Parser::new(0).parse_all(binary) {
         match payload? {
@@ -149,7 +150,7 @@ fn weigh(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
     Ok([0, 1].map(|at| parts.iter().map(|(weight, count)| weight[at] * *count as usize).sum()))
 }
 
-/// As the engine of `husk-mcu` is set up, which refuses code that was compiled otherwise.
+/// Compiles with the settings of the engine in `husk-mcu`, which rejects code compiled with other settings.
 fn compile(binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let mut config = Config::new();
     config.target("pulley32")?.cranelift_opt_level(OptLevel::SpeedAndSize);
@@ -160,7 +161,7 @@ fn compile(binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     Engine::new(&config)?.precompile_module(binary)
 }
 
-/// A type as [`CALLS`](husk_mcu_wire::call::CALLS) writes it.
+/// Formats a function type in the notation of [`CALLS`](husk_mcu_wire::call::CALLS).
 fn letters(function: &FuncType) -> String {
     let letter = |value: &ValType| match value {
         ValType::I32 => 'i',
@@ -170,7 +171,7 @@ fn letters(function: &FuncType) -> String {
     function.params().iter().map(letter).chain([':']).chain(function.results().iter().map(letter)).collect()
 }
 
-/// What is more than that is more than any board has, which admission says.
+/// Converts to `u32`, saturating. A larger value exceeds every board's capacity, which admission reports.
 pub(crate) fn saturated(number: impl TryInto<u32>) -> u32 {
     number.try_into().unwrap_or(u32::MAX)
 }

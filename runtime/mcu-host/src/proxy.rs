@@ -1,4 +1,4 @@
-//! The Kubernetes API of a board, in the process that asks it.
+//! The Kubernetes API of a board, served inside the client process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use crate::logs::Logs;
 use crate::mirror::Mirror;
 use crate::{Address, Link};
 
-/// Between two looks at a board, for who watches.
+/// Interval between polls of a board while a client is watching.
 pub(crate) const PAUSE: Duration = Duration::from_millis(300);
 
-/// A board's API. Its runtime waits whenever the board is asked.
+/// The API of a board. Requests to the board block the async runtime.
 pub struct Proxy {
     api: Api,
     mirror: Arc<Mutex<Mirror>>,
 }
 
 impl Proxy {
-    /// Asks the board for all that it has.
+    /// Connects to a board and fetches its complete state.
     ///
     /// # Errors
-    /// It doesn't answer.
+    /// Fails if the board does not respond.
     pub async fn open(address: &Address) -> Result<Self> {
         let objects = Objects::new(Arc::new(Memory::new(1024)));
         let mut mirror = Mirror::new(Link::open(address)?, objects.clone())?;
@@ -35,7 +35,7 @@ impl Proxy {
         Ok(Self { api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), device), mirror })
     }
 
-    /// Keeps it up to date, until the board doesn't answer.
+    /// Keeps the API objects up to date until the board stops responding, and returns that error.
     pub async fn follow(&self) -> anyhow::Error {
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -45,10 +45,11 @@ impl Proxy {
         }
     }
 
-    /// Lets `send` make a request of this method and path, over a connection of its own. A deletion has reached the board afterwards.
+    /// Lets `send` make a request with this method and path over a dedicated connection. A deletion has reached the
+    /// board when this returns.
     ///
     /// # Errors
-    /// It is one that a board can't answer, or the board doesn't.
+    /// Fails if boards do not support the request, or if the board does not respond.
     pub async fn request<F: Future>(
         &self,
         method: &str,
@@ -58,7 +59,7 @@ impl Proxy {
         let deletes = method == "DELETE" && path.split('/').nth(5) == Some("pods");
         ensure!(
             method == "GET" || deletes,
-            "the pods of a board can be looked at and deleted; they come in a signed bundle, with `husk board apply`"
+            "the pods of a board can only be read and deleted; to change them, apply a signed bundle with `husk board apply`"
         );
         if path.starts_with("/apis/metrics.k8s.io/") && path.split('/').nth(4).is_some() {
             self.mirror.lock().await.measure().await?;
@@ -68,7 +69,7 @@ impl Proxy {
         if !deletes {
             return Ok(send(ours).await);
         }
-        // Nothing of the board's is written over it before the board has heard of it.
+        // Hold the lock, so that a sync cannot overwrite the deletion before it has reached the board.
         let mut mirror = self.mirror.lock().await;
         let answer = send(ours).await;
         mirror.sync().await.map(|()| answer)

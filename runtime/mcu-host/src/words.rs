@@ -1,4 +1,4 @@
-//! What a board says in a few bytes, for people.
+//! Human-readable messages for the compact codes that a board reports.
 
 use husk_core::event::EventKind::{self, Normal, Warning};
 use husk_mcu_wire::admission::{Admission, Rejection, Resource};
@@ -7,7 +7,7 @@ use husk_mcu_wire::message::{Cause, NodeEvent};
 use husk_mcu_wire::{Board, Slot};
 use serde_json::{Value, json};
 
-/// `reason` and `message` of a pod that was not admitted, as a kubelet has them (RES-08).
+/// Returns the `reason` and `message` of a rejected pod, in the kubelet's format (RES-08).
 pub(crate) fn rejection(board: &Board, rejection: Rejection) -> (String, String) {
     let Rejection { resource, requested, used, capacity } = rejection;
     let (name, advice) = match resource {
@@ -15,17 +15,15 @@ pub(crate) fn rejection(board: &Board, rejection: Rejection) -> (String, String)
         Resource::Containers => ("containers", ""),
         Resource::Probes => ("probes", ""),
         Resource::Cpu => ("cpu", ""),
-        Resource::Specs => ("specs", "; these are bytes of names, images, probes and restart rules"),
-        Resource::Memory => {
-            ("memory", "; each container, exec probe and exec hook takes its memory, and stacks beside")
-        }
+        Resource::Specs => ("specs", "; specs are the bytes of names, images, probes and restart rules"),
+        Resource::Memory => ("memory", "; each container, exec probe and exec hook needs its own memory plus stacks"),
         Resource::Device(at) => (board.devices.get(usize::from(at)).copied().unwrap_or("device"), ""),
     };
     let figures = format!("requested: {requested}, used: {used}, capacity: {capacity}");
     (format!("OutOf{name}"), format!("Pod was rejected: Node didn't have enough resource: {name}, {figures}{advice}"))
 }
 
-/// Type, reason and message of an event, on a board with these pods.
+/// Returns the type, reason and message of a node event on a board with these pods.
 pub(crate) fn event(event: NodeEvent, pods: &[Value]) -> (EventKind, &'static str, String) {
     match event {
         NodeEvent::Started(cause @ (Cause::PowerOn | Cause::Requested | Cause::Update)) => {
@@ -34,11 +32,11 @@ pub(crate) fn event(event: NodeEvent, pods: &[Value]) -> (EventKind, &'static st
         NodeEvent::Started(cause) => (Warning, "Rebooted", format!("The board was reset: {cause}")),
         NodeEvent::BundleRefused(slot, error) => (Warning, "BundleRefused", format!("Slot {slot:?}: {error}")),
         NodeEvent::BundleAccepted => {
-            (Normal, "BundleAccepted", "The pods of the new bundle are Ready: it stays".into())
+            (Normal, "BundleAccepted", "The new bundle was accepted: its pods are Ready".into())
         }
         NodeEvent::RolledBack => {
-            let why = "were not Ready in time, or the board was reset before";
-            (Warning, "RolledBack", format!("The pods of the new bundle {why}: the old one is back"))
+            let why = "were not Ready in time, or the board was reset first";
+            (Warning, "RolledBack", format!("The pods of the new bundle {why}: rolled back to the previous bundle"))
         }
         NodeEvent::StateFailed => (Warning, "StateNotWritten", "A record could not be written to the flash".into()),
         NodeEvent::Stopped(pod, container, code) => {
@@ -53,21 +51,21 @@ pub(crate) fn event(event: NodeEvent, pods: &[Value]) -> (EventKind, &'static st
     }
 }
 
-/// The names of a pod's containers, as a board numbers them.
+/// Returns the names of a pod's containers, in the order in which a board numbers them.
 pub(crate) fn containers(pod: &Value) -> impl Iterator<Item = &str> {
     let lists = ["initContainers", "containers"].into_iter().filter_map(|list| pod["spec"][list].as_array());
     lists.flatten().filter_map(|container| container["name"].as_str())
 }
 
-/// A text of an object's metadata.
+/// Returns a string field of an object's metadata.
 pub(crate) fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
-/// What is in a bundle and what it takes of its board: for people, and as JSON.
+/// Describes a bundle's contents and resource usage, as text and as JSON.
 ///
 /// # Errors
-/// It is none, or a damaged one.
+/// Fails if the bytes are not a bundle or are corrupt.
 pub fn describe(bytes: &[u8]) -> Result<(String, Value), BundleError> {
     let manifest = Bundle::read(bytes)?.manifest;
     let board = Board::named(manifest.board).ok_or(BundleError::OtherBoard)?;

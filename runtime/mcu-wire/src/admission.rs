@@ -1,11 +1,11 @@
-//! Which pods run on a board, and where in its pool (RES-08, RES-14).
+//! Pod admission on a board, and the layout of its memory pool (RES-08, RES-14).
 //!
-//! Everything that a pod will ever need has its place before it begins, so that no start fails for what others have taken:
+//! All memory that a pod can ever need is assigned before it starts, so that no start fails because of other pods:
 //!
 //! ```text
-//! pool:  engine | pod | pod | … | a probe of any pod
-//! pod:   logs and mailboxes | sidecars | a hook | apps, and before them an init container
-//! room:  memory | heap | guard | fiber stack
+//! pool:    engine | pod | pod | … | one probe of any pod
+//! pod:     logs and mailboxes | sidecars | one hook | app containers, or before them one init container
+//! region:  memory | heap | guard | fiber stack
 //! ```
 
 use core::ops::Range;
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use crate::Board;
 use crate::manifest::{Command, Container, Kind, Pod};
 
-/// Bytes below a fiber's stack that nobody may touch; all places begin at a multiple of it.
+/// Size in bytes of the inaccessible guard below a fiber's stack. All regions are aligned to it.
 pub const GUARD: usize = 128;
 
-/// What a board has only so much of.
+/// A limited resource of a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resource {
     /// [`Board::pods`].
@@ -29,7 +29,7 @@ pub enum Resource {
     Probes,
     /// [`Board::specs`].
     Specs,
-    /// Thousandths of the processor.
+    /// CPU in millicores.
     Cpu,
     /// [`Board::pool`].
     Memory,
@@ -37,98 +37,98 @@ pub enum Resource {
     Device(u8),
 }
 
-/// Why a pod doesn't run.
+/// The reason why a pod was not admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejection {
-    /// Of what there is too little.
+    /// The insufficient resource.
     pub resource: Resource,
-    /// What it needs.
+    /// Amount that the pod needs.
     pub requested: usize,
-    /// What others have.
+    /// Amount that other pods use.
     pub used: usize,
-    /// What there is.
+    /// Total amount on the board.
     pub capacity: usize,
 }
 
-/// The parts of an instance's place in the pool.
+/// The memory region of an instance within the pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Room {
-    /// Its linear memory.
+    /// The instance's linear memory.
     pub memory: Range<usize>,
-    /// What the engine allocates for it. The guard follows.
+    /// Heap for the engine's allocations for the instance. The guard follows it.
     pub heap: Range<usize>,
-    /// Of its fiber.
+    /// Stack of the instance's fiber.
     pub stack: Range<usize>,
 }
 
 impl Room {
-    /// For a command, from `start` on.
+    /// Lays out the region for a command, beginning at `start`.
     pub fn new(board: &Board, command: &Command<'_>, start: usize) -> Self {
         let heap = start + bounded(command.memory).next_multiple_of(16);
-        // A store has an interpreter with a stack, and so has its fiber.
+        // The store and its fiber each have an interpreter with its own stack.
         let guard = (heap + bounded(command.heap) + 2 * board.wasm_stack).next_multiple_of(GUARD);
         let stack = guard + GUARD..(guard + GUARD + board.fiber_stack).next_multiple_of(GUARD);
         Self { memory: start..start + bounded(command.memory), heap: heap..guard, stack }
     }
 
-    /// Can't both be used at a time?
+    /// Returns whether two regions overlap and thus cannot be used at the same time.
     pub const fn overlaps(&self, other: &Self) -> bool {
         self.memory.start < other.stack.end && other.memory.start < self.stack.end
     }
 }
 
-/// More than any board has, and so little that no sum overflows.
+/// Clamps a size to a value that exceeds every board's memory but cannot make a sum overflow.
 fn bounded(bytes: u32) -> usize {
     bytes.min(1 << 24) as usize
 }
 
-/// Where a container has what it needs.
+/// Locations in the pool that are assigned to a container.
 #[derive(Clone, Debug)]
 pub struct Places {
-    /// Its output.
+    /// Ring buffer for the container's output.
     pub log: Range<usize>,
-    /// Messages to it.
+    /// Ring buffer for messages to the container.
     pub mailbox: Range<usize>,
-    /// Where its own [`Room`] begins.
+    /// Start of the [`Room`] of the container's main process.
     pub own: usize,
-    /// Where that of its hooks does.
+    /// Start of the region for the container's hooks.
     pub hooks: usize,
 }
 
-/// What has been given away.
+/// The resources that have been assigned to admitted pods.
 #[derive(Debug)]
 pub struct Admission {
     board: &'static Board,
-    /// Pods, containers, probes, specs, processor.
+    /// Used amounts of pods, containers, probes, spec bytes and CPU.
     counted: [usize; 5],
     devices: u32,
-    /// The end of the last pod.
+    /// End offset of the last pod.
     end: usize,
-    /// The biggest room of a probe.
+    /// Size of the largest probe region.
     probe: usize,
 }
 
 impl Admission {
-    /// Before any pod, behind so many bytes of the engine.
+    /// Creates the initial state, in which the engine occupies the first `engine_heap` bytes of the pool.
     pub fn new(board: &'static Board, engine_heap: u32) -> Self {
         let end = bounded(engine_heap).next_multiple_of(GUARD);
         Self { board, counted: [0; 5], devices: 0, end, probe: 0 }
     }
 
-    /// Where the rest of the pool begins: the room of probes.
+    /// Returns the offset of the rest of the pool, where the probe region starts.
     pub const fn end(&self) -> usize {
         self.end
     }
 
-    /// Bytes of the pool that are given away.
+    /// Returns the number of pool bytes that are assigned.
     pub const fn memory(&self) -> usize {
         self.end + self.probe
     }
 
-    /// Takes a pod, and tells `place` of each of its containers.
+    /// Admits a pod, and calls `place` with the locations of each of its containers.
     ///
     /// # Errors
-    /// There is too little of something. Then nothing is taken or told.
+    /// Fails if a resource is insufficient. Nothing is assigned and `place` is not called in that case.
     pub fn admit<'a>(&mut self, pod: &Pod<'a>, place: &mut dyn FnMut(Container<'a>, Places)) -> Result<(), Rejection> {
         let board = self.board;
         let (mut containers, mut probes, mut devices, mut probe) = (0, 0, 0, self.probe);
@@ -161,7 +161,7 @@ impl Admission {
         Ok(())
     }
 
-    /// Says where the pod would end.
+    /// Lays out a pod and returns its end offset.
     fn lay_out<'a>(&self, pod: &Pod<'a>, place: &mut dyn FnMut(Container<'a>, Places)) -> usize {
         let mailbox = |container: &Container<'_>| if container.has_mailbox { self.board.mailbox } else { 0 };
         let (mut rings, mut sidecars, mut hook) = (0, 0, 0);

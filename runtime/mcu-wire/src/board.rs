@@ -1,74 +1,74 @@
-//! Kinds of boards, and where things are in their flash: `firmware … key | slot A | slot B | state`.
+//! Board definitions and their flash layout: `firmware … key | slot A | slot B | state`.
 
 use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes of flash that are erased together.
+/// Size of a flash erase sector in bytes.
 pub const SECTOR: usize = 128 << 10;
 
-/// What a kind of board has, as its `board.rs` says. Sizes are in bytes.
+/// Capacities of a board, as defined in its `board.rs`. Sizes are in bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Board {
-    /// As in `--target mcu:NAME`; its node is called so too.
+    /// Name of the board, as in `--target mcu:NAME`. It is also the node name.
     pub name: &'static str,
-    /// `kubernetes.io/arch`.
+    /// Value of `kubernetes.io/arch`.
     pub architecture: &'static str,
-    /// Sectors for the firmware and the key that it trusts.
+    /// Number of sectors for the firmware and its trusted key.
     pub firmware_sectors: usize,
-    /// Sectors for each of the two bundles.
+    /// Number of sectors for each of the two bundle slots.
     pub slot_sectors: usize,
-    /// Most pods.
+    /// Maximum number of pods.
     pub pods: usize,
-    /// Most containers of all pods, init containers too.
+    /// Maximum number of containers across all pods, including init containers.
     pub containers: usize,
-    /// Most probes of all containers.
+    /// Maximum number of probes across all containers.
     pub probes: usize,
-    /// Most of what the lifecycle engine is told of all pods: names, images, probes, restart rules.
+    /// Maximum total size of the pod specs given to the lifecycle engine: names, images, probes and restart rules.
     pub specs: usize,
-    /// The biggest record of a pod.
+    /// Maximum size of a pod record.
     pub record: usize,
-    /// Most series of events that a pod remembers.
+    /// Maximum number of event series that a pod keeps.
     pub events: usize,
-    /// For the node's events.
+    /// Size of the ring buffer for node events.
     pub event_ring: usize,
-    /// For the output of each container.
+    /// Size of each container's output ring buffer.
     pub log_ring: usize,
-    /// For messages to each container that reads any.
+    /// Size of the mailbox of each container that receives messages.
     pub mailbox: usize,
-    /// The agent's own heap, which no guest takes of.
+    /// Size of the agent's own heap, which guests never use.
     pub heap: usize,
-    /// For modules and their instances.
+    /// Size of the memory pool for modules and their instances.
     pub pool: usize,
-    /// For the calls of a guest.
+    /// Size of a guest's Wasm call stack.
     pub wasm_stack: usize,
-    /// For the interpreter of a guest.
+    /// Size of the fiber stack on which a guest's interpreter runs.
     pub fiber_stack: usize,
-    /// What containers can claim, as in `gpio.husk.dev/led`: 32 at most.
+    /// Peripherals that containers can claim, such as `gpio.husk.dev/led`. At most 32.
     pub devices: &'static [&'static str],
 }
 
-/// An STM32F405.
+/// The Netduino Plus 2, with an STM32F405.
 pub const NETDUINOPLUS2: Board = include!("../../../boards/mcu/netduinoplus2/board.rs");
-/// A Cortex-M7.
+/// The MPS2 AN500, with a Cortex-M7.
 pub const MPS2_AN500: Board = include!("../../../boards/mcu/mps2-an500/board.rs");
-/// An RV32IMAC.
+/// QEMU's `virt` machine, with an RV32IMAC CPU.
 pub const VIRT_RISCV32: Board = include!("../../../boards/mcu/virt-riscv32/board.rs");
-/// All of them.
+/// All supported boards.
 pub const BOARDS: &[Board] = &[NETDUINOPLUS2, MPS2_AN500, VIRT_RISCV32];
 
-/// A place for a bundle.
+/// A flash slot for a bundle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Slot {
-    /// The one that a new board runs.
+    /// The slot that a new board boots from.
     #[default]
     A,
-    /// The other one.
+    /// The second slot.
     B,
 }
 
 impl Slot {
-    /// The other one.
+    /// Returns the other slot.
     #[must_use]
     pub const fn other(self) -> Self {
         match self {
@@ -79,30 +79,31 @@ impl Slot {
 }
 
 impl Board {
-    /// The board of a name.
+    /// Returns the board with the given name.
     pub fn named(name: &str) -> Option<&'static Self> {
         BOARDS.iter().find(|board| board.name == name)
     }
 
-    /// Where in its flash the Ed25519 key is whose bundles it runs. Nothing but flashing the firmware changes that.
+    /// Returns the flash range of the trusted Ed25519 key. Only flashing the firmware changes the key.
     pub const fn key(&self) -> Range<usize> {
         let end = self.firmware_sectors * SECTOR;
         end - 32..end
     }
 
-    /// Where a bundle is.
+    /// Returns the flash range of a bundle slot.
     pub const fn slot(&self, slot: Slot) -> Range<usize> {
         let start = self.key().end + slot as usize * self.slot_sectors * SECTOR;
         start..start + self.slot_sectors * SECTOR
     }
 
-    /// Where the log of records is: the end of the flash.
+    /// Returns the flash range of the record log, which is at the end of the flash.
     pub const fn state(&self) -> Range<usize> {
         let start = self.slot(Slot::B).end;
         start..start + 2 * SECTOR
     }
 
-    /// Most instances that run or wait to: each container's own, a hook of each, and the probes.
+    /// Returns the maximum number of running or waiting instances: one main process and one hook per container, plus
+    /// the probes.
     pub const fn processes(&self) -> usize {
         2 * self.containers + self.probes
     }

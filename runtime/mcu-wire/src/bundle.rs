@@ -1,11 +1,11 @@
-//! A bundle for a board: one flat image, which is run where it is in flash.
+//! The bundle format for boards: one flat image that executes in place in flash.
 //!
 //! ```text
-//!   0  "HUSKMCU" and the version of the format
-//!   8  bytes of the whole, and where the code begins: 32 bits each, little-endian
-//!  16  SHA-256 of all from 112 on
-//!  48  Ed25519 signature of the 48 bytes before; zeros if there is none
-//! 112  the manifest, in the postcard format; then code, each module at a multiple of 16
+//!   0  "HUSKMCU" and the format version
+//!   8  total size and offset of the code: 32 bits each, little-endian
+//!  16  SHA-256 of everything from offset 112
+//!  48  Ed25519 signature of the first 48 bytes; zeros if unsigned
+//! 112  the manifest in postcard format, then the code, each module aligned to 16 bytes
 //! ```
 
 use alloc::vec::Vec;
@@ -17,32 +17,33 @@ use sha2::{Digest as _, Sha256};
 
 use crate::manifest::{Manifest, Module};
 
-/// What a bundle begins with.
+/// Magic bytes at the start of a bundle.
 pub const MAGIC: &[u8] = b"HUSKMCU";
-/// Grows with every change of the manifest, of the lifecycle engine's specs, or of what code has to be like.
+/// Format version. It is incremented on every change to the manifest, the lifecycle engine's specs, or the code's
+/// compile settings.
 pub const VERSION: u8 = 1;
-/// Code begins at a multiple of it.
+/// Alignment of each module's code in bytes.
 pub const ALIGNMENT: usize = 16;
-/// Where the digest is.
+/// Byte range of the digest.
 pub const DIGEST: Range<usize> = 16..48;
-/// Where the signature of all before it is.
+/// Byte range of the signature, which covers all bytes before it.
 pub const SIGNATURE: Range<usize> = 48..112;
 
-/// Why bytes are not taken for a bundle.
+/// The reason why a bundle is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[expect(missing_docs, reason = "their messages say it")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum BundleError {
-    #[error("it is no bundle for a microcontroller: make one with `husk bundle build --target mcu:BOARD`")]
+    #[error("not a microcontroller bundle: build one with `husk bundle build --target mcu:BOARD`")]
     NoBundle,
-    #[error("its format has version {0}: build it with the husk that the firmware is of")]
+    #[error("unsupported format version {0}: build it with the husk version of the firmware")]
     Version(u8),
-    #[error("it is cut off: copy or build it again")]
+    #[error("it is truncated: copy or build it again")]
     Truncated,
-    #[error("it is not what its digest says: copy or build it again")]
+    #[error("it does not match its digest: copy or build it again")]
     Digest,
-    #[error("it is not signed: `husk bundle sign` does that")]
+    #[error("it is not signed: sign it with `husk bundle sign`")]
     Unsigned,
-    #[error("it is not signed by the key that is trusted: sign it with that one")]
+    #[error("it is not signed by the trusted key: sign it with that key")]
     Signature,
     #[error("its manifest can't be read: build it again")]
     Malformed,
@@ -50,19 +51,19 @@ pub enum BundleError {
     OtherBoard,
 }
 
-/// A bundle that is whole.
+/// A bundle whose digest has been verified.
 #[derive(Clone, Copy, Debug)]
 pub struct Bundle<'a> {
-    /// What is in it.
+    /// The bundle's manifest.
     pub manifest: Manifest<'a>,
     code: &'a [u8],
 }
 
 impl<'a> Bundle<'a> {
-    /// The bundle that bytes begin with, whoever has made it.
+    /// Parses the bundle at the start of `bytes`, without checking its signature.
     ///
     /// # Errors
-    /// They are none, or a damaged one.
+    /// Fails if the bytes are not a bundle or are corrupt.
     pub fn read(bytes: &'a [u8]) -> Result<Self, BundleError> {
         let header = header(bytes)?;
         let number = |at: usize| u32::from_le_bytes(core::array::from_fn(|byte| header[at + byte])) as usize;
@@ -74,10 +75,10 @@ impl<'a> Bundle<'a> {
         Ok(Self { manifest: postcard::from_bytes(body).map_err(|_| BundleError::Malformed)?, code })
     }
 
-    /// The same if this key has signed it, which is looked at first.
+    /// Verifies that `key` signed the bundle, and then parses it.
     ///
     /// # Errors
-    /// As [`read`](Self::read), or it hasn't.
+    /// Fails if the signature is missing or invalid, and otherwise like [`read`](Self::read).
     pub fn verify(bytes: &'a [u8], key: &[u8]) -> Result<Self, BundleError> {
         let (signed, signature) = header(bytes)?.split_at(SIGNATURE.start);
         if signature.iter().all(|byte| *byte == 0) {
@@ -88,7 +89,7 @@ impl<'a> Bundle<'a> {
         Self::read(bytes)
     }
 
-    /// The code of a module.
+    /// Returns the code of a module.
     pub fn code(&self, module: Module) -> Option<&'a [u8]> {
         self.code.get(module.offset as usize..)?.get(..module.length as usize)
     }
@@ -102,7 +103,7 @@ fn header(bytes: &[u8]) -> Result<&[u8], BundleError> {
     }
 }
 
-/// A bundle that is not signed yet.
+/// Serializes an unsigned bundle.
 pub fn write(manifest: &Manifest<'_>, code: &[u8]) -> Vec<u8> {
     let mut body = postcard::to_allocvec(manifest).unwrap_or_default();
     body.resize(body.len().next_multiple_of(ALIGNMENT), 0);

@@ -1,6 +1,7 @@
-//! What a guest on a board may import: a part of WASI preview 1, the functions of `guest-sdk/include`, and the mailbox.
+//! The functions that a guest on a board may import: part of WASI preview 1, the functions of `guest-sdk/include`, and
+//! the mailbox.
 
-/// A function of the node.
+/// A host function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`CALLS` names them")]
 pub enum Call {
@@ -21,7 +22,7 @@ pub enum Call {
     Device(DeviceCall),
 }
 
-/// One of `husk:devices`.
+/// A host function of `husk:devices`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`CALLS` names them")]
 pub enum DeviceCall {
@@ -36,7 +37,8 @@ pub enum DeviceCall {
 
 const WASI: &str = "wasi_snapshot_preview1";
 
-/// Module, name and type of each: `i` is an `i32`, `I` an `i64`, and results follow the colon.
+/// Module, name and type of each host function. In a type, `i` is an `i32`, `I` is an `i64`, and the results follow the
+/// colon.
 pub const CALLS: &[(&str, &str, &str, Call)] = &[
     (WASI, "args_sizes_get", "ii:i", Call::ArgsSizes),
     (WASI, "args_get", "ii:i", Call::Args),
@@ -62,7 +64,7 @@ pub const CALLS: &[(&str, &str, &str, Call)] = &[
 ];
 
 impl Call {
-    /// What an import is, and its type.
+    /// Returns the host function for an import, and its type.
     pub fn named(module: &str, name: &str) -> Option<(Self, &'static str)> {
         CALLS.iter().find(|call| (call.0, call.1) == (module, name)).map(|call| (call.3, call.2))
     }

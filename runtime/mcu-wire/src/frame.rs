@@ -1,44 +1,45 @@
-//! Frames on a serial line: `0 COBS(version, sequence number, message, CRC-32) 0`.
+//! Serial line framing: `0 COBS(version, sequence number, message, CRC-32) 0`.
 //!
-//! This much is the same in every version. What is damaged or too long is dropped without a word, and who asked asks again.
+//! The framing is the same in every version. A corrupt or oversized frame is silently dropped, and the client
+//! retransmits its request.
 
 use crc::{CRC_32_ISO_HDLC, Crc, NoTable};
 use serde::{Deserialize, Serialize};
 
-/// Of the [messages](crate::message).
+/// Version of the [messages](crate::message).
 pub const VERSION: u8 = 1;
-/// Most bytes of a frame on the line, which has it for 22 ms at 115,200 baud.
+/// Maximum size of an encoded frame in bytes. Sending it takes 22 ms at 115,200 baud.
 pub const MAX_FRAME: usize = 256;
-/// Most bytes of a bundle or of an answer in one message.
+/// Maximum number of bundle or response bytes in one message.
 pub const MAX_PART: usize = 224;
 
-/// Without both zeros and what COBS adds.
+/// Maximum frame content, excluding the two delimiters and the COBS overhead.
 const MAX_CONTENT: usize = MAX_FRAME - 3;
 
-/// CRC-32, as Ethernet and zip have it.
+/// Computes the CRC-32 that Ethernet and zip use.
 pub fn checksum(bytes: &[u8]) -> u32 {
     const { Crc::<u32, NoTable>::new(&CRC_32_ISO_HDLC) }.checksum(bytes)
 }
 
-/// A frame that has arrived whole.
+/// A frame with a valid checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// Of its sender.
+    /// Protocol version of the sender.
     pub version: u8,
-    /// An answer has that of its request.
+    /// Sequence number. A response has the number of its request.
     pub sequence: u16,
-    /// In the postcard format.
+    /// The message in postcard format.
     pub message: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// What it says; none if that is of another version, or no such message.
+    /// Decodes the message. Returns `None` if the version differs or the message is invalid.
     pub fn read<T: Deserialize<'a>>(&self) -> Option<T> {
         let (message, rest) = postcard::take_from_bytes(self.message).ok()?;
         (self.version == VERSION && rest.is_empty()).then_some(message)
     }
 
-    /// Its bytes on the line; none if it is too long.
+    /// Encodes the frame into `line`. Returns `None` if it is too long.
     pub fn write<'b>(&self, line: &'b mut [u8; MAX_FRAME]) -> Option<&'b [u8]> {
         let mut content = [0; MAX_CONTENT];
         let (checked, sum) = content.get_mut(..3 + self.message.len() + 4)?.split_last_chunk_mut()?;
@@ -52,17 +53,17 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// The bytes of a message on the line; none if it is too long.
+/// Encodes a message as a frame into `line`. Returns `None` if it is too long.
 pub fn write<'a>(sequence: u16, message: &impl Serialize, line: &'a mut [u8; MAX_FRAME]) -> Option<&'a [u8]> {
     let mut bytes = [0; MAX_CONTENT];
     Frame { version: VERSION, sequence, message: postcard::to_slice(message, &mut bytes).ok()? }.write(line)
 }
 
-/// Finds frames in what comes over a line.
+/// Decodes frames from a byte stream.
 #[derive(Debug)]
 pub struct Reader {
     bytes: [u8; MAX_FRAME],
-    /// Since the last zero, also beyond the room.
+    /// Number of bytes since the last delimiter, including those that did not fit in the buffer.
     length: usize,
 }
 
@@ -73,7 +74,7 @@ impl Default for Reader {
 }
 
 impl Reader {
-    /// The frame that ends with this byte, if one does.
+    /// Consumes one byte, and returns the frame that it completes, if any.
     pub fn feed(&mut self, byte: u8) -> Option<Frame<'_>> {
         if byte != 0 {
             if let Some(place) = self.bytes.get_mut(self.length) {

@@ -1,8 +1,8 @@
-//! What a workstation and a microcontroller agree on.
+//! Formats and protocol shared by the host tools and the microcontroller firmware.
 //!
-//! A [`Board`] says what a kind of board has. A [`bundle`] is what is put into its flash: a [`manifest`] and code, which may import the
-//! functions of [`call`]. [`admission`] says which of its pods run, and where in memory. A [`message`] goes over the serial line in a
-//! [`frame`]. `docs/microcontrollers.md` has the formats.
+//! A [`Board`] defines the capacities of a board. A [`bundle`] is written to its flash, and consists of a [`manifest`]
+//! and code that may import the functions in [`call`]. [`admission`] decides which pods run and where in memory. A
+//! [`message`] travels over the serial line in a [`frame`]. `docs/microcontrollers.md` documents the formats.
 
 #![no_std]
 

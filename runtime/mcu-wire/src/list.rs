@@ -1,28 +1,28 @@
-//! Lists that are read where they are, so that what is in flash takes no memory.
+//! Lists that are decoded in place, so that data in flash takes no RAM.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 
 use serde::{Deserialize, Serialize};
 
-/// Items in the postcard format, each behind its length.
+/// A sequence of length-prefixed items in postcard format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct List<'a, T>(#[serde(borrow)] &'a [u8], PhantomData<T>);
 
 impl<'a, T: Serialize + Deserialize<'a>> List<'a, T> {
-    /// The list that these bytes are.
+    /// Wraps the encoded bytes of a list.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes, PhantomData)
     }
 
-    /// The bytes that an item adds to a list.
+    /// Encodes an item. A list is the concatenation of its encoded items.
     pub fn bytes_of(item: &T) -> Vec<u8> {
-        // It fails for sequences of unknown length, and there are none.
+        // Encoding fails only for sequences of unknown length, which do not occur.
         postcard::to_allocvec(item).and_then(|bytes| postcard::to_allocvec(&bytes)).unwrap_or_default()
     }
 
-    /// The items, up to the first that is none.
+    /// Returns an iterator over the items. It stops at the first invalid one.
     pub fn iter(&self) -> impl Iterator<Item = T> + Clone + use<'a, T> {
         let mut rest = self.0;
         core::iter::from_fn(move || postcard::from_bytes(take(&mut rest)?).ok())
@@ -35,7 +35,7 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(first)
 }
 
-/// A [`List`] that is written, in a room of a fixed size.
+/// A writable [`List`] in a fixed-size buffer.
 #[derive(Debug)]
 pub struct Ring<'a> {
     room: &'a mut [u8],
@@ -44,29 +44,29 @@ pub struct Ring<'a> {
 }
 
 impl<'a> Ring<'a> {
-    /// An empty one.
+    /// Creates an empty ring in the given buffer.
     pub const fn new(room: &'a mut [u8]) -> Self {
         Self { room, length: 0, gone: 0 }
     }
 
-    /// Adds an item; false if there is no room for it.
+    /// Appends an item. Returns `false` if it does not fit.
     pub fn offer(&mut self, item: &[u8]) -> bool {
         postcard::to_slice(item, &mut self.room[self.length..]).map(|used| self.length += used.len()).is_ok()
     }
 
-    /// Adds an item, for which the oldest ones make room.
+    /// Appends an item, evicting the oldest items to make space.
     pub fn push(&mut self, item: &[u8]) {
         while !self.offer(item) && self.length > 0 {
             self.pop();
         }
     }
 
-    /// The oldest item.
+    /// Returns the oldest item.
     pub fn first(&self) -> Option<&[u8]> {
         take(&mut self.bytes())
     }
 
-    /// Removes that.
+    /// Removes the oldest item.
     pub fn pop(&mut self) {
         let mut rest = self.bytes();
         if take(&mut rest).is_some() {
@@ -76,12 +76,12 @@ impl<'a> Ring<'a> {
         }
     }
 
-    /// How many items were removed: the number of the first.
+    /// Returns the number of items removed so far, which is the sequence number of the oldest remaining one.
     pub const fn gone(&self) -> u64 {
         self.gone
     }
 
-    /// Those of a [`List`].
+    /// Returns the contents, encoded as a [`List`].
     pub fn bytes(&self) -> &[u8] {
         &self.room[..self.length]
     }

@@ -1,4 +1,4 @@
-//! The pods of a bundle, with all that can be worked out on a workstation worked out. Sizes are in bytes.
+//! The manifest of a bundle: its pods, with everything precomputed that the host can compute. Sizes are in bytes.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,54 +7,55 @@ use serde::{Deserialize, Serialize};
 
 use crate::List;
 
-/// Most pods of a bundle.
+/// Maximum number of pods in a bundle.
 pub const MAX_PODS: usize = 32;
 
-/// What is in a bundle.
+/// The contents of a bundle.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Manifest<'a> {
-    /// What it is called.
+    /// Name of the bundle.
     pub name: &'a str,
-    /// The kind of board that it is for.
+    /// Name of the board that the bundle is built for.
     pub board: &'a str,
-    /// What the engine is expected to take of the pool with all modules. A board goes by what it does take.
+    /// Estimated pool usage of the engine with all modules loaded. A board uses the measured value instead.
     pub engine_heap: u32,
-    /// What computes for ever, so that a board finds out how fast it is.
+    /// A busy loop with which a board measures its speed.
     pub calibration: Command<'a>,
-    /// Code.
+    /// Locations of the compiled modules.
     pub modules: List<'a, Module>,
-    /// In the order in which they are admitted.
+    /// The pods, in admission order.
     pub pods: List<'a, Pod<'a>>,
 }
 
-/// Code for Pulley, wasmtime's interpreter.
+/// Location of a module compiled for Pulley, wasmtime's interpreter.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Module {
-    /// Where it begins in the code of the bundle.
+    /// Offset within the bundle's code.
     pub offset: u32,
-    /// Its size.
+    /// Size of the module's code.
     pub length: u32,
 }
 
-/// A pod.
+/// A pod in a bundle.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Pod<'a> {
-    /// Its object in JSON, which a board only hands to who asks.
+    /// The pod object in JSON. A board only returns it to clients.
     pub object: &'a [u8],
-    /// `(PodMeta, PodSpec)` of the lifecycle engine in the postcard format, without uid, labels and resources.
+    /// The lifecycle engine's `(PodMeta, PodSpec)` in postcard format, without UID, labels and resources.
     pub spec: &'a [u8],
-    /// Of all its containers together.
+    /// Total CPU request and limit of the pod's containers.
     pub cpu: Cpu,
-    /// Init containers first.
+    /// The containers, init containers first.
     pub containers: List<'a, Container<'a>>,
 }
 
-/// `metadata.uid` of a pod of the so-manieth bundle that a board runs. It is short, for it is in every event.
+/// Returns the `metadata.uid` of a pod from the bundle generation and the pod's index. It is short because every event
+/// contains it.
 pub fn uid(generation: u32, pod: usize) -> String {
     format!("{generation}-{pod}")
 }
 
-/// Thousandths of the processor.
+/// CPU request and limit in millicores.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Cpu {
     /// `requests.cpu`.
@@ -63,55 +64,56 @@ pub struct Cpu {
     pub limit: Option<u32>,
 }
 
-/// A container.
+/// A container in a bundle.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Container<'a> {
-    /// `name`.
+    /// Name of the container.
     pub name: &'a str,
-    /// When it runs.
+    /// Whether it is an init, sidecar or app container.
     pub kind: Kind,
-    /// What it runs.
+    /// Command of the main process.
     pub command: Command<'a>,
-    /// `NAME=value`, each with a NUL at its end.
+    /// Environment variables as NUL-terminated `NAME=value` strings.
     pub env: &'a [u8],
-    /// Its part of the processor.
+    /// CPU request and limit.
     pub cpu: Cpu,
     /// `limits["husk.dev/fuel"]` (RES-05).
     pub fuel: Option<u64>,
-    /// What it claims of [`Board::devices`](crate::Board::devices): a bit for each.
+    /// Bit set of the [`Board::devices`](crate::Board::devices) that the container claims.
     pub devices: u32,
-    /// Its module imports a function for signals.
+    /// Whether the module imports a function for receiving signals.
     pub handles_signals: bool,
-    /// Its module imports the function that takes messages.
+    /// Whether the module imports the function for receiving messages.
     pub has_mailbox: bool,
-    /// Liveness, readiness, startup: a command, or none for what the container has said of itself.
+    /// Liveness, readiness and startup probes. Each is a command, or `None` to read the readiness flag that the
+    /// container has set.
     pub probes: List<'a, (u8, Option<Command<'a>>)>,
-    /// postStart and preStop, where they are commands.
+    /// The `postStart` and `preStop` exec hooks.
     pub hooks: List<'a, (u8, Command<'a>)>,
 }
 
-/// When a container runs.
+/// The kind of a container, which determines when it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// Before the apps, to its end.
+    /// Runs to completion before the app containers.
     Init,
-    /// Beside init containers and apps.
+    /// Runs alongside the init and app containers.
     Sidecar,
-    /// After the init containers.
+    /// Runs after the init containers.
     App,
 }
 
-/// What an instance runs.
+/// The entry point and memory needs of an instance.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Command<'a> {
-    /// Which of [`Manifest::modules`].
+    /// Index into [`Manifest::modules`].
     pub module: u8,
-    /// The function that is called. What it returns, if anything, is the exit code.
+    /// Exported function to call. Its return value, if any, is the exit code.
     pub function: &'a str,
-    /// Each with a NUL at its end.
+    /// Arguments as NUL-terminated strings.
     pub arguments: &'a [u8],
-    /// What its memory may grow to.
+    /// Maximum size of the linear memory.
     pub memory: u32,
-    /// What the engine keeps of it beside memory and stacks.
+    /// Engine heap needed by the instance, excluding its memory and stacks.
     pub heap: u32,
 }

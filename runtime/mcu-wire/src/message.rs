@@ -1,6 +1,7 @@
-//! What is asked of a board and what it answers. It never speaks unasked, and a request but `Reset` whose answer was lost can be sent again.
+//! Requests to a board and its responses. A board never sends unsolicited messages. Every request except `Reset` can be
+//! retransmitted if its response was lost.
 //!
-//! Pods and containers are numbered as the manifest has them. Times are milliseconds of the board's own clock.
+//! Pods and containers are numbered by their position in the manifest. Times are milliseconds of the board's own clock.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,89 +12,91 @@ use crate::admission::Rejection;
 use crate::bundle::BundleError;
 use crate::{List, Slot};
 
-/// What is asked.
+/// A request to a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request<'a> {
-    /// A part of something, as it was when its first part was asked for.
+    /// Reads part of a subject, from the snapshot taken when its first part was requested.
     Read {
-        /// Of what.
+        /// The data to read.
         subject: Subject,
-        /// From which byte on.
+        /// Byte offset of the part.
         offset: u32,
     },
-    /// End a pod, for as long as its bundle is the one that runs (TERM-01).
+    /// Deletes a pod for as long as its bundle is the active one (TERM-01).
     Delete {
-        /// [`Running::generation`].
+        /// The expected [`Running::generation`].
         generation: u32,
-        /// Which.
+        /// Index of the pod.
         pod: u8,
-        /// In place of its own.
+        /// Grace period that overrides the pod's own.
         grace_seconds: Option<u32>,
     },
-    /// Erase the slot that is not in use, for a bundle of so many bytes.
+    /// Erases the inactive slot for a bundle of this many bytes.
     Begin(u32),
-    /// The next part of that.
+    /// Writes the next part of the bundle.
     Write {
-        /// From which byte on.
+        /// Byte offset of the part.
         offset: u32,
-        /// The part.
+        /// Contents of the part.
         bytes: &'a [u8],
     },
-    /// Verify it, end all pods, and start anew with it.
+    /// Verifies the uploaded bundle, terminates all pods, and reboots into it.
     Apply {
-        /// Seconds after which the bundle before comes back unless all pods are Ready or have Succeeded; 0 for never.
+        /// Seconds after which the board rolls back unless all pods are Ready or have Succeeded. 0 disables the
+        /// rollback.
         ready_within: u32,
     },
-    /// Start anew at once, as after a power cut.
+    /// Reboots immediately, as after a power loss.
     Reset,
 }
 
-/// What can be read.
+/// Data that can be read from a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
     /// A [`Summary`].
     Summary,
-    /// A pod's object as it is in the bundle, in JSON.
+    /// A pod's object in JSON, as stored in the bundle.
     Object(u8),
-    /// A pod's record of the lifecycle engine, with its status and its events.
+    /// The lifecycle engine's record of a pod, with its status and events.
     Record(u8),
-    /// Of a pod, a container's output: a [`Tail`] of [`Line`]s.
+    /// The output of a container, by pod and container index: a [`Tail`] of [`Line`]s.
     Log(u8, u8),
-    /// A [`Tail`] of [`NodeEvent`]s, each behind its time.
+    /// A [`Tail`] of [`NodeEvent`]s, each preceded by its time.
     Events,
 }
 
-/// What is answered.
+/// A response from a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response<'a> {
-    /// It is done.
+    /// The request succeeded.
     Done,
-    /// What was to be read.
+    /// A part of the requested subject.
     Part {
-        /// Bytes of the whole.
+        /// Size of the whole subject in bytes.
         total: u32,
-        /// Its [checksum](crate::frame::checksum): a first part that is asked for again may be of a newer whole.
+        /// [Checksum](crate::frame::checksum) of the whole subject. It is needed because a retransmitted first request
+        /// may take a newer snapshot.
         checksum: u32,
-        /// The part.
+        /// Contents of the part.
         bytes: &'a [u8],
     },
-    /// It is not done.
+    /// The request was rejected.
     Refused(Refusal),
 }
 
-/// Why something is not done.
+/// The reason why a board rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[expect(missing_docs, reason = "their messages say it")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum Refusal {
-    #[error("the board doesn't understand the request: use the husk that its firmware is of")]
+    #[error("the board doesn't understand the request: use the husk version of its firmware")]
     NotUnderstood,
     #[error("the board has no such pod or container")]
     NotFound,
-    #[error("the board did something else in between: try again")]
+    #[error("the operation was interrupted on the board: try again")]
     Interrupted,
-    #[error("the board is still changing to another bundle or trying it: wait for the end of that")]
+    #[error("the board is still switching to a new bundle or testing it: wait until that is done")]
     Busy,
-    #[error("it is more than the board has room for")]
+    #[error("the data is too big for the board")]
     TooBig,
     #[error("the board's flash can't be written")]
     Flash,
@@ -101,121 +104,121 @@ pub enum Refusal {
     Bundle(BundleError),
 }
 
-/// How a board is.
+/// Status summary of a board.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
-    /// [`Board::name`](crate::Board::name).
+    /// The [`Board::name`](crate::Board::name).
     pub board: String,
-    /// Of the firmware.
+    /// Firmware version.
     pub version: String,
-    /// Its time, which goes on over resets from the last record.
+    /// Current node time. After a reset it resumes from the latest record.
     pub now: u64,
-    /// Its time when it started.
+    /// Node time at the last boot.
     pub booted: u64,
-    /// Milliseconds of that since for which the processor slept.
+    /// Milliseconds that the CPU has slept since boot.
     pub slept: u64,
-    /// Most bytes of the agent's heap that were in use at a time.
+    /// Peak usage of the agent's heap in bytes.
     pub heap_peak: u32,
-    /// Most bytes of its stack.
+    /// Peak usage of the agent's stack in bytes.
     pub stack_peak: u32,
-    /// Bytes that were written to the log of records since it started.
+    /// Bytes written to the record log since boot.
     pub written: u64,
-    /// Its bundle.
+    /// The active bundle, if any.
     pub bundle: Option<Running>,
 }
 
-/// The bundle that runs.
+/// Status of the active bundle.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Running {
-    /// What it is called.
+    /// Name of the bundle.
     pub name: String,
-    /// Where it is.
+    /// Slot that holds the bundle.
     pub slot: Slot,
-    /// How often the board has changed its bundle.
+    /// Number of times that the board has switched bundles.
     pub generation: u32,
-    /// It is not being tried or left.
+    /// Whether the bundle is neither on trial nor being replaced.
     pub is_settled: bool,
-    /// What the whole processor does, 1000m.
+    /// Fuel that the whole CPU (1000m) consumes per second.
     pub fuel_per_second: u32,
-    /// Bytes of the pool that are given away.
+    /// Number of pool bytes that are assigned.
     pub memory: u32,
-    /// Each of its pods.
+    /// Admission state of each pod.
     pub pods: Vec<Standing>,
-    /// Each container that runs.
+    /// Resource usage of each running container.
     pub usage: Vec<Usage>,
 }
 
-/// What has become of a pod.
+/// Admission state of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
-    /// It has a record, which is the same while this number is.
+    /// The pod has a record. The revision number changes whenever the record does.
     Admitted(u32),
-    /// There is no room for it.
+    /// The pod was rejected for lack of a resource.
     Rejected(Rejection),
-    /// It was deleted.
+    /// The pod was deleted.
     Gone,
 }
 
-/// What a container has used since it started.
+/// Resource usage of a container since it started.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Usage {
-    /// Of which pod.
+    /// Index of the pod.
     pub pod: u8,
-    /// Which of its containers.
+    /// Index of the container within the pod.
     pub container: u8,
-    /// Microseconds of the processor, as it was charged.
+    /// CPU time charged, in microseconds.
     pub cpu: u64,
-    /// Bytes of its linear memory.
+    /// Size of the linear memory in bytes.
     pub memory: u32,
 }
 
-/// The newest of a series, behind the number of the first of them.
+/// The latest items of a sequence, preceded by the sequence number of the first of them.
 pub type Tail<'a, T> = (u64, List<'a, T>);
 
-/// A piece of output.
+/// A chunk of container output.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Line<'a> {
-    /// When it was written.
+    /// Time at which it was written.
     pub time: u64,
-    /// By which instance of the container: the number at the end of its `containerID`.
+    /// The container instance that wrote it: the number at the end of its `containerID`.
     pub attempt: u32,
-    /// Up to and with the end of a line, or less.
+    /// At most one line, including its newline.
     pub text: &'a [u8],
 }
 
-/// Why a board has started, or an instance was given up.
+/// The cause of a boot, or of an aborted instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[expect(missing_docs, reason = "their messages say it")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum Cause {
-    #[error("power came on, or the reset pin was pulled")]
+    #[error("power-on or reset pin")]
     PowerOn,
     #[error("brown-out")]
     BrownOut,
-    #[error("it was asked to")]
+    #[error("reset requested")]
     Requested,
-    #[error("it changes its bundle")]
+    #[error("bundle update")]
     Update,
     #[error("hard fault or panic at {0:#010x}")]
     HardFault(u32),
     #[error("stack overflow")]
     StackOverflow,
-    #[error("the watchdog bit")]
+    #[error("watchdog timeout")]
     Watchdog,
 }
 
-/// What happened, and is in no pod's record.
+/// An event that is not part of any pod's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeEvent {
-    /// The board has started.
+    /// The board has booted.
     Started(Cause),
-    /// What is in a slot is not run.
+    /// The bundle in a slot was rejected.
     BundleRefused(Slot, BundleError),
-    /// The bundle that was tried stays.
+    /// The bundle on trial was accepted.
     BundleAccepted,
-    /// The bundle that was tried was not Ready in time, or the board was reset meanwhile.
+    /// The bundle on trial was rolled back, because it was not Ready in time or the board was reset.
     RolledBack,
-    /// The log of records could not be read or written.
+    /// The record log could not be read or written.
     StateFailed,
-    /// A container of a pod that is being deleted has ended: pod, container, exit code.
+    /// A container of a pod that is being deleted has exited: pod index, container index and exit code.
     Stopped(u8, u8, i32),
 }

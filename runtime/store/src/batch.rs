@@ -1,17 +1,17 @@
-//! What is written in one transaction.
+//! A batch of writes that is committed as one transaction.
 
 use crate::key::ObjectKey;
 
-/// What an object has to be like for a write to go through.
+/// Precondition on an object for a write to succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expect {
-    /// Whatever it is like.
+    /// No precondition.
     Any,
-    /// It must not be there: create.
+    /// The object must not exist (create).
     Absent,
-    /// It must be there: an update of whatever version.
+    /// The object must exist, in any version (update).
     Present,
-    /// It must be there in this version: compare and swap.
+    /// The object must exist in this version (compare and swap).
     Version(u64),
 }
 
@@ -25,7 +25,7 @@ pub(crate) enum Write {
     Fact { name: String, value: Option<Vec<u8>> },
 }
 
-/// Writes that happen all or not at all, in order, each seeing those before it.
+/// Writes that are applied atomically and in order. Each sees the effects of the earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     pub(crate) writes: Vec<Write>,
@@ -33,42 +33,42 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty one.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Creates or replaces an object's body. Its status stays, unless the uid is another.
+    /// Creates or replaces an object's body. Its status is kept unless the UID differs.
     pub fn put(self, key: ObjectKey, uid: &str, body: Vec<u8>, expect: Expect) -> Self {
         self.with(Write::Put { key, uid: uid.to_owned(), body, expect })
     }
 
-    /// Replaces an object's status, in memory. The object must be there, whatever is expected.
+    /// Replaces an object's status, in memory. The object must exist, regardless of `expect`.
     pub fn status(self, key: ObjectKey, status: Vec<u8>, expect: Expect) -> Self {
         self.with(Write::Status { key, status, expect })
     }
 
-    /// Deletes an object. With [`Expect::Any`] one that isn't there is no conflict.
+    /// Deletes an object. With [`Expect::Any`], a missing object is not a conflict.
     pub fn delete(self, key: ObjectKey, expect: Expect) -> Self {
         self.with(Write::Delete { key, expect })
     }
 
-    /// Keeps a pod's record.
+    /// Stores a pod's record.
     pub fn record(self, uid: &str, bytes: Vec<u8>) -> Self {
         self.with(Write::Record { uid: uid.to_owned(), bytes })
     }
 
-    /// Drops a pod's record.
+    /// Deletes a pod's record.
     pub fn forget(self, uid: &str) -> Self {
         self.with(Write::Forget { uid: uid.to_owned() })
     }
 
-    /// Keeps a fact of the node: any name that doesn't begin with `store.`.
+    /// Stores a node metadata entry (a fact). Its name must not begin with `store.`.
     pub fn fact(self, name: &str, value: Vec<u8>) -> Self {
         self.with(Write::Fact { name: name.to_owned(), value: Some(value) })
     }
 
-    /// Drops a fact of the node.
+    /// Deletes a node metadata entry.
     pub fn drop_fact(self, name: &str) -> Self {
         self.with(Write::Fact { name: name.to_owned(), value: None })
     }
@@ -79,7 +79,7 @@ impl Batch {
         Self { is_essential: true, ..self }
     }
 
-    /// Has it nothing to write?
+    /// Returns whether the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The tables in redb, and how they are opened, written and written anew.
+//! The redb tables, and how the database is opened, written and rebuilt.
 
 use std::io;
 use std::sync::Arc;
@@ -12,28 +12,29 @@ use crate::meter::{Meter, Metered};
 use crate::object::Object;
 use crate::overlay::Overlay;
 
-/// Version of the store's format. A newer agent reads all versions before; an older one sets the store aside.
+/// Format version of the store. A newer agent reads all earlier versions; an older one quarantines the store.
 const FORMAT: u8 = 1;
 
-/// `resource NUL namespace NUL name` to an [`Object`].
+/// Maps `resource NUL namespace NUL name` to an [`Object`].
 const OBJECTS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("husk.objects");
-/// A pod's uid to its record.
+/// Maps a pod's UID to its record.
 const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.records");
-/// Facts by name. [`FORMAT_FACT`] is in every version of the format.
+/// Metadata entries by name. [`FORMAT_FACT`] exists in every format version.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.meta");
 
 pub(crate) const FORMAT_FACT: &str = "store.format";
 
-/// Everything is in memory anyway; redb needs but the pages of a transaction.
+/// Size of redb's cache. All data is in memory anyway, so it only has to hold the pages of one transaction.
 const CACHE: usize = 1 << 20;
 
-/// What a file may have in vain. Small things take up to four times their size in redb's pages.
+/// Unused space that a file may have before it is compacted. Small values take up to four times their size in redb's
+/// pages.
 const SLACK: u64 = 4 << 20;
 
-/// The first bytes of every redb file.
+/// Magic bytes at the start of every redb file.
 const MAGIC: &[u8] = b"redb\x1A\x0A\xA9\x0D\x0A";
 
-/// A row to write; to delete without a value.
+/// A row to write, or to delete if the value is `None`.
 #[derive(Clone, Debug)]
 pub(crate) enum Row {
     Object(ObjectKey, Option<Arc<Object>>),
@@ -42,7 +43,7 @@ pub(crate) enum Row {
 }
 
 impl Row {
-    /// The pod whose record it is.
+    /// Returns the pod's UID if this row is a pod record.
     pub(crate) fn record(&self) -> Option<Arc<str>> {
         match self {
             Self::Record(uid, _) => Some(uid.clone()),
@@ -51,10 +52,10 @@ impl Row {
     }
 }
 
-/// What was read from a disk.
+/// The contents loaded from disk.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
-    /// Of the file.
+    /// Size of the file in bytes.
     pub(crate) size: u64,
     pub(crate) objects: Vec<Arc<Object>>,
     pub(crate) records: Vec<(Arc<str>, Arc<[u8]>)>,
@@ -62,7 +63,8 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// Is most of the file empty? redb gives nothing back before it is closed in good order, which a device seldom does.
+    /// Returns whether most of the file is unused. redb releases space only on a clean shutdown, which is rare on a
+    /// device.
     pub(crate) fn is_sparse(&self) -> bool {
         let objects = self.objects.iter().map(|object| object.weight() as u64);
         let records = self.records.iter().map(|(_, record)| record.len() as u64);
@@ -78,11 +80,11 @@ impl Loaded {
     }
 }
 
-/// A store's file could not be used for what it holds. A reason for people.
+/// The store's file is unusable because of its contents. Holds a human-readable reason.
 #[derive(Debug)]
 pub(crate) struct Damage(pub(crate) String);
 
-/// Why a file was not opened.
+/// The reason why a file could not be loaded.
 #[derive(Debug)]
 enum Refusal {
     Damaged(Damage),
@@ -91,8 +93,8 @@ enum Refusal {
 
 #[derive(Debug)]
 pub(crate) struct Disk {
-    /// None after a failure: what redb has in memory and what is on the disk may differ from then on. Dropped, and so written,
-    /// before the medium's lock is let go.
+    /// `None` after a failure, because redb's memory and the disk may then differ. Declared first, so that it is
+    /// dropped and flushed before the medium's lock is released.
     database: Option<Database>,
     medium: Box<dyn Medium>,
     meter: Arc<Meter>,
@@ -107,7 +109,7 @@ impl Disk {
         &*self.medium
     }
 
-    /// Opens the file that is there and reads all of it. `None` if there is none.
+    /// Opens the existing file and reads all of it. Returns `None` if there is no file.
     pub(crate) fn load(&mut self) -> Result<Result<Option<Loaded>, Damage>, OpenError> {
         let file = match self.medium.open() {
             Ok(Some(file)) => file,
@@ -125,7 +127,8 @@ impl Disk {
         }
     }
 
-    /// On a full disk: pods have to run all the same. What redb has to put right goes to memory, and the disk stays closed.
+    /// Loads from a full disk, because pods must still run. redb's recovery writes go to memory, and the database stays
+    /// closed.
     fn load_without_writing(&self) -> Result<Result<Option<Loaded>, Damage>, OpenError> {
         let file = self.medium.open().map_err(|error| self.open_error("open it", error))?;
         match file.map(|file| self.load_file(Box::new(Overlay::new(file)))).transpose() {
@@ -135,13 +138,13 @@ impl Disk {
         }
     }
 
-    /// Is there anything to write to?
+    /// Returns whether the database is open for writing.
     pub(crate) fn is_open(&self) -> bool {
         self.database.is_some()
     }
 
-    /// Writes all rows in one transaction. They are durable when this returns; after an error they may or may not be there, and
-    /// the disk has to be rebuilt.
+    /// Writes all rows in one transaction. They are durable when this returns. After an error they may or may not be
+    /// stored, and the database must be rebuilt.
     pub(crate) fn write(&mut self, rows: &[Row]) -> Result<(), DiskError> {
         let Some(database) = &self.database else {
             return Err(self.error(io::Error::other("it is closed").into()));
@@ -159,10 +162,10 @@ impl Disk {
         }
     }
 
-    /// Writes a new file with these rows and puts it in place of the one that is there.
+    /// Writes a new file with these rows and replaces the existing one with it.
     ///
-    /// After a failed write or sync nobody knows what is on the disk: the system's cache may have what the disk has not, and a
-    /// later sync says nothing of it. So nothing of the old file is trusted, and nothing of it is needed.
+    /// After a failed write or sync, the state of the disk is unknown: the page cache may hold data that the disk
+    /// lacks, and a later sync does not report that. The rebuild therefore uses nothing from the old file.
     pub(crate) fn rebuild(&mut self, rows: &[Row]) -> Result<(), DiskError> {
         self.database = None;
         let built = self.build(rows);
@@ -175,7 +178,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes sure of the space that is reserved for deletions and pod records. A failure leaves the database open.
+    /// Allocates the space that is reserved for deletions and pod records. A failure leaves the database open.
     pub(crate) fn reserve(&self) -> Result<(), DiskError> {
         match self.medium.reserve() {
             Err(error) if is_full(&error) => Err(self.error(error.into())),
@@ -200,7 +203,7 @@ impl Disk {
         }
     }
 
-    /// Ends it in good order.
+    /// Closes the database cleanly.
     pub(crate) fn close(&mut self) -> Result<(), DiskError> {
         let closed = self.database.take().map(Database::close);
         self.renew_reserve();
@@ -231,7 +234,7 @@ impl Disk {
     fn database_of(&self, file: Box<dyn RawFile>) -> Result<Database, DatabaseError> {
         Database::builder()
             .set_cache_size(CACHE)
-            // Without it a file that was closed in good order is trusted, and redb may panic when it shouldn't have been.
+            // Without this, a cleanly closed file is trusted, and redb may panic if it is corrupt.
             .set_check_integrity_on_open(true)
             .create_with_backend(Metered::new(file, self.meter.clone()))
     }
@@ -245,7 +248,7 @@ impl Disk {
     }
 }
 
-/// Is it a redb file at all? Says its size.
+/// Checks that the file is a redb file, and returns its size.
 fn check_magic(file: &dyn RawFile) -> Result<u64, Refusal> {
     let len = file.size().map_err(Refusal::Disk)?;
     if len == 0 {
@@ -253,13 +256,13 @@ fn check_magic(file: &dyn RawFile) -> Result<u64, Refusal> {
     }
     let mut start = [0; MAGIC.len()];
     if len < MAGIC.len() as u64 {
-        return Err(damaged(format!("it is cut off after {len} bytes")));
+        return Err(damaged(format!("it is truncated after {len} bytes")));
     }
     file.read(0, &mut start).map_err(|error| damaged(format!("it can't be read: {error}")))?;
     match start {
         start if start == MAGIC => Ok(len),
-        [0, 0, 0, 0, 0, 0, 0, 0, 0] => Err(damaged("its beginning is nothing but zeros")),
-        _ => Err(damaged("it is not a store of Husk's but a file of another kind")),
+        [0, 0, 0, 0, 0, 0, 0, 0, 0] => Err(damaged("its header is all zeros")),
+        _ => Err(damaged("it is not a Husk store")),
     }
 }
 
@@ -274,10 +277,10 @@ fn read(database: &Database) -> Result<Loaded, Refusal> {
         Some([FORMAT]) => {}
         Some([version]) => {
             return Err(damaged(format!(
-                "it has format version {version}, this agent knows {FORMAT}: it is from a newer one"
+                "it has format version {version}, this agent supports {FORMAT}: it is from a newer agent"
             )));
         }
-        _ => return Err(damaged("it doesn't say its format version")),
+        _ => return Err(damaged("it has no format version")),
     }
     let facts = meta.iter().map_err(redb::Error::from)?;
     let facts = facts.map(|row| row.map(|(name, value)| (name.value().into(), value.value().into())));
@@ -297,8 +300,9 @@ fn read(database: &Database) -> Result<Loaded, Refusal> {
 }
 
 fn write(database: &Database, rows: &[Row]) -> Result<(), redb::Error> {
-    // One sync for each transaction: a page that didn't get to the disk is found by its checksum and the transaction before counts.
-    // Quick repair would take half as many bytes again, each time, and all is read and checked at the start anyway.
+    // One sync per transaction suffices: a page that did not reach the disk fails its checksum, and the previous
+    // transaction is used. Quick repair would add 50 % to every write, and the whole file is read and checked at
+    // startup anyway.
     let transaction = database.begin_write()?;
     {
         let mut objects = transaction.open_table(OBJECTS)?;
@@ -318,7 +322,7 @@ fn write(database: &Database, rows: &[Row]) -> Result<(), redb::Error> {
     Ok(transaction.commit()?)
 }
 
-/// The row that says the format.
+/// Returns the row that records the format version.
 pub(crate) fn format_row() -> Row {
     Row::Fact(FORMAT_FACT.into(), Some([FORMAT].into()))
 }
@@ -336,7 +340,7 @@ impl From<DatabaseError> for Refusal {
 impl From<redb::Error> for Refusal {
     fn from(error: redb::Error) -> Self {
         match error {
-            // Of redb's own, or of a read: see `Metered`.
+            // This error kind comes from redb itself or from a failed read: see `Metered`.
             redb::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => damaged(error.to_string()),
             redb::Error::Io(error) => Self::Disk(error),
             redb::Error::Corrupted(why) => damaged(format!("it is damaged: {why}")),

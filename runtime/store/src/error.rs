@@ -1,4 +1,4 @@
-//! What can go wrong, with what to do about it.
+//! Errors of the store, with their remedies.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,126 +7,127 @@ use thiserror::Error;
 
 use crate::key::ObjectKey;
 
-/// Why there is no store.
+/// Error from opening a store.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process has the store open.
     #[error(
         "{}: another agent{} uses this data directory; stop it or use another --data-dir",
         path.display(),
         by.map(|pid| format!(" (process {pid})")).unwrap_or_default()
     )]
     InUse {
-        /// The store's file.
+        /// Path of the store's file.
         path: PathBuf,
-        /// Its process, if it says so.
+        /// PID of the other process, if it is recorded.
         by: Option<u32>,
     },
-    /// The disk or the directory doesn't do what a store needs.
+    /// An I/O operation on the file or its directory failed.
     #[error("{name}: can't {doing}: {error}; {}", remedy(error))]
     Io {
-        /// The store's file.
+        /// Name of the store's file.
         name: String,
-        /// What failed.
+        /// The operation that failed.
         doing: &'static str,
-        /// Why.
+        /// The underlying error.
         error: io::Error,
     },
 }
 
-/// Why a batch was not committed. Nothing of it is in memory.
+/// Error from committing a batch. No part of the batch has been applied in memory.
 #[derive(Debug, Error)]
 pub enum CommitError {
-    /// An object isn't as expected.
+    /// A precondition failed.
     #[error(transparent)]
     Conflict(#[from] Conflict),
-    /// A write that no store takes.
+    /// The batch contains an invalid write.
     #[error(transparent)]
     Invalid(#[from] InvalidWrite),
-    /// The disk refused the batch. It is not retried: the caller has to commit it again.
+    /// The disk write failed. It is not retried: the caller has to commit the batch again.
     #[error(transparent)]
     Disk(#[from] DiskError),
 }
 
-/// An object isn't as a write expects it.
+/// An object does not meet the precondition of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Conflict {
-    /// To be created, and is there.
+    /// The object to create already exists.
     #[error("{0} already exists")]
     Exists(ObjectKey),
-    /// To be changed, and is not there.
+    /// The object to change does not exist.
     #[error("{0} not found")]
     NotFound(ObjectKey),
-    /// Changed since.
+    /// The object has changed since the expected version.
     #[error(
         "{key} has resourceVersion {found}, not {expected}; apply your changes to the latest version and try again"
     )]
     Version {
-        /// Which.
+        /// Key of the object.
         key: ObjectKey,
-        /// The version that the write was made for.
+        /// The version that the write expected.
         expected: u64,
-        /// The version it has.
+        /// The object's current version.
         found: u64,
     },
 }
 
-/// A write that no store takes.
+/// A write that is invalid regardless of the store's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidWrite {
-    /// Empty or very long, or with a NUL character.
-    #[error("{0:?} is no key for an object: its parts must have 1 to 512 bytes and no NUL")]
+    /// A part of the key is empty, is too long, or contains a NUL character.
+    #[error("{0:?} is not a valid object key: its parts must have 1 to 512 bytes and no NUL")]
     Key(ObjectKey),
-    /// Larger than an API server would take.
+    /// The value is larger than an API server would accept.
     #[error("{what} has {size} bytes, the limit is {limit}")]
     TooLarge {
-        /// What.
+        /// Description of the value.
         what: String,
-        /// Its size.
+        /// Size of the value in bytes.
         size: usize,
-        /// What is allowed.
+        /// Maximum size in bytes.
         limit: usize,
     },
-    /// A fact's name that the store uses itself.
-    #[error("{0}: names of facts that begin with `store.` are the store's own")]
+    /// The metadata name is reserved for the store itself.
+    #[error("{0}: metadata names that begin with `store.` are reserved")]
     ReservedFact(String),
-    /// Posted, and needs the disk.
+    /// The write was posted, but must be committed because it is stored on disk.
     #[error("{0} has to be committed: it is kept on disk")]
     NeedsDisk(String),
 }
 
-/// The disk refused a transaction.
+/// A transaction could not be written to disk.
 #[derive(Debug, Error)]
 #[error("{name}: can't write the agent's state: {error}; {}", remedy(error))]
 pub struct DiskError {
-    /// The store's file.
+    /// Name of the store's file.
     pub name: String,
-    /// What the system said.
+    /// The underlying error.
     pub error: io::Error,
 }
 
 impl DiskError {
-    /// No space is left, or a quota is reached.
+    /// Returns whether the disk is full or a quota is exceeded.
     pub fn is_full(&self) -> bool {
         is_full(&self.error)
     }
 }
 
-/// Why a watch can't go on.
+/// The reason why a watch cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WatchError {
-    /// Its version is older than what is remembered: 410 Gone, list anew.
+    /// The version is older than the retained history: 410 Gone, and the client must list again.
     #[error("too old resource version: {since} ({oldest})")]
     Expired {
-        /// Asked for.
+        /// The requested version.
         since: u64,
-        /// The oldest version that a watch can begin from.
+        /// The oldest version that a watch can start from.
         oldest: u64,
     },
-    /// Its version is not from here: upstream's answer is a 504 with this message and a cause, ours a 410 does as well.
+    /// The version is newer than the store's. Upstream responds with a 504, this message and a cause; Husk's 410 has
+    /// the same effect.
     #[error("Too large resource version: {since}, current: {current}")]
     Ahead {
-        /// Asked for.
+        /// The requested version.
         since: u64,
         /// The latest version.
         current: u64,

@@ -1,4 +1,4 @@
-//! The latest changes, for watches.
+//! History of recent changes, for watches.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,11 +6,12 @@ use std::sync::Arc;
 use crate::error::WatchError;
 use crate::object::Change;
 
-/// Bounded in number and bytes, but for the newest one; in memory only, so that a watch from before a start is expired.
+/// Recent changes, limited in number and size, except that the newest is always kept. The history is in memory only, so
+/// a watch from before a restart is expired.
 #[derive(Debug)]
 pub(crate) struct History {
     changes: VecDeque<Arc<Change>>,
-    /// Every change after this version is here.
+    /// Every change after this version is retained.
     floor: u64,
     weight: usize,
     max_changes: usize,
@@ -25,7 +26,7 @@ impl History {
     pub(crate) fn push(&mut self, change: Arc<Change>) {
         self.weight += weight(&change);
         self.changes.push_back(change);
-        // The newest stays however large it is: otherwise one large object would end every watch.
+        // Keep the newest change regardless of its size. Otherwise one large object would end every watch.
         while self.changes.len() > 1 && (self.changes.len() > self.max_changes || self.weight > self.max_bytes) {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.weight -= weight(&oldest);
@@ -33,7 +34,7 @@ impl History {
         }
     }
 
-    /// Changes after version `since`, oldest first.
+    /// Returns the changes after version `since`, oldest first.
     pub(crate) fn since(&self, since: u64) -> Result<impl Iterator<Item = &Arc<Change>>, WatchError> {
         if since < self.floor {
             return Err(WatchError::Expired { since, oldest: self.floor });
@@ -43,7 +44,7 @@ impl History {
     }
 }
 
-/// The object before is counted as well, since nothing else may hold it any more.
+/// Returns the memory size of a change. The previous object counts too, since the change may hold its last reference.
 fn weight(change: &Change) -> usize {
     change.object.weight() + change.previous.as_ref().map_or(0, |object| object.weight())
 }

@@ -1,4 +1,4 @@
-//! What an object is called.
+//! Keys of API objects.
 
 use std::fmt;
 
@@ -11,28 +11,28 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
-    /// `namespace` is empty for what has none. `resource` is the plural, with its group if two groups have one
-    /// (`pods`, `events.events.k8s.io`).
+    /// Creates a key. `namespace` is empty for cluster-scoped objects. `resource` is the plural name, with its group if
+    /// the name exists in two groups (`pods`, `events.events.k8s.io`).
     pub fn new(resource: &str, namespace: &str, name: &str) -> Self {
         Self { resource: resource.into(), namespace: namespace.into(), name: name.into() }
     }
 
-    /// The plural name of its kind.
+    /// Returns the plural resource name.
     pub fn resource(&self) -> &str {
         &self.resource
     }
 
-    /// Empty for what has none.
+    /// Returns the namespace, which is empty for cluster-scoped objects.
     pub fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// Its name.
+    /// Returns the object's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Can it be stored? Names of Kubernetes always can.
+    /// Returns whether the key can be stored. Valid Kubernetes names always can.
     pub(crate) fn is_valid(&self) -> bool {
         let parts = [&self.resource, &self.namespace, &self.name];
         !self.resource.is_empty() && !self.name.is_empty() && parts.iter().all(|p| !p.contains('\0') && p.len() <= 512)

@@ -1,43 +1,48 @@
-//! What Husk's agent knows, so that it outlives crashes and power cuts (NODE-04).
+//! Durable state of the Husk agent, which survives crashes and power loss (NODE-04).
 //!
-//! # What is in it
-//! * **Pod records**: the bytes of [`husk_core::PodRecord`], by pod uid.
-//! * **API objects** of any resource, by resource, namespace and name, with one counter of versions for all of them
-//!   (`resourceVersion`) that never goes back, compare and swap, and a bounded history for watches.
-//! * **Facts** of the node, by name: addresses of pods, references to images.
+//! # Contents
+//! * **Pod records**: the bytes of [`husk_core::PodRecord`], by pod UID.
+//! * **API objects** of any resource, by resource, namespace and name. They share one monotonic version counter
+//!   (`resourceVersion`), and support compare and swap and a limited history for watches.
+//! * **Facts**: named metadata entries of the node, such as pod addresses and image references.
 //!
-//! # What is promised
-//! * [`Store::commit`]: one batch is one transaction, and when it returns it is durable. After a power cut at any moment the store
-//!   opens, what was acknowledged is there, and what was not is there wholly or not at all.
-//! * [`Store::open`] never fails for what is in the file: what can't be used is set aside with a reason, and the agent goes on with
-//!   what it has from elsewhere. It fails if another agent has the store or the directory can't be used; a full disk is no reason.
-//! * Disk space is reserved for pod records and [essential](Batch::essential) batches, so that pods can be deleted on a full disk.
-//!   Other batches are refused while the reserve is incomplete.
-//! * What is in memory stands whatever the disk does. After a failure the next transaction writes a new file with everything.
+//! # Guarantees
+//! * [`Store::commit`] writes one batch as one transaction, which is durable when it returns. After a power loss at any
+//!   moment the store opens, every acknowledged batch is present, and any other batch is either complete or absent.
+//! * [`Store::open`] never fails because of the file's contents. An unusable file is quarantined with a reason, and the
+//!   agent continues with its other sources of state. Opening fails if another agent has the store or the directory is
+//!   unusable, but not because the disk is full.
+//! * Disk space is reserved for pod records and [essential](Batch::essential) batches, so that pods can be deleted on a
+//!   full disk. Other batches are rejected while the reserve is incomplete.
+//! * The in-memory state stays valid whatever the disk does. After a failure, the next transaction writes all of it to
+//!   a new file.
 //!
-//! # What is in memory only
-//! Statuses ([`Object::status`]) and objects of volatile resources (events): both change often and can be found out again. Their
-//! versions are reserved on the disk by the million, so a version is never given twice all the same.
+//! # Data that is only in memory
+//! Statuses ([`Object::status`]) and objects of volatile resources (events) change often and can be reconstructed, so
+//! they are not written. Their versions are reserved on disk in blocks of a million, so a version is still never issued
+//! twice.
 //!
-//! # What the agent does
-//! 1. [`Store::open`] before anything else; log and show what it says. Node time goes on from [`Opened::now`] with the clock that
-//!    [`Boot::uptime`] is of. Hand [`Opened::records`] to the node with [`Opened::interruption`], then compare with the pods in
-//!    [`Store::list`]: who has no record is new, a record without an object is of a static pod or of one that is ending.
-//! 2. What a client asks for is a [`Store::commit`] on a thread that may block; answer when it returns.
-//! 3. `Persist` is [`Store::persist`], `Forget` is
-//!    [`Store::forget`], or goes into the batch that deletes the object. `StatusChanged` is a [`Store::post`]. Who shows restarts
-//!    only once nothing is pending will never see them fall.
-//! 4. Sleep until [`Store::next_wake`], then [`Store::advance`]; [`Store::close`] at the end.
-//! 5. Volatile objects are not bounded here: delete events when they are old.
+//! # Usage by the agent
+//! 1. Call [`Store::open`] first, and log and report its findings. Node time resumes from [`Opened::now`], using the
+//!    clock of [`Boot::uptime`]. Pass [`Opened::records`] to the node with [`Opened::interruption`], then compare them
+//!    with the pods in [`Store::list`]. A pod without a record is new, and a record without an object belongs to a
+//!    static or a terminating pod.
+//! 2. For a client's write, call [`Store::commit`] on a thread that may block, and respond when it returns.
+//! 3. The action `Persist` maps to [`Store::persist`]. `Forget` maps to [`Store::forget`], or joins the batch that
+//!    deletes the object. `StatusChanged` maps to [`Store::post`]. A restart count that is published only when nothing
+//!    is pending never decreases.
+//! 4. Sleep until [`Store::next_wake`], then call [`Store::advance`]. Call [`Store::close`] at shutdown.
+//! 5. The store does not limit volatile objects, so delete old events.
 //!
-//! # What it costs
-//! A transaction brings about 24 KiB to the disk with few pods and 32 KiB with a thousand, since redb writes whole pages on the way
-//! from a leaf to the root; ten records in one are 104 KiB. `cargo run -p husk-store --example figures` measures it. That is why
-//! records wait for each other.
+//! # Cost
+//! A transaction writes about 24 KiB to disk with few pods and 32 KiB with a thousand, because redb writes whole pages
+//! on the path from a leaf to the root. A transaction with ten records writes 104 KiB.
+//! `cargo run -p husk-store --example figures` measures this. Record writes are batched for this reason.
 //!
 //! # Time
-//! It is handed in, as to [`husk_core`]: [`Store::persist`] takes a record, [`Store::next_wake`] says when [`Store::advance`] has
-//! to be called to write it. [`Limits`] say how often that is, and so how much flash wears.
+//! The caller passes the time in, as with [`husk_core`]. [`Store::persist`] accepts a record, and [`Store::next_wake`]
+//! returns when [`Store::advance`] must be called to write it. [`Limits`] control how often that happens, and thus the
+//! flash wear.
 //!
 //! ```
 //! use husk_core::Instant;

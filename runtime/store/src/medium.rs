@@ -1,4 +1,4 @@
-//! Where a store's bytes are: a file, or what a test puts in its place.
+//! Storage backend of a store: a file, or a test double.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -11,7 +11,7 @@ use rustix::io::Errno;
 
 use crate::error::OpenError;
 
-/// How many damaged stores are kept, the newest ones.
+/// Number of quarantined stores to keep. The newest are kept.
 const KEPT_ASIDE: usize = 3;
 
 /// Bytes that are reserved in addition to twice the length of the file.
@@ -19,33 +19,33 @@ const RESERVE_MARGIN: u64 = 1 << 20;
 
 /// An open file of a store.
 pub trait RawFile: Debug + Send + Sync {
-    /// How long it is.
+    /// Returns the length of the file.
     fn size(&self) -> io::Result<u64>;
-    /// Reads exactly this many bytes from there.
+    /// Fills `out` with the bytes at `offset`.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
-    /// Writes all of it there; the file grows if it has to.
+    /// Writes all of `data` at `offset`, extending the file if necessary.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// Cuts it or makes it longer by zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Returns when everything written is durable.
+    /// Blocks until everything written is durable.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A place with a name for one store.
+/// A named location that holds one store.
 pub trait Medium: Debug + Send + Sync {
-    /// What to call the store in messages.
+    /// Returns the name of the store for use in messages.
     fn name(&self) -> String;
-    /// The store's file, if there is one.
+    /// Opens the store's file, if it exists.
     fn open(&self) -> io::Result<Option<Box<dyn RawFile>>>;
-    /// An empty file that isn't the store's yet.
+    /// Creates an empty temporary file that can later replace the store's file.
     fn create(&self) -> io::Result<Box<dyn RawFile>>;
-    /// Makes the created file the store's in place of another, at once and durably; files that are open stay what they are.
+    /// Atomically and durably replaces the store's file with the created one. Open files are unaffected.
     fn publish(&self) -> io::Result<()>;
     /// Removes the created file.
     fn discard(&self);
-    /// Gives the store's file another name, under which it is kept, and says which. That name has the next number.
+    /// Quarantines the store's file by renaming it with the next free number, and returns the new name.
     fn set_aside(&self) -> io::Result<String>;
-    /// The highest number of files set aside, 0 if there are none.
+    /// Returns the highest number of any quarantined file, or 0 if there is none.
     fn set_aside_number(&self) -> io::Result<u64>;
     /// Allocates disk space for the store's file and for its next growth. The default reserves nothing.
     fn reserve(&self) -> io::Result<()> {
@@ -53,12 +53,13 @@ pub trait Medium: Debug + Send + Sync {
     }
 }
 
-/// A file in a directory, locked against other agents for as long as this exists. Made with mode 0600: there are secrets in it.
+/// A file in a directory, locked against other agents while this value exists. It is created with mode 0600 because it
+/// holds secrets.
 #[derive(Debug)]
 pub(crate) struct FileMedium {
     path: PathBuf,
     directory: PathBuf,
-    /// Locked; the lock goes with the process, however it ends.
+    /// The held lock file. The lock is released however the process exits.
     lock: File,
 }
 
@@ -69,7 +70,7 @@ impl FileMedium {
             _ => PathBuf::from("."),
         };
         let failed = |doing| move |error| OpenError::Io { name: path.display().to_string(), doing, error };
-        // A file of its own: the store's file can be replaced while it is in use.
+        // Lock a separate file, because the store's file can be replaced while it is in use.
         let mut lock = options().open(beside(path, ".lock")).map_err(failed("create its lock file"))?;
         match lock.try_lock() {
             Ok(()) => {}
@@ -80,16 +81,16 @@ impl FileMedium {
             }
             Err(TryLockError::Error(error)) => return Err(failed("lock it")(error)),
         }
-        // The process is for the message to a second agent only: a full disk is no reason to stop here.
+        // The PID is only for a second agent's error message, so ignore write errors such as a full disk.
         let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
         Ok(Self { path: path.to_owned(), directory, lock })
     }
 
-    /// Whether somebody has the lock. Nothing is made or written.
+    /// Returns whether any process holds the lock. Creates and writes nothing.
     pub(crate) fn is_locked(path: &Path) -> bool {
         let Ok(lock) = File::open(beside(path, ".lock")) else { return false };
         let is_locked = matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
-        // As in `drop`.
+        // Unlock explicitly, for the same reason as in `drop`.
         let _ = lock.unlock();
         is_locked
     }
@@ -98,7 +99,7 @@ impl FileMedium {
         File::open(&self.directory)?.sync_all()
     }
 
-    /// Numbers of the files that were set aside, in order.
+    /// Returns the numbers of the quarantined files in ascending order.
     fn numbers(&self) -> io::Result<Vec<u64>> {
         let prefix = beside(&self.path, ".corrupt-");
         let prefix = prefix.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -115,7 +116,8 @@ impl FileMedium {
 
 impl Drop for FileMedium {
     fn drop(&mut self) {
-        // A process that was forked this moment has the file open as well, and closing it here would not be enough.
+        // Unlock explicitly: a process that has just been forked also has the file open, so closing it would not
+        // release the lock.
         let _ = self.lock.unlock();
     }
 }

@@ -1,4 +1,4 @@
-//! Between redb and the file: counts what is written, and tells a file that can't be read from a disk that can't be written.
+//! Adapter between redb and the file. It counts writes, and distinguishes an unreadable file from an unwritable disk.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,19 +9,20 @@ use redb::StorageBackend;
 
 use crate::medium::RawFile;
 
-/// What flash is written in at least.
+/// Minimum write unit of flash in bytes.
 const PAGE: u64 = 4096;
 
-/// What was written since the store was opened, the opening included.
+/// Write statistics since the store was opened, including the writes of opening it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Transactions that became durable.
+    /// Number of transactions that became durable.
     pub transactions: u64,
-    /// Bytes handed to the file.
+    /// Number of bytes passed to the file.
     pub bytes: u64,
-    /// Pages of 4 KiB that a sync had to bring to the disk, in bytes: what flash bears, without the file system's own.
+    /// Total size in bytes of the 4 KiB pages that syncs flushed. This is the flash wear, excluding file system
+    /// overhead.
     pub flash_bytes: u64,
-    /// Syncs.
+    /// Number of syncs.
     pub syncs: u64,
 }
 
@@ -67,7 +68,7 @@ impl StorageBackend for Metered {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // What can't be read is lost, whatever the disk gives as its reason; and so it is not taken for a failure to write.
+        // Unreadable data is lost whatever the cause, so report it as corruption and not as a write failure.
         self.file.read(offset, out).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 

@@ -1,4 +1,4 @@
-//! API objects as they are kept.
+//! Stored API objects.
 
 use std::sync::Arc;
 
@@ -6,38 +6,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::ObjectKey;
 
-/// Version of the format of a stored object.
+/// Format version of a stored object.
 const VERSION: u8 = 1;
 
-/// An API object. To the store its JSON is just bytes.
+/// An API object. The store treats its JSON as opaque bytes.
 ///
-/// `status` is kept apart and in memory only: whatever Husk shows there is worked out again from pod records after a start,
-/// and so a status that changes each second wears no flash. It also means that who writes the spec and who writes the status
-/// can't undo each other's work.
+/// `status` is stored separately and only in memory. Husk reconstructs it from the pod records after a restart, so a
+/// status that changes every second causes no flash wear. The separation also prevents writers of the spec and of the
+/// status from overwriting each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// What it is called.
+    /// Key of the object.
     pub key: ObjectKey,
     /// `metadata.uid`.
     pub uid: Arc<str>,
-    /// `metadata.resourceVersion`: the store's version when it last changed. Put it into what you send; the body has an old one
-    /// or none.
+    /// `metadata.resourceVersion`: the store's version at the object's last change. Insert it when sending the object,
+    /// because the body has an outdated one or none.
     pub version: u64,
-    /// Its JSON without `status`.
+    /// The object's JSON without `status`.
     pub body: Arc<[u8]>,
-    /// The JSON of its status; none before it was set in this run.
+    /// The JSON of the status, or `None` if it has not been set since the agent started.
     pub status: Option<Arc<[u8]>>,
 }
 
 impl Object {
-    /// About as many bytes of memory as it takes.
+    /// Returns the approximate memory usage in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.body.len() + self.status.as_ref().map_or(0, |status| status.len()) + 128
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let stored = Stored { version: self.version, uid: &self.uid, body: &self.body };
-        // Fails for sequences of unknown length and for a full buffer: there are no such sequences, and a vector grows.
+        // Encoding fails only for sequences of unknown length or a full buffer. There are no such sequences, and a
+        // vector grows.
         postcard::to_extend(&stored, Vec::from([VERSION])).unwrap_or_default()
     }
 
@@ -55,30 +56,30 @@ struct Stored<'a> {
     body: &'a [u8],
 }
 
-/// What happened to an object.
+/// The kind of a change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// It is new.
+    /// The object was created.
     Added,
-    /// Its body or its status is another.
+    /// The object's body or status changed.
     Modified,
-    /// It is gone.
+    /// The object was deleted.
     Deleted,
 }
 
-/// One change, for watches.
+/// A change to an object, as delivered to watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What happened.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// The object afterwards; a deleted one as it was last, with the version of its deletion.
+    /// The object after the change. For a deletion, its last state with the version of the deletion.
     pub object: Arc<Object>,
-    /// The object before. A watch with a selector needs it: what matched and matches no more is `DELETED` to it.
+    /// The object before the change. A watch with a selector needs it to send `DELETED` when an object stops matching.
     pub previous: Option<Arc<Object>>,
 }
 
 impl Change {
-    /// The store's version after the change.
+    /// Returns the store's version after the change.
     pub fn version(&self) -> u64 {
         self.object.version
     }

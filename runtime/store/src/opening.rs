@@ -1,4 +1,4 @@
-//! How a store begins: what was there, what became of it, and the time that goes on.
+//! Opening a store: loading, quarantining an unusable file, and resuming node time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,84 +17,86 @@ use crate::state::{RESERVE, RESERVED_FACT, State, reserve_row};
 use crate::store::Store;
 
 const BOOT_FACT: &str = "store.boot";
-/// The node's time at the start of that boot, in nanoseconds.
+/// Name of the entry that holds the node time at the start of the recorded boot, in nanoseconds.
 const CLOCK_FACT: &str = "store.clock";
 
-/// Versions of a new store begin here for each store that was set aside before: no watch can take one for the other.
+/// Offset of a new store's first version for each store quarantined before it, so that a watch cannot confuse their
+/// versions.
 const GENERATION: u64 = 1 << 40;
 
-/// So many boots are told apart on a full disk.
+/// Number of boots that can be distinguished on a full disk.
 const UNWRITTEN_BOOTS: u64 = 4093;
-/// More changes than one in so many microseconds are not made on average until the agent starts again.
+/// Assumed minimum average interval between changes, in microseconds, until the agent restarts.
 const MICROS_PER_VERSION: u128 = 64;
 
-/// The present boot of the board.
+/// The current boot of the node.
 #[derive(Clone, Debug)]
 pub struct Boot {
-    /// Tells this boot from all others (Linux: `/proc/sys/kernel/random/boot_id`). With an empty one every start counts as a reboot.
+    /// Unique ID of this boot (Linux: `/proc/sys/kernel/random/boot_id`). If it is empty, every start counts as a
+    /// reboot.
     pub id: String,
-    /// Time since the boot, sleep included (Linux: `CLOCK_BOOTTIME`).
+    /// Time since boot, including suspend (Linux: `CLOCK_BOOTTIME`).
     pub uptime: Duration,
 }
 
-/// What a store is opened with.
+/// Options for opening a store.
 pub struct Options {
-    /// The present boot.
+    /// The current boot.
     pub boot: Boot,
     /// Resources whose objects are kept in memory only.
     pub volatile: Vec<String>,
-    /// Rhythm and bounds.
+    /// Write intervals and size limits.
     pub limits: Limits,
-    /// Called after each change with the store's version, by whoever made the change: wake the watches, do nothing else.
+    /// Called with the store's version after each change, on the thread that made it. It should only wake the watches.
     pub on_change: Box<dyn Fn(u64) + Send + Sync>,
 }
 
 impl Options {
-    /// Events in memory only, the usual limits, nobody to wake.
+    /// Creates options with in-memory events, the default limits and no change callback.
     pub fn new(boot: Boot) -> Self {
         let volatile = vec!["events".to_owned(), "events.events.k8s.io".to_owned()];
         Self { boot, volatile, limits: Limits::default(), on_change: Box::new(|_| {}) }
     }
 }
 
-/// An open store and what was in it.
+/// An open store and its recovered contents.
 #[derive(Debug)]
 pub struct Opened {
     /// The store.
     pub store: Store,
-    /// The node's time now: it goes on from the last run's (RESTART-12). Count from here with the boot's clock.
+    /// Current node time, which continues from the last run (RESTART-12). Advance it with the boot clock.
     pub now: Instant,
-    /// What became of the instances of the last run; none if there was no last run.
+    /// How the instances of the last run were interrupted, or `None` if there was no last run.
     pub interruption: Option<Interruption>,
-    /// The pods' records, in the order in which they are handed to the node.
+    /// The pod records, in the order in which to pass them to the node.
     pub records: Vec<PodRecord>,
-    /// Records that are none. They stay until the pod is persisted again or forgotten.
+    /// Records that could not be decoded. They are kept until the pod is persisted again or forgotten.
     pub unreadable: Vec<Unreadable>,
-    /// What was there couldn't be used: an empty store was begun. Log it, make it an event of the node.
+    /// Set if the existing file was unusable and an empty store was created. Log it and report it as a node event.
     pub set_aside: Option<SetAside>,
-    /// The disk is full: everything is in memory only, and written as soon as there is space.
+    /// Set if the disk is full. All state is then only in memory, and is written as soon as there is space.
     pub degraded: Option<DiskError>,
 }
 
-/// A record that is none.
+/// A pod record that could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// Whose.
+    /// UID of the pod.
     pub uid: String,
-    /// What is on the disk.
+    /// The stored bytes.
     pub bytes: Vec<u8>,
-    /// Why.
+    /// The decoding error.
     pub error: RecordError,
 }
 
-/// A store that couldn't be used.
+/// A store that was quarantined because it was unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetAside {
-    /// Where it was.
+    /// Original name of the file.
     pub name: String,
-    /// Where it is kept.
+    /// New name of the file.
     pub kept_as: String,
-    /// What is wrong with it.
+    /// The reason why it was unusable.
     pub why: String,
 }
 
@@ -103,7 +105,7 @@ impl std::fmt::Display for SetAside {
         let Self { name, kept_as, why } = self;
         write!(
             f,
-            "{name}: the agent's state can't be used: {why}; it is kept as {kept_as} and an empty one was begun: static pods run, \
+            "{name}: the agent's state can't be used: {why}; it is kept as {kept_as} and an empty one was created: static pods run, \
              pods from the API have to be applied again"
         )
     }
@@ -161,8 +163,8 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
     let degraded = match written {
         Ok(()) => None,
         Err(error) if error.is_full() => {
-            // Nothing is reserved: that makes it due to be tried again. Nor can anything be until then, so that versions are
-            // given that no start after this one gives, whether there is space again by then or not.
+            // Leave no versions reserved, which makes a retry due. Nothing can be reserved until it succeeds, so use a
+            // range of versions that no later start will issue, whether or not the disk has space by then.
             state.version = first_version.saturating_add(unwritten);
             state.reserved = state.version;
             state.history = History::new(state.version, limits.history_changes, limits.history_bytes);
@@ -176,8 +178,8 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
     Ok(Opened { store, now, interruption, records, unreadable, set_aside, degraded })
 }
 
-/// How far ahead of what is on the disk the versions of a start begin that can't write to it: by the boot, and by the time in
-/// it, so that each start has versions of its own although no other knows of it.
+/// Returns the offset from the stored version for a start that cannot write to disk. It depends on the boot ID and the
+/// uptime, so that each such start has its own range of versions although none is recorded.
 fn unwritten_versions(boot: &Boot) -> u64 {
     // FNV-1a.
     let hash = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -186,7 +188,7 @@ fn unwritten_versions(boot: &Boot) -> u64 {
     of_boot.saturating_mul(GENERATION).saturating_add(of_time)
 }
 
-/// What follows from what was loaded.
+/// Startup state derived from the loaded contents.
 struct Begun {
     now: Instant,
     interruption: Option<Interruption>,
@@ -210,7 +212,7 @@ impl Begun {
         let same_boot = !boot.id.is_empty() && last_boot == Some(boot.id.as_bytes());
         let saved = records.iter().map(PodRecord::saved_at).max().unwrap_or(Instant::ZERO);
         let clock = loaded.and_then(|loaded| loaded.number(CLOCK_FACT)).map_or(Instant::ZERO, Instant::from_nanos);
-        // At the start of another boot it was at least as late as everything that is known of the boots before.
+        // A new boot starts no earlier than every time recorded in previous boots.
         let clock = if same_boot { clock } else { clock.max(saved) };
         Self {
             now: saved.max(clock + boot.uptime),

@@ -1,4 +1,4 @@
-//! A file that is only read: what is written to it stays in memory.
+//! A copy-on-write overlay for a read-only file. Writes stay in memory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,7 @@ pub(crate) struct Overlay {
 
 #[derive(Debug, Default)]
 struct Above {
-    /// Once it was changed.
+    /// Length of the file, once it has been changed.
     len: Option<u64>,
     blocks: BTreeMap<u64, Box<[u8; BLOCK]>>,
 }
@@ -34,7 +34,7 @@ impl Overlay {
         above.len.map_or_else(|| self.below.size(), Ok)
     }
 
-    /// A block of the file below, with zeros behind its end.
+    /// Reads a block of the underlying file, padded with zeros past its end.
     fn read_below(&self, block: u64) -> io::Result<Box<[u8; BLOCK]>> {
         let start = block * BLOCK as u64;
         let there = usize::try_from(self.below.size()?.saturating_sub(start)).unwrap_or(BLOCK).min(BLOCK);
@@ -81,7 +81,7 @@ impl RawFile for Overlay {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut above = self.above();
         let before = self.len_of(&above)?;
-        // What was cut off must not come back when the file gets longer again.
+        // Zero the truncated data, so that it does not reappear when the file grows again.
         for block in len / BLOCK as u64..before.div_ceil(BLOCK as u64) {
             let keep = usize::try_from(len.saturating_sub(block * BLOCK as u64)).unwrap_or(BLOCK).min(BLOCK);
             let mut bytes = match above.blocks.remove(&block) {
@@ -100,7 +100,7 @@ impl RawFile for Overlay {
     }
 }
 
-/// Calls `each` with every block that is touched, the range within it, and the range of the buffer.
+/// Calls `each` for every affected block, with the range within the block and the range within the buffer.
 fn for_blocks(
     offset: u64,
     len: usize,

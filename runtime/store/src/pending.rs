@@ -1,9 +1,9 @@
-//! Which pod records wait to be written, and when they are: the bound on what a device's flash has to bear.
+//! Schedules pod record writes, to limit flash wear.
 //!
-//! A transaction costs some pages whatever is in it. So records wait for each other for a moment, and who changed several
-//! times meanwhile is written once, as it was last. What is only nice to have (a condition that flaps) is written at most once per
-//! [`Limits::calm`] and pod. When a whole node changes so much that it uses up its [`Limits::bytes_per_hour`], everything that
-//! nobody waits for is written in a slower rhythm.
+//! Every transaction costs several pages regardless of its contents. Records are therefore batched for a short window,
+//! and a record that changed several times meanwhile is written once, in its latest state. Non-urgent changes, such as
+//! a flapping condition, are written at most once per [`Limits::calm`] for each pod. When the node exhausts
+//! [`Limits::bytes_per_hour`], all writes that no caller waits for use a longer window.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,20 +12,21 @@ use std::time::Duration;
 use husk_core::Instant;
 use husk_core::io::Urgency;
 
-/// How often is written, and how much is remembered.
+/// Limits on the write frequency and on the watch history.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// How long a record waits for others to be written with it.
+    /// Time for which a record waits to be batched with others.
     pub window: Duration,
-    /// The same when the bytes of the hour are used up.
+    /// Batching window that applies when the hourly write budget is exhausted.
     pub slow_window: Duration,
-    /// How often a pod's record is written at most if only [`Urgency::Calm`] changes happen.
+    /// Minimum interval between writes of a pod's record if it has only [`Urgency::Calm`] changes.
     pub calm: Duration,
-    /// Bytes on flash per hour that are written in the usual rhythm; what is not used in an hour is lost.
+    /// Flash bytes per hour that may be written with the normal window. Unused budget does not accumulate beyond one
+    /// hour.
     pub bytes_per_hour: u64,
-    /// Changes that watches can go back.
+    /// Maximum number of changes kept for watches.
     pub history_changes: usize,
-    /// Bytes of objects that are kept for that.
+    /// Maximum total size in bytes of the objects kept for watches.
     pub history_bytes: usize,
 }
 
@@ -49,14 +50,14 @@ const RETRY_LAST: Duration = Duration::from_secs(60);
 pub(crate) struct Pending {
     limits: Limits,
     due: BTreeMap<Arc<str>, Due>,
-    /// When a pod's record was last written, for as long as that matters.
+    /// Time of the last write of each pod's record, kept for the `calm` interval.
     written: HashMap<Arc<str>, Instant>,
     budget: Budget,
     failures: u32,
     retry_at: Option<Instant>,
 }
 
-/// When a record is written at the latest, and whether anybody minds if it isn't.
+/// Deadline and urgency of a pending record write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
     at: Instant,
@@ -69,7 +70,7 @@ impl Pending {
         Self { limits, due: BTreeMap::new(), written: HashMap::new(), budget, failures: 0, retry_at: None }
     }
 
-    /// The pod's record changed.
+    /// Schedules a write of a pod's record after a change.
     pub(crate) fn mark(&mut self, now: Instant, uid: Arc<str>, urgency: Urgency) {
         let soon = now + self.window(now);
         let at = match urgency {
@@ -79,18 +80,19 @@ impl Pending {
         self.mark_due(uid, Due { at, urgency });
     }
 
-    /// Records to write with a transaction that is made anyway: those whose time comes within the window. They wait no more.
+    /// Removes and returns the records that are due within the window, to add them to a transaction that is happening
+    /// anyway.
     pub(crate) fn take(&mut self, now: Instant) -> Vec<(Arc<str>, Due)> {
         let until = now + self.window(now);
         self.due.extract_if(.., |_, due| due.at <= until).collect()
     }
 
-    /// Everything, however long it could wait.
+    /// Removes and returns all pending records, regardless of their deadlines.
     pub(crate) fn take_all(&mut self) -> Vec<(Arc<str>, Due)> {
         std::mem::take(&mut self.due).into_iter().collect()
     }
 
-    /// The pod's record is written otherwise.
+    /// Unschedules a pod's record, because it is being written by other means.
     pub(crate) fn unmark(&mut self, uid: &str) -> Option<(Arc<str>, Due)> {
         self.due.remove_entry(uid)
     }
@@ -103,7 +105,7 @@ impl Pending {
         self.due.get(uid).is_some_and(|due| due.urgency == Urgency::Soon)
     }
 
-    /// The transaction with these records took `bytes` of flash.
+    /// Records that a transaction with these records succeeded and wrote `bytes` of flash.
     pub(crate) fn succeeded(&mut self, now: Instant, uids: impl Iterator<Item = (Arc<str>, bool)>, bytes: u64) {
         self.failures = 0;
         self.retry_at = None;
@@ -117,7 +119,8 @@ impl Pending {
         }
     }
 
-    /// The transaction with these records failed: they are due as before, but not before a pause.
+    /// Records that a transaction with these records failed. They keep their deadlines, but are retried only after a
+    /// back-off.
     pub(crate) fn failed(&mut self, now: Instant, taken: Vec<(Arc<str>, Due)>) {
         let pause = RETRY_FIRST.saturating_mul(1 << self.failures.min(16)).min(RETRY_LAST);
         self.failures += 1;
@@ -132,13 +135,13 @@ impl Pending {
         self.failures = 0;
     }
 
-    /// When the next record is due.
+    /// Returns the time at which the next record is due.
     pub(crate) fn next_wake(&self) -> Option<Instant> {
         let due = self.due.values().map(|due| due.at).min()?;
         Some(self.retry_at.map_or(due, |retry| due.max(retry)))
     }
 
-    /// When anything can be tried again after a failure.
+    /// Returns the earliest time for a retry after a failure.
     pub(crate) fn retry_at(&self) -> Option<Instant> {
         self.retry_at
     }
@@ -158,7 +161,7 @@ impl Pending {
     }
 }
 
-/// Bytes per hour, as a bucket that fills evenly.
+/// A token bucket that limits the bytes written per hour.
 #[derive(Debug)]
 struct Budget {
     left: i64,
@@ -169,7 +172,7 @@ struct Budget {
 impl Budget {
     fn spend(&mut self, now: Instant, bytes: u64) {
         let left = self.left_at(now).saturating_sub(i64::try_from(bytes).unwrap_or(i64::MAX));
-        // An hour of rest makes good whatever was.
+        // Limit the debt, so that one idle hour always clears it.
         self.left = left.max(-i64::try_from(self.per_hour).unwrap_or(i64::MAX));
         self.at = now;
     }

@@ -1,4 +1,4 @@
-//! All of it in memory, and what a batch makes of it.
+//! The store's in-memory state, and the effect of a batch on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use crate::key::ObjectKey;
 use crate::object::{Change, ChangeKind, Object};
 use crate::pending::Pending;
 
-/// How many versions are reserved on the disk ahead of use, so that those of changes that are only in memory are never given
-/// again. Each start skips what is left of it.
+/// Number of versions reserved on disk ahead of use, so that the versions of in-memory changes are never issued twice.
+/// Each start skips the unused remainder.
 pub(crate) const RESERVE: u64 = 1 << 20;
 
-/// What an API server takes at most in one request.
+/// Maximum size of an object, equal to the API server's request size limit.
 const MAX_OBJECT: usize = 3 << 20;
-/// Far more than the record of a pod with the most containers.
+/// Maximum size of a pod record. It is far above that of a pod with the maximum number of containers.
 const MAX_RECORD: usize = 3 << 20;
 
 pub(crate) const RESERVED_FACT: &str = "store.reserved";
@@ -33,31 +33,32 @@ pub(crate) struct State {
     pub(crate) version: u64,
     /// Versions up to this one are reserved on the disk.
     pub(crate) reserved: u64,
-    /// Resources whose objects are never on the disk.
+    /// Resources whose objects are never written to disk.
     pub(crate) volatile: Vec<String>,
-    /// A transaction is being written: its versions are given, so nothing else may change an object meanwhile.
+    /// Whether a transaction is being written. Its versions are already assigned, so nothing else may change an object
+    /// meanwhile.
     pub(crate) committing: bool,
     /// An essential batch took effect in memory only.
     pub(crate) has_unwritten_batch: bool,
-    /// Pods whose records are in it. They wait no more, and aren't on the disk yet.
+    /// Pods whose records are in that transaction: not pending, but not yet on disk.
     pub(crate) writing: Vec<Arc<str>>,
-    /// What was posted meanwhile.
+    /// Batches that were posted during that transaction.
     pub(crate) deferred: VecDeque<Batch>,
 }
 
-/// What a batch changes, worked out before anything is.
+/// The effects of a batch, computed before anything is changed.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) rows: Vec<Row>,
     pub(crate) changes: Vec<Change>,
-    /// One for each write of an object: as it is afterwards, a deleted one as it was.
+    /// One entry per object write: the resulting object, or its last state if it was deleted.
     pub(crate) objects: Vec<Arc<Object>>,
     /// See [`Batch::essential`].
     pub(crate) is_essential: bool,
 }
 
 impl State {
-    /// What the batch would change, with versions from the next one on.
+    /// Computes the effects of a batch, assigning versions from the next one on.
     pub(crate) fn plan(&self, batch: Batch) -> Result<Plan, CommitError> {
         let plan = Plan { is_essential: batch.is_essential, ..Plan::default() };
         let mut draft = Draft { state: self, touched: BTreeMap::new(), version: self.version, plan };
@@ -68,7 +69,7 @@ impl State {
         Ok(draft.plan)
     }
 
-    /// Changes what was planned, in memory.
+    /// Applies a plan to the in-memory state.
     pub(crate) fn apply(&mut self, plan: Plan) -> Vec<Arc<Object>> {
         for change in plan.changes {
             self.version = change.version();
@@ -83,7 +84,7 @@ impl State {
         for row in plan.rows {
             match row {
                 Row::Object(..) => {}
-                // What was persisted while this was written is newer.
+                // A record that was persisted during this write is newer, so keep it.
                 Row::Record(uid, _) if self.pending.is_marked(&uid) => {}
                 Row::Record(uid, value) => drop(set(&mut self.records, uid, value)),
                 Row::Fact(name, value) => drop(set(&mut self.facts, name, value)),
@@ -92,7 +93,7 @@ impl State {
         plan.objects
     }
 
-    /// Everything that belongs on the disk.
+    /// Returns all rows that belong on disk.
     pub(crate) fn all_rows(&self) -> Vec<Row> {
         let objects = self.objects.values().filter(|object| !self.is_volatile(object.key.resource()));
         let objects = objects.map(|object| Row::Object(object.key.clone(), Some(object.clone())));
@@ -111,7 +112,7 @@ impl State {
         self.volatile.iter().any(|volatile| volatile == resource)
     }
 
-    /// A batch that needs no disk; otherwise says what needs it.
+    /// Checks that a batch affects only in-memory data. Otherwise the error names the write that needs the disk.
     pub(crate) fn check_volatile(&self, batch: &Batch) -> Result<(), InvalidWrite> {
         batch.writes.iter().try_for_each(|write| {
             check(write)?;
@@ -151,7 +152,7 @@ impl Draft<'_> {
     fn put(&mut self, key: ObjectKey, uid: &str, body: Vec<u8>, expect: Expect) -> Result<(), Conflict> {
         let before = self.current(&key, expect)?;
         let same_pod = before.as_ref().filter(|before| &*before.uid == uid);
-        // As upstream: what changes nothing is no change.
+        // As upstream, a write that changes nothing does not create a new version.
         if let Some(before) = same_pod.filter(|before| *before.body == *body) {
             self.plan.objects.push(before.clone());
             return Ok(());
