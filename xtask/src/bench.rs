@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: measures a release build, side by side with what else runs the same module.
+//! `cargo xtask bench`: benchmarks a release build, side by side with other runtimes for the same module.
 
 mod agent;
 mod device;
@@ -19,40 +19,40 @@ use crate::{Verb, guests, setup};
 
 pub(crate) const VERB: Verb = Verb {
     name: "bench",
-    summary: "Measure the core's events, starts, memory per pod and the cost of fuel, with a release build",
+    summary: "Benchmark core events, start-up, memory per pod and the cost of fuel, with a release build",
     help: "\
 Usage: cargo xtask bench [--runs N] [--husk FILE] [SECTION...]
 
 Measures the named sections, or all of them in one run:
 
-  core     what an event costs in the lifecycle engine and what a pod takes of memory, with 10,
-           1,000 and 10,000 pods that idle; needs no other build than its own, which is short
-  start    a container's whole life (image, start, exit), one after the other in one pod, and
-           the whole of `husk run` with and without compiled code at hand, beside
-           `wasmtime run` of the same module (installed into the build folder by the first
-           run) and crun's and runc's of an echo, where these are installed and work
-  memory   of `husk run` with 1, 100 and 1,000 pods that idle
+  core     time per event and memory per pod in the lifecycle engine, with 10,
+           1,000 and 10,000 idle pods; needs only its own short build
+  start    full container lifecycles (image, start, exit) in sequence in one pod, and
+           end-to-end `husk run` with a warm and a cold module cache, compared with
+           `wasmtime run` of the same module (installed in the target directory by the first
+           run) and with crun and runc running echo, if they are installed and work
+  memory   memory of `husk run` with 1, 100 and 1,000 idle pods
   engine   start, memory, KILL and fuel, without agent and pods
-  probes   how late the probes of 500 pods are that are each probed every second
-  limits   shares and limits of processors beside a native process in a control group, what fuel costs,
-           KILL, probes beside busy guests, and all of load
-  load     how long an agent with one processor lets people wait, how fast pods come and go beside a
-           thousand, and what is left of a day of them
+  probes   probe latency with 500 pods, each probed once per second
+  limits   CPU shares and limits compared with a native process in a cgroup, the cost of fuel,
+           KILL, probes next to busy guests, and everything in load
+  load     API latency of an agent on one CPU, pod start and stop rates next to 1,000 pods,
+           and resource use after a day's worth of pod churn
   agent    `husk agent` with its API: start, memory with 0 to 1,000 pods, recovery after kill -9,
-           answers while 200 clients watch, and what it writes to the disk in an hour
+           latency with 200 watching clients, and disk writes per hour
 
-For all but core husk is built as it is released; this takes long. With --husk the sections start, memory,
-limits, load and agent measure that program instead, and nothing is built for them.
+All sections except core need a release build, which is slow. With --husk, the sections start, memory,
+limits, load and agent measure that binary instead, and nothing is built for them.
 
-Figures are medians with their spread, those of the core the least of several. Compare those of
-one run with each other, not with those of another machine or day.",
+Results are medians with their spread; for core, the minimum of several runs. Compare results within
+one run only, not across machines or days.",
     run: bench,
 };
 
-/// How often each whole command is run.
+/// Default number of runs of each end-to-end command.
 const RUNS: usize = 11;
 
-/// A part of the measurements; they are made in this order.
+/// A benchmark section. Sections run in this order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Section {
     Core,
@@ -82,7 +82,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     let mut wanted = Vec::new();
     while let Some(name) = arguments.subcommand()? {
         let Some((_, section)) = SECTIONS.iter().find(|(known, _)| *known == name) else {
-            bail!("there is no section {name:?}; `cargo xtask bench --help` lists them");
+            bail!("unknown section {name:?}; `cargo xtask bench --help` lists them");
         };
         wanted.push(*section);
     }
@@ -98,7 +98,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     guests::build_all_rust()?;
     let release = target_dir().join("release");
     if given.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_wanted) {
-        // As one: another set of packages would be another set of features, for which wasmtime is compiled anew.
+        // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "fuel", "kill"].map(|example| ["--example", example]);
         run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples.concat()))?;
     }

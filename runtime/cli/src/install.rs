@@ -1,4 +1,4 @@
-//! `husk install`: the unit that has systemd start the agent at boot and look after it.
+//! `husk install`: writes a systemd unit that starts the agent at boot and supervises it.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -17,16 +17,16 @@ const UNIT: &str = "husk.service";
 /// stopping agent extends the timeout itself to cover the configured grace period.
 const PACKAGED_UNIT: &str = include_str!("../../../packaging/husk.service");
 
-/// What `husk install` is asked.
+/// Arguments of `husk install`.
 #[derive(Args)]
 pub(crate) struct Install {
-    /// The configuration file that the agent is started with
+    /// Configuration file to start the agent with
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Write the unit into this folder instead of systemd's
-    #[arg(long, value_name = "FOLDER")]
+    /// Write the unit to this directory instead of systemd's default
+    #[arg(long, value_name = "DIR")]
     units: Option<PathBuf>,
-    /// Print the unit and write nothing
+    /// Print the unit instead of writing it
     #[arg(long)]
     print: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Install {
 impl Install {
     /// Writes the unit.
     pub(crate) fn run(&self) -> Result<ExitCode> {
-        let program = std::env::current_exe().context("can't find this program")?;
+        let program = std::env::current_exe().context("cannot determine the path of this binary")?;
         let config = self.config.as_deref().map(existing).transpose()?;
         let is_root =
             fs::metadata("/proc/self").is_ok_and(|process| std::os::unix::fs::MetadataExt::uid(&process) == 0);
@@ -48,16 +48,16 @@ impl Install {
             (None, true) => "/etc/systemd/system".into(),
             (None, false) => user_units()?,
         };
-        fs::create_dir_all(&folder).with_context(|| format!("can't make {}", folder.display()))?;
+        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let path = folder.join(UNIT);
         let new = folder.join(format!(".{UNIT}.new"));
-        fs::write(&new, unit).with_context(|| format!("can't write {}", new.display()))?;
-        fs::rename(&new, &path).with_context(|| format!("can't write {}", path.display()))?;
+        fs::write(&new, unit).with_context(|| format!("cannot write {}", new.display()))?;
+        fs::rename(&new, &path).with_context(|| format!("cannot write {}", path.display()))?;
         let systemctl = if is_root { "systemctl" } else { "systemctl --user" };
         out(format_args!("wrote {}", path.display()));
         out(format_args!("now:  {systemctl} daemon-reload && {systemctl} enable --now husk"));
         if !is_root {
-            out("and:  loginctl enable-linger   (so that it runs without you being logged in)");
+            out("and:  loginctl enable-linger   (to keep it running after you log out)");
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -77,11 +77,11 @@ fn unit(program: &Path, config: Option<&Path>, is_root: bool) -> Result<String> 
     Ok(lines.collect())
 }
 
-/// A word of a command line in a unit.
+/// Quotes a path as an argument of a unit's command line.
 fn word(path: &Path) -> Result<String> {
-    let Some(text) = path.to_str() else { bail!("{}: not UTF-8, which a unit can't name", path.display()) };
+    let Some(text) = path.to_str() else { bail!("{}: paths in a systemd unit must be UTF-8", path.display()) };
     if text.chars().any(char::is_control) {
-        bail!("{}: a unit can't name a path with control characters", path.display());
+        bail!("{}: paths in a systemd unit cannot contain control characters", path.display());
     }
     let escaped = text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
     Ok(if escaped.contains(char::is_whitespace) || escaped.len() != text.len() {
@@ -92,15 +92,15 @@ fn word(path: &Path) -> Result<String> {
 }
 
 fn existing(path: &Path) -> Result<PathBuf> {
-    // A mistake in it is told now and not at the next boot.
+    // Validate the file, so that an error is reported immediately rather than at the next boot.
     husk_agent::AgentConfiguration::read(path)?;
-    std::path::absolute(path).with_context(|| format!("{}: no place", path.display()))
+    std::path::absolute(path).with_context(|| format!("{}: invalid path", path.display()))
 }
 
 fn user_units() -> Result<PathBuf> {
     let folder = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let config = folder("XDG_CONFIG_HOME").or_else(|| folder("HOME").map(|home| home.join(".config")));
-    Ok(config.context("neither XDG_CONFIG_HOME nor HOME is set: give a folder with --units")?.join("systemd/user"))
+    Ok(config.context("neither XDG_CONFIG_HOME nor HOME is set: pass a directory with --units")?.join("systemd/user"))
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_names_what_is_started() {
+    fn unit_quotes_binary_and_config_paths() {
         let unit = unit(Path::new("/opt/my husk/husk"), Some(Path::new("/etc/100%/c.yaml")), true).expect("a unit");
         assert!(
             unit.contains("ExecStart=\"/opt/my husk/husk\" agent --log-format json --config \"/etc/100%%/c.yaml\"\n"),

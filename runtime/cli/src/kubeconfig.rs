@@ -1,4 +1,4 @@
-//! `husk kubeconfig`: what a device needs to let somebody in over the network, and what `kubectl` needs to get in.
+//! `husk kubeconfig`: creates a node's credentials for remote access, and the matching kubeconfig for `kubectl`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
@@ -15,28 +15,28 @@ use uuid::Uuid;
 
 use crate::out::out;
 
-/// What a device is called in its certificate. The kubeconfig trusts that one certificate, so the address may change.
+/// Server name in a node's certificate. The kubeconfig pins that certificate, so the node's address may change.
 const SERVER_NAME: &str = "husk";
 
 pub(crate) const HELP: &str = "\
-The folder gets a key and a certificate if it has none, and the digest of a new token. It is the device's husk.credentialsPath, which
-its agent reads when it starts. The kubeconfig goes to standard output. Who has it may do everything on the device, until his line is
-taken out of the file `tokens`.
+Adds the digest of a new token to the directory, plus a key and a certificate if it has none. Use it as the node's husk.credentialsPath,
+which the agent reads at startup. The kubeconfig is printed to standard output. It grants full access to the node until its line is
+removed from the file `tokens`.
 
 Examples:
   husk kubeconfig --credentials pump-3/credentials --server https://pump-3:6443 > pump-3.kubeconfig
   kubectl --kubeconfig pump-3.kubeconfig get pods";
 
-/// What `husk kubeconfig` is asked.
+/// Arguments of `husk kubeconfig`.
 #[derive(Args)]
 pub(crate) struct Kubeconfig {
-    /// The folder that the device has, or will get
-    #[arg(long, value_name = "FOLDER")]
+    /// The node's credentials directory; created if it does not exist
+    #[arg(long, value_name = "DIR")]
     credentials: PathBuf,
-    /// Where kubectl reaches its husk.secureListen, as in `https://pump-3:6443`
+    /// URL at which kubectl reaches the node's husk.secureListen, such as `https://pump-3:6443`
     #[arg(long, value_name = "URL")]
     server: String,
-    /// Whose token it is
+    /// Name of the token's user
     #[arg(long, value_name = "NAME", default_value = "admin")]
     user: String,
 }
@@ -46,7 +46,8 @@ impl Kubeconfig {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let Self { credentials, server, user } = self;
         let device = server.strip_prefix("https://").filter(|device| !device.is_empty());
-        let device = device.with_context(|| format!("--server {server}: write it as in https://pump-3:6443"))?;
+        let device =
+            device.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
         ensure!(!user.contains(char::is_control), "--user {user:?}: must be one line");
         DirBuilder::new()
             .recursive(true)
@@ -61,7 +62,7 @@ impl Kubeconfig {
             append(&certificate, &pem("CERTIFICATE", new.cert.der()))?;
         }
         append(&tokens, "")?;
-        // What the device would refuse is told here, where somebody listens.
+        // Report invalid credentials here, rather than later on an unattended node.
         Credentials::read(&credentials)?;
         let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
         let is_open = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
@@ -77,7 +78,7 @@ impl Kubeconfig {
     }
 }
 
-/// To a file that is this user's alone.
+/// Appends to a file, creating it with access for the owner only.
 fn append(path: &Path, text: &str) -> Result<()> {
     let file = File::options().create(true).append(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())

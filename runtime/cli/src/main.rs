@@ -1,6 +1,8 @@
-//! The `husk` binary: runs Kubernetes Pods of WebAssembly modules, checks their manifests, and plays their lives in virtual time.
+//! The `husk` binary: runs Kubernetes Pods of WebAssembly modules, checks their manifests, and simulates their
+//! lifecycles in virtual time.
 
-// What only the verbs of `tools` use is left to the linker; the whole program is checked for what nobody uses.
+// Without `tools`, the linker removes the code that only those subcommands use. The full build still checks for dead
+// code.
 #![cfg_attr(not(feature = "tools"), allow(dead_code))]
 
 mod agent;
@@ -40,9 +42,9 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Exit code for input that can't be used: nothing was started.
+/// Exit code for invalid input. Nothing was started.
 const BAD_INPUT: u8 = 2;
-/// Exit code for what is our own fault, as `docker run` has it.
+/// Exit code for an internal error, as in `docker run`.
 const INTERNAL: u8 = 125;
 
 /// Kubernetes Pods of WebAssembly modules, without a cluster
@@ -51,24 +53,24 @@ const INTERNAL: u8 = 125;
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
-    /// A microcontroller in place of an agent: serial:/dev/ttyUSB0 or tcp:HOST:PORT
+    /// Talk to a microcontroller instead of an agent: serial:/dev/ttyUSB0 or tcp:HOST:PORT
     #[cfg(feature = "mcu")]
     #[arg(long, value_name = "ADDRESS")]
     device: Option<husk_mcu_host::Address>,
 }
 
 const HELP: &str = "\
-A first tour:
+Getting started:
   husk new hello                            create a Rust guest and its manifest
-  husk check pod.yaml                       what is wrong with this manifest?
-  husk simulate pod.yaml                    what will the kubelet's rules make of it?
-  husk run pod.yaml                         run it, here, now
-  husk apply -f pod.yaml                    have it run by an agent
-  husk get pods                             what does the agent run?";
+  husk check pod.yaml                       validate a manifest
+  husk simulate pod.yaml                    simulate its lifecycle under the kubelet's rules
+  husk run pod.yaml                         run it in the foreground
+  husk apply -f pod.yaml                    run it on an agent
+  husk get pods                             list the agent's pods";
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run pods here and now, in the foreground
+    /// Run pods locally, in the foreground
     #[command(after_help = RUN_HELP)]
     #[cfg(feature = "tools")]
     Run(run::Run),
@@ -86,61 +88,61 @@ enum Verb {
     #[command(after_help = kubeconfig::HELP)]
     #[cfg(feature = "tools")]
     Kubeconfig(kubeconfig::Kubeconfig),
-    /// Be the first process of a board: mount, load, connect, and look after the agent
+    /// Run as PID 1 of a board: mount disks, load modules, set up the network and supervise the agent
     Init(init::Init),
-    /// Say what is wrong with manifests, all of it at once
+    /// Validate manifests and report all problems
     #[command(after_help = CHECK_HELP)]
     #[cfg(feature = "tools")]
     Check(check::Check),
-    /// Play a pod's life in virtual time: a table, and a picture
+    /// Simulate a pod's lifecycle in virtual time, as a table or a diagram
     #[command(after_help = SIMULATE_HELP)]
     #[cfg(feature = "tools")]
     Simulate(simulate::Simulate),
-    /// Pods with their images in one file, for devices without a network: build, sign, verify, import
+    /// Pack pods and their images into one file for offline nodes: build, sign, verify, import
     #[command(after_help = BUNDLE_HELP)]
     Bundle(bundle::Bundle),
-    /// Microcontrollers: an image of the flash, another bundle, status, reset
+    /// Manage microcontrollers: create a flash image, deploy a bundle, show status, reset
     #[command(after_help = board::HELP)]
     #[cfg(feature = "mcu")]
     Board(board::Board),
-    /// The images of this device: list, import, pull, inspect, remove
+    /// Manage this node's images: list, import, pull, inspect, remove
     #[command(after_help = IMAGE_HELP)]
     #[cfg(feature = "tools")]
     Image(image::Image),
-    /// See whether a module compiles for another machine, and how big its code is
+    /// Check that a module compiles for another target, and show the size of its code
     #[cfg(feature = "cross")]
     #[command(after_help = COMPILE_HELP)]
     Compile(compile::Compile),
     #[command(flatten)]
     Client(client::Verb),
-    /// Compile the module of standard input, as an agent says
+    /// Internal: compile the module on standard input for an agent
     #[cfg(feature = "compile")]
     #[command(name = compile::VERB, hide = true)]
     CompileAsTold {
-        /// Its bounds, in one word
+        /// Compilation limits, encoded as one argument
         bounds: String,
     },
-    /// Pull the image that standard input says, as an agent has it
+    /// Internal: pull the image described on standard input for an agent
     #[command(name = pull::VERB, hide = true)]
     #[cfg(feature = "pull")]
     PullAsTold,
-    /// Write completions for a shell
+    /// Generate shell completions
     #[command(after_help = COMPLETIONS_HELP)]
     #[cfg(feature = "tools")]
     Completions {
-        /// Your shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
 }
 
 const RUN_HELP: &str = "\
-Images are files beside the manifest (`image: ./app.wasm`), folders with modules and files, or names: busybox and alpine
-are a Wasm shell with the usual commands, nginx a web server, whatever their registry and tag.
+An image is a file next to the manifest (`image: ./app.wasm`), a directory of modules and files, or a name: busybox and alpine
+are a Wasm shell with the usual commands, and nginx is a web server, regardless of registry and tag.
 
-Ctrl-C deletes the pods as `kubectl delete` would: preStop hooks, then TERM to the apps, then to the sidecars. A second
-Ctrl-C shortens the grace, a third kills.
+Ctrl-C deletes the pods as `kubectl delete` would: preStop hooks, then TERM to the app containers, then to the sidecars. A second
+Ctrl-C shortens the grace period, and a third kills the containers.
 
-Exit code: 0 all pods Succeeded, 1 one Failed, 2 bad input (nothing was started), 124 time was up, 125 husk itself failed.
+Exit code: 0 all pods Succeeded, 1 one Failed, 2 bad input (nothing was started), 124 timed out, 125 husk itself failed.
 
 Examples:
   husk run pod.yaml
@@ -161,8 +163,8 @@ Examples:
   husk agent --config /etc/husk/config.yaml --log-format json";
 
 const CHECK_HELP: &str = "\
-Each problem is a line `file:line: error: field: what is wrong and what to do`. Warnings name fields that Kubernetes
-has and Husk doesn't honour yet. The exit code is 2 if there are errors.
+Each problem is printed as `file:line: error: field: message`. Warnings point out Kubernetes fields that
+Husk does not support yet. The exit code is 2 if there are errors.
 
 Examples:
   husk check pod.yaml
@@ -170,15 +172,15 @@ Examples:
   kubectl get pod web -o yaml | husk check -";
 
 const SIMULATE_HELP: &str = "\
-The same engine that runs pods decides here too, only time is virtual: five minutes of back-off take no time at all. A
-scenario says what the containers do. Everything in it is optional:
+The simulation uses the same engine that runs real pods, but in virtual time: five minutes of back-off pass instantly. A
+scenario describes how the containers behave. All of its fields are optional:
 
-  until: 5m                              # the picture ends here
+  until: 5m                              # the simulation ends here
   delete: [{at: 2m}]                     # kubectl delete after two minutes
   containers:
     app:
       image: {takes: 3s, fails: 1}       # the first pull fails
-      runs:                              # one per attempt, the last for all that follow
+      runs:                              # one per attempt; the last one repeats
       - {for: 30s, exit: 1}
       - {for: 1m, trap: OutOfMemory}     # or Unreachable, Arithmetic, Fault, OutOfFuel
       - {}                               # runs until it is stopped
@@ -195,10 +197,10 @@ Examples:
   husk simulate pod.yaml --until 1h -o json | jq '.changes[] | select(.warning)'";
 
 const IMAGE_HELP: &str = "\
-Works on the agent's store of images, whether the agent runs or not. Images that a pod uses can't be removed.
+Operates on the agent's image store, whether or not the agent is running. Images in use by a pod cannot be removed.
 
 Examples:
-  husk image import web.tar                          an OCI image layout, as `skopeo copy … oci-archive:web.tar` makes it
+  husk image import web.tar                          an OCI image layout, as written by `skopeo copy … oci-archive:web.tar`
   husk image import ./app.wasm --name app:1.0
   husk image pull registry.example.com/app:1.0
   husk image ls
@@ -208,8 +210,8 @@ Examples:
 
 #[cfg(feature = "cross")]
 const COMPILE_HELP: &str = "\
-The file that this writes is to be looked at: no husk takes it. Native code does what it likes, so it goes to a device only in
-a bundle that is signed with a key which the device trusts. `husk bundle build --target` compiles the same code and puts it in.
+The output file is for inspection only: husk never loads it. Precompiled code must be trusted, so a node accepts it only in
+a bundle signed with a trusted key. `husk bundle build --target` compiles the same code and includes it in the bundle.
 
 Examples:
   husk compile app.wasm --target aarch64
@@ -221,7 +223,7 @@ Examples:
   husk bundle keygen release                                    once: release.pem, release.pub.pem
   husk bundle sign --key release.pem edge.tar
   husk bundle verify --key release.pub.pem edge.tar
-  husk bundle import edge.tar                                   on the device";
+  husk bundle import edge.tar                                   on the node";
 
 const COMPLETIONS_HELP: &str = "\
 Examples:
@@ -249,7 +251,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::Client(verb) if let Some(device) = &cli.device => Ok(verb.run_on(device)),
         #[cfg(feature = "mcu")]
         _ if cli.device.is_some() => {
-            anyhow::bail!("--device: this verb asks no board; `husk board --help` says which do")
+            anyhow::bail!("--device: not supported by this subcommand; see `husk board --help`")
         }
         #[cfg(feature = "tools")]
         Verb::Run(run) => run.run(),

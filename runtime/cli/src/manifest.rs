@@ -1,4 +1,4 @@
-//! Reads manifests: from files to pods that can be run, and everything there is to say about them.
+//! Reads manifest files into runnable pods, and collects their errors and warnings.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -7,44 +7,44 @@ use std::path::{Path, PathBuf};
 use husk_api::k8s::{ConfigMap, Pod, Secret};
 use husk_api::{Document, Object, Problem};
 
-/// What was read.
+/// The result of reading manifest files.
 #[derive(Default)]
 pub(crate) struct Manifests {
-    /// Pods that are valid, in order.
+    /// The valid pods, in order.
     pub(crate) pods: Vec<Found>,
-    /// What they may refer to.
+    /// The `ConfigMap`s that the pods may reference.
     pub(crate) config_maps: Vec<ConfigMap>,
-    /// What they may refer to.
+    /// The `Secret`s that the pods may reference.
     pub(crate) secrets: Vec<Secret>,
-    /// What must be put right first.
+    /// Problems that must be fixed before anything runs.
     pub(crate) errors: Vec<Problem>,
-    /// What is taken, but not as it looks.
+    /// Fields that are accepted but do not have their usual effect.
     pub(crate) warnings: Vec<Problem>,
 }
 
-/// A pod and where it stands.
+/// A pod and its source location.
 pub(crate) struct Found {
-    /// Defaulted, valid, with a uid of its own.
+    /// The pod: defaulted, validated and with a new UID.
     pub(crate) pod: Pod,
-    /// The folder that its images are relative to.
+    /// Directory that its image paths are relative to.
     pub(crate) base: PathBuf,
-    /// The file as it was named.
+    /// File name, as given on the command line.
     file: String,
     /// The document it came from.
     document: Document,
-    /// Where the pod is in its document: empty, or `spec.template.`.
+    /// Path of the pod within its document: empty, or `spec.template.`.
     prefix: &'static str,
 }
 
 impl Found {
-    /// A problem with a field of this pod.
+    /// Creates a problem for a field of this pod.
     pub(crate) fn problem(&self, field: &str, message: String) -> Problem {
         let path = format!("{}{field}", self.prefix);
         let line = Some(self.document.line_of(&path));
         Problem { file: self.file.clone(), document: self.document.index, line, path, message }
     }
 
-    /// The images of its containers, each once.
+    /// Returns the images of its containers, without duplicates.
     pub(crate) fn images(&self) -> Vec<&str> {
         let Some(spec) = &self.pod.spec else { return Vec::new() };
         let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
@@ -54,7 +54,7 @@ impl Found {
         images
     }
 
-    /// `namespace/name`.
+    /// Returns `namespace/name`.
     pub(crate) fn name(&self) -> String {
         let meta = &self.pod.metadata;
         let part = |part: &Option<String>| part.clone().unwrap_or_default();
@@ -76,14 +76,14 @@ pub(crate) fn read(files: &[PathBuf]) -> Manifests {
         }
     }
     if let ([first, ..], true, true) = (files, manifests.pods.is_empty(), manifests.errors.is_empty()) {
-        let message = "there is no pod in it: name a manifest with one".to_owned();
+        let message = "contains no pod: pass a manifest that has one".to_owned();
         let file = first.display().to_string();
         manifests.errors.push(Problem { file, document: 1, line: None, path: String::new(), message });
     }
     manifests
 }
 
-/// The text of a file that is not too long to be a manifest.
+/// Reads a manifest file as text, enforcing the size limit.
 pub(crate) fn text_of(path: &Path) -> Result<String, String> {
     let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
     let mut bytes = Vec::new();
@@ -92,16 +92,16 @@ pub(crate) fn text_of(path: &Path) -> Result<String, String> {
         _ => File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes)),
     };
     read.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => "no such file: name an existing YAML or JSON manifest".to_owned(),
-        io::ErrorKind::IsADirectory => "is a folder: name the manifests in it".to_owned(),
-        _ => format!("can't be read: {error}"),
+        io::ErrorKind::NotFound => "no such file: pass an existing YAML or JSON manifest".to_owned(),
+        io::ErrorKind::IsADirectory => "is a directory: pass the manifests in it".to_owned(),
+        _ => format!("cannot be read: {error}"),
     })?;
     if bytes.len() > husk_api::MAX_BYTES {
-        return Err(format!("is longer than {limit} bytes: split it, a manifest is never that long"));
+        return Err(format!("is longer than {limit} bytes: split it into several files"));
     }
     String::from_utf8(bytes).map_err(|error| {
         let line = error.as_bytes()[..error.utf8_error().valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        format!("is not text: line {} is not UTF-8; save it as UTF-8, or name a YAML file", line + 1)
+        format!("is not text: line {} is not UTF-8; save it as UTF-8, or pass a YAML file", line + 1)
     })
 }
 
@@ -133,7 +133,7 @@ impl Manifests {
     }
 }
 
-/// What the API server would fill in when it takes the pod.
+/// Fills in the metadata that the API server would set on creation.
 fn name(pod: &mut Pod) {
     let meta = &mut pod.metadata;
     let uid = uuid::Uuid::new_v4().to_string();

@@ -1,9 +1,9 @@
-//! Standard output and standard error, for those who may no longer be read.
+//! Writes to standard output and standard error without failing if the reader has gone.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 
-/// Writes a line to standard output. A reader who has seen enough (`| head`) is no error.
+/// Writes a line to standard output. A closed pipe (`| head`) is not an error.
 pub(crate) fn out(line: impl Display) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
@@ -14,22 +14,22 @@ pub(crate) fn err(line: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
-/// Text that a guest or a manifest made, on one line and without what would move the cursor or colour what follows.
+/// Sanitizes untrusted text from a guest or a manifest: joins its lines and removes terminal escape sequences.
 pub(crate) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     let mut chars = text.trim_end().chars().peekable();
     while let Some(c) = chars.next() {
         match c {
             '\x1b' => match chars.next_if(|c| matches!(c, '[' | ']')) {
-                // A control sequence: up to its final letter.
+                // CSI sequence: skip up to its final byte.
                 Some('[') => while chars.next().is_some_and(|c| !('@'..='~').contains(&c)) {},
-                // A command of the operating system: up to the bell, or to `ESC \`.
+                // OSC sequence: skip up to BEL or `ESC \`.
                 Some(_) => while chars.next_if(|c| *c != '\x1b').is_some_and(|c| c != '\x07') {},
                 None => {
                     chars.next_if(|c| c.is_ascii_graphic());
                 }
             },
-            // Directions that would turn round the rest of the line.
+            // Bidirectional overrides, which could reverse the rest of the line.
             '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {}
             '\t' => printable.push(c),
             c if c.is_control() => printable.push(' '),

@@ -1,16 +1,18 @@
-//! This program as one that pulls images: an agent starts it for each, so that a registry can't take more than it may.
+//! Runs this binary as an image pull worker. The agent starts one process per pull, to limit the resources that a
+//! registry can make it use.
 
 use std::path::Path;
 
 use husk_agent::Puller;
 
-/// What it is told first when it is started for that.
+/// First argument with which the pull worker is started.
 pub(crate) const VERB: &str = "pull-as-told";
 
-/// The program that runs, even if another one was put in its place meanwhile.
+/// Path of the running binary. It stays valid even if the file has been replaced.
 const THIS: &str = "/proc/self/exe";
 
-/// What pulls images for an agent. Where this program can't be started again, the agent does.
+/// Returns the pull worker's command. Returns `None` if this binary cannot re-execute itself, in which case images are
+/// pulled in process.
 pub(crate) fn puller() -> Option<Puller> {
     Path::new(THIS).exists().then(|| Puller { program: THIS.into(), arguments: vec![VERB.into()] })
 }

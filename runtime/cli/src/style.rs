@@ -1,9 +1,10 @@
-//! Colours on terminals that want them.
+//! Terminal colours, used only where they are supported and not disabled.
 
 use std::io::IsTerminal;
 use std::sync::LazyLock;
 
-/// Both outputs are judged together: who redirects one reads the other in a file as well, more often than not.
+/// Whether to use colours. Both streams must be terminals: if one is redirected, the other usually ends up in a file
+/// too.
 static COLOURS: LazyLock<bool> = LazyLock::new(|| {
     std::io::stdout().is_terminal()
         && std::io::stderr().is_terminal()
@@ -11,27 +12,27 @@ static COLOURS: LazyLock<bool> = LazyLock::new(|| {
         && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 });
 
-/// Something is wrong.
+/// Styles an error.
 pub(crate) fn red(text: &str) -> String {
     paint("31;1", text)
 }
 
-/// Something to look at.
+/// Styles a warning.
 pub(crate) fn yellow(text: &str) -> String {
     paint("33;1", text)
 }
 
-/// All is well.
+/// Styles a success.
 pub(crate) fn green(text: &str) -> String {
     paint("32;1", text)
 }
 
-/// Of less importance.
+/// Styles secondary text.
 pub(crate) fn faint(text: &str) -> String {
     paint("2", text)
 }
 
-/// A name, one of eight colours by its place.
+/// Styles a name with the palette colour at the given index.
 pub(crate) fn named(place: usize, text: &str) -> String {
     const PALETTE: [&str; 6] = ["36", "35", "34", "33", "32", "96"];
     paint(PALETTE[place % PALETTE.len()], text)

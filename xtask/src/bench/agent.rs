@@ -1,4 +1,4 @@
-//! `husk agent`, measured from outside as its owner meets it.
+//! Benchmarks `husk agent` from the outside, as a user experiences it.
 
 use std::fs;
 use std::io::Read as _;
@@ -12,27 +12,27 @@ use serde_json::{Value, json};
 use super::device::{Device, PODS, pod};
 use super::sample::Sample;
 
-/// So many clients watch while others ask.
+/// Number of clients that watch during the latency benchmark.
 const WATCHES: usize = 200;
-/// So many times each request is sent meanwhile.
+/// Number of times that each request is sent.
 const REQUESTS: usize = 500;
-/// What is written is counted for so long.
+/// Duration over which disk writes are counted.
 const WRITING: Duration = Duration::from_secs(120);
-/// Pods whose memory is looked at; each number more than the one before.
+/// Pod counts at which memory is sampled, in ascending order.
 const PODS_OF_MEMORY: [usize; 4] = [0, 1, 100, 1000];
-/// Time for what a start leaves behind to be given back.
+/// Time allowed for memory used during start-up to be released.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Measures and prints.
+/// Runs the benchmarks and prints the results.
 pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
-    println!("\nhusk agent ({:.1} MB on the disk, compiler included)", fs::metadata(husk)?.len() as f64 / 1e6);
+    println!("\nhusk agent ({:.1} MB on disk, compiler included)", fs::metadata(husk)?.len() as f64 / 1e6);
     starts(husk, runs)?;
     many_pods(husk)?;
     under_watches(husk)?;
     writes(husk)
 }
 
-/// From the start of the process to its first pod.
+/// Measures the time from process start to the first API response and to the first running pod.
 fn starts(husk: &Path, runs: usize) -> Result<()> {
     let (mut answers, mut runs_first) = (Vec::new(), Vec::new());
     for _ in 0..runs {
@@ -43,16 +43,16 @@ fn starts(husk: &Path, runs: usize) -> Result<()> {
         device.until(Duration::from_millis(1), |device| Ok(device.is_running("first-bench").then_some(())))?;
         runs_first.push(begun.elapsed());
     }
-    println!("  start to the API's first answer          {}", Sample::from(answers));
+    println!("  start to the first API response          {}", Sample::from(answers));
     println!("  start to a static pod Running in the API {}", Sample::from(runs_first));
     Ok(())
 }
 
-/// Memory, and what a power cut costs.
+/// Measures memory per pod count, and the recovery time after `kill -9`.
 fn many_pods(husk: &Path) -> Result<()> {
     let mut device = Device::new(husk)?;
     device.start()?;
-    println!("  memory with pods that idle, KiB     resident  proportional");
+    println!("  memory with idle pods, KiB          resident  proportional");
     let mut have = 0;
     for count in PODS_OF_MEMORY {
         for n in have..count {
@@ -75,12 +75,12 @@ fn many_pods(husk: &Path) -> Result<()> {
         device.until_running(have)?;
         all.push(begun.elapsed());
     }
-    println!("  after kill -9 with {have} pods: the API answers {}", Sample::from(answers));
-    println!("                                all run again  {}", Sample::from(all));
+    println!("  after kill -9 with {have} pods: API responds in {}", Sample::from(answers));
+    println!("                                all running in {}", Sample::from(all));
     Ok(())
 }
 
-/// Answers while others watch and pods come and go.
+/// Measures request latency while many clients watch and pods keep changing.
 fn under_watches(husk: &Path) -> Result<()> {
     let mut device = Device::new(husk)?;
     device.start()?;
@@ -115,14 +115,14 @@ fn under_watches(husk: &Path) -> Result<()> {
     }
     device.kill()?;
     let heard: usize = readers.into_iter().map(|reader| reader.join().unwrap_or_default()).sum();
-    anyhow::ensure!(heard > WATCHES * REQUESTS, "the watches heard only {heard} bytes");
-    println!("  with {WATCHES} watches, which heard {} MB:", heard / 1_000_000);
+    anyhow::ensure!(heard > WATCHES * REQUESTS, "the watches received only {heard} bytes");
+    println!("  with {WATCHES} watches, which received {} MB:", heard / 1_000_000);
     println!("    get a pod                    {}", with_p99(reads));
     println!("    create a ConfigMap (durable) {}", with_p99(changes));
     Ok(())
 }
 
-/// What goes to the disk while nothing is asked.
+/// Measures disk writes while there are no requests.
 fn writes(husk: &Path) -> Result<()> {
     for (what, words) in [("an idle pod", &["pause"][..]), ("a crash-looping pod", &["crasher", "exit", "1"])] {
         let mut device = Device::new(husk)?;
@@ -158,5 +158,5 @@ fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<Duration> {
 fn with_p99(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
     let p99 = times.get(times.len() * 99 / 100).copied().unwrap_or_default();
-    format!("{}, 99 of 100 within {:.1} ms", Sample::from(times), p99.as_secs_f64() * 1000.0)
+    format!("{}, p99 {:.1} ms", Sample::from(times), p99.as_secs_f64() * 1000.0)
 }

@@ -1,4 +1,4 @@
-//! An agent that is measured from outside: its process, and its API over the socket.
+//! Drives an agent under benchmark: its process, and its API on the Unix socket.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 
 use crate::run::target_dir;
 
-/// The pods of the namespace in which everything is measured.
+/// API path of the pods in the namespace that the benchmarks use.
 pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// How long anything may take.
+/// Timeout for any wait.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between looks at something that takes long.
+/// Polling interval for slow operations.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A folder with an agent.
+/// An agent with its own working directory.
 pub(super) struct Device {
     husk: PathBuf,
     folder: PathBuf,
@@ -29,7 +29,7 @@ pub(super) struct Device {
 }
 
 impl Device {
-    /// One without any state; nothing runs yet. Compiled modules stay from one to the next.
+    /// Prepares an empty directory without starting the agent. The module cache is shared between instances.
     pub(super) fn new(husk: &Path) -> Result<Self> {
         let folder = target_dir().join("bench").join("device");
         if folder.exists() {
@@ -39,8 +39,7 @@ impl Device {
         Ok(Self { husk: husk.to_owned(), folder, agent: None })
     }
 
-    /// Writes the manifest of a static pod, as one that has been there for long: the agent waits until a file that was just written
-    /// changes no more.
+    /// Writes a static pod manifest with an old mtime, because the agent debounces recently modified files.
     pub(super) fn static_pod(&self, name: &str, manifest: &Value) -> Result<()> {
         let path = self.folder.join("manifests").join(format!("{name}.json"));
         fs::write(&path, manifest.to_string())?;
@@ -48,12 +47,12 @@ impl Device {
         Ok(fs::File::options().write(true).open(path)?.set_modified(long_ago)?)
     }
 
-    /// Starts the agent, and returns how long it took until the API answered.
+    /// Starts the agent and returns the time until its API responded.
     pub(super) fn start(&mut self) -> Result<Duration> {
         self.start_under(&[])
     }
 
-    /// The same by a command that starts another one, as `taskset` does.
+    /// Starts the agent through a wrapper command, such as `taskset`.
     pub(super) fn start_under(&mut self, starter: &[&str]) -> Result<Duration> {
         let begun = Instant::now();
         let guests = target_dir().join("guests");
@@ -78,7 +77,7 @@ impl Device {
         Ok(begun.elapsed())
     }
 
-    /// As a power cut does.
+    /// Kills the agent, simulating a power cut.
     pub(super) fn kill(&mut self) -> Result<()> {
         if let Some(mut agent) = self.agent.take() {
             agent.kill()?;
@@ -87,25 +86,25 @@ impl Device {
         Ok(())
     }
 
-    /// Asks its API and returns the body of a good answer.
+    /// Sends an API request and returns the body of a 2xx response.
     pub(super) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Result<String> {
         self.ask_as(method, path, body, "application/json")
     }
 
-    /// The same, with a body of another type.
+    /// Sends an API request whose body has the given media type.
     pub(super) fn ask_as(&self, method: &str, path: &str, body: Option<&Value>, media_type: &str) -> Result<String> {
         let mut stream = self.send(method, path, body, media_type)?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer)?;
         let answer = String::from_utf8(answer)?;
-        let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+        let (head, body) = answer.split_once("\r\n\r\n").context("no HTTP response")?;
         if !head.starts_with("HTTP/1.1 2") {
             bail!("{method} {path}: {}: {body}", head.lines().next().unwrap_or_default());
         }
         Ok(body.to_owned())
     }
 
-    /// Begins a watch, whose answers are left to be read.
+    /// Starts a watch and returns the unread stream.
     pub(super) fn watch(&self, path: &str) -> Result<UnixStream> {
         self.send("GET", &format!("{path}?watch=1"), None, "application/json")
     }
@@ -113,7 +112,7 @@ impl Device {
     fn send(&self, method: &str, path: &str, body: Option<&Value>, media_type: &str) -> Result<UnixStream> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let mut stream = UnixStream::connect(self.socket())?;
-        // The end of the connection is the end of the answer.
+        // With `Connection: close`, the response ends when the connection does.
         write!(
             stream,
             "{method} {path} HTTP/1.1\r\nHost: husk\r\nConnection: close\r\nAccept: application/json\r\n\
@@ -123,14 +122,14 @@ impl Device {
         Ok(stream)
     }
 
-    /// Does that pod run, as the API says?
+    /// Returns whether the API reports the pod as Running.
     pub(super) fn is_running(&self, name: &str) -> bool {
         let shown = self.ask("GET", &format!("{PODS}/{name}"), None);
         let pod = shown.ok().and_then(|text| serde_json::from_str::<Value>(&text).ok());
         pod.is_some_and(|pod| pod["status"]["phase"] == "Running")
     }
 
-    /// Waits until so many containers run.
+    /// Waits until `count` containers are running.
     pub(super) fn until_running(&self, count: usize) -> Result<()> {
         let line = format!("kubelet_running_containers{{container_state=\"running\"}} {count}");
         self.until(LOOK, |device| {
@@ -139,7 +138,7 @@ impl Device {
         })
     }
 
-    /// Waits until a look finds what it looks for.
+    /// Polls `check` every `pause` until it returns a value.
     pub(super) fn until<T>(&self, pause: Duration, look: impl Fn(&Self) -> Result<Option<T>>) -> Result<T> {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
@@ -148,18 +147,18 @@ impl Device {
             }
             sleep(pause);
         }
-        bail!("the agent does not come to it; its log is {}", self.folder.join("log").display())
+        bail!("timed out waiting for the agent; its log is {}", self.folder.join("log").display())
     }
 
-    /// Files that the agent has open.
+    /// Returns the number of files that the agent has open.
     pub(super) fn open_files(&self) -> Result<usize> {
-        let agent = self.agent.as_ref().context("no agent")?;
+        let agent = self.agent.as_ref().context("the agent is not running")?;
         Ok(fs::read_dir(format!("/proc/{}/fd", agent.id()))?.count())
     }
 
-    /// A figure of a file of the kernel about the agent's process, as in `VmRSS` of `status`.
+    /// Reads a field from one of the agent's `/proc` files, such as `VmRSS` from `status`.
     pub(super) fn kernel_figure(&self, file: &str, name: &str) -> Result<u64> {
-        let agent = self.agent.as_ref().context("no agent")?;
+        let agent = self.agent.as_ref().context("the agent is not running")?;
         let text = fs::read_to_string(format!("/proc/{}/{file}", agent.id()))?;
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let figure = line.and_then(|line| line.split_whitespace().next());
@@ -182,7 +181,7 @@ impl Device {
     }
 }
 
-/// A pod whose container runs a guest that the agent knows by name.
+/// Returns a pod that runs one of the guests that the agent has an alias for.
 pub(super) fn pod(name: &str, command: &[&str]) -> Value {
     let container = json!({"name": "app", "image": command[0], "command": command, "imagePullPolicy": "IfNotPresent"});
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [container]}})

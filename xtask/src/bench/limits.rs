@@ -1,4 +1,4 @@
-//! How well limits hold, and what that costs.
+//! Benchmarks the accuracy and the overhead of resource limits.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,37 +10,37 @@ use super::device::{Device, PODS, pod};
 use super::sample::Sample;
 use crate::run::run;
 
-/// How often everything is asked for.
+/// Number of times that each request is sent.
 const REQUESTS: usize = 100;
-/// Guests that compute all the time.
+/// Number of CPU-bound guests.
 const BUSY: usize = 2;
-/// Pods that are there already when others come and go, how many of those, and how often.
+/// Number of background pods, number of pods started and stopped next to them, and number of rounds.
 const CROWD: usize = 1000;
 const MORE: usize = 100;
 const ROUNDS: usize = 5;
-/// Pods of a day, and how many of them at once.
+/// Number of pods in a day's churn, and number started at once.
 const DAY: usize = 2880;
 const BATCH: usize = 40;
-/// Time for threads that have nothing to do to end.
+/// Time allowed for idle threads to exit.
 const SETTLE: Duration = Duration::from_secs(12);
-/// Between looks at what takes a moment.
+/// Polling interval for fast operations.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Measures and prints.
+/// Runs the benchmarks and prints the results.
 pub(super) fn measure(husk: &Path, examples: &Path) -> Result<()> {
     println!("\nlimits");
     let example = |name: &str| Command::new(examples.join(name));
     run(&mut example("shares"))?;
     run(&mut example("fuel"))?;
-    println!("from KILL to the end of a guest");
+    println!("time from KILL until the guest exits");
     run(example("kill").arg("200"))?;
-    println!("probes beside guests that compute all the time, two for each processor");
+    println!("probes next to CPU-bound guests, two per CPU");
     let busy = std::thread::available_parallelism()?.get() * 2;
     run(example("probes").args(["100", "20"]).arg(busy.to_string()))?;
     load(husk)
 }
 
-/// Measures and prints how an agent bears load.
+/// Benchmarks an agent under load and prints the results.
 pub(super) fn load(husk: &Path) -> Result<()> {
     println!("\nload");
     one_processor(husk)?;
@@ -48,7 +48,7 @@ pub(super) fn load(husk: &Path) -> Result<()> {
     churn(husk)
 }
 
-/// How fast pods come and go where a thousand are.
+/// Measures the pod start and stop rates next to 1,000 running pods.
 fn crowd(husk: &Path) -> Result<()> {
     let mut device = Device::new(husk)?;
     device.start()?;
@@ -67,19 +67,19 @@ fn crowd(husk: &Path) -> Result<()> {
     }
     let rate = |times: Vec<Duration>| MORE as f64 / Sample::from(times).median().as_secs_f64();
     println!(
-        "  with {CROWD} pods that idle, {MORE} more at once, medians of {ROUNDS}: {:.0} started and {:.0} stopped and gone in a second",
+        "  with {CROWD} idle pods, {MORE} more at once, medians of {ROUNDS}: {:.0} started and {:.0} deleted per second",
         rate(starts),
         rate(ends)
     );
     Ok(())
 }
 
-/// What is left of pods that come and go, as many as a device has in a day of one each half minute.
+/// Measures resource leaks over a day's churn, at one pod every 30 seconds.
 fn churn(husk: &Path) -> Result<()> {
     let mut device = Device::new(husk)?;
     device.start()?;
     let names: Vec<String> = (0..BATCH).map(|n| format!("p-{n}")).collect();
-    println!("  pods that came and went   resident KiB  threads  open files");
+    println!("  pods started and ended    resident KiB  threads  open files");
     for round in 0..=DAY / BATCH {
         if round % (DAY / BATCH / 4) == 0 && round > 0 {
             std::thread::sleep(SETTLE);
@@ -101,7 +101,7 @@ fn apply(device: &Device, names: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Until they are gone.
+/// Deletes pods and waits until they are gone.
 fn delete(device: &Device, names: &[String]) -> Result<()> {
     for name in names {
         device.ask("DELETE", &format!("{PODS}/{name}?gracePeriodSeconds=1"), None)?;
@@ -112,9 +112,9 @@ fn delete(device: &Device, names: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// What people wait for on a board with one processor.
+/// Measures API latency on a single CPU.
 fn one_processor(husk: &Path) -> Result<()> {
-    println!("an agent with one processor, with nobody and with {BUSY} guests that compute all the time");
+    println!("an agent on one CPU, idle and with {BUSY} CPU-bound guests");
     for busy in [0, BUSY] {
         let mut device = Device::new(husk)?;
         device.start_under(&["taskset", "-c", "0"])?;

@@ -1,4 +1,4 @@
-//! Memory of pods that idle.
+//! Benchmarks the memory use of idle pods.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,20 +10,20 @@ use anyhow::{Context, Result};
 
 use crate::run::target_dir;
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub(super) fn measure(husk: &Path) -> Result<()> {
-    println!("\nmemory of husk run with pods that idle (resident, KiB)");
+    println!("\nmemory of husk run with idle pods (resident, KiB)");
     let mut one = None;
     for count in [1, 100, 1000] {
         let resident = resident_with(husk, count)?;
         let base = *one.get_or_insert(resident);
         let each = if count > 1 { (resident.saturating_sub(base)) as f64 / (count - 1) as f64 } else { 0.0 };
-        println!("  {count:>5} pods  {resident:>8}  {each:>8.1} for each beyond the first");
+        println!("  {count:>5} pods  {resident:>8}  {each:>8.1} per additional pod");
     }
     Ok(())
 }
 
-/// Starts that many pods and looks when all of them run.
+/// Starts `count` pods and returns the resident memory in KiB once all are running.
 fn resident_with(husk: &Path, count: usize) -> Result<u64> {
     let image = target_dir().join("guests").join("pause.wasm");
     let mut manifest = String::new();

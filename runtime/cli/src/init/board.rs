@@ -1,4 +1,4 @@
-//! What a board is: which partition holds its data, how it gets its address, what watches over it.
+//! Board configuration: the data partition, the network and the watchdog.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -8,25 +8,25 @@ use serde::Deserialize;
 
 use super::say::say;
 
-/// A board, as its image describes it in `/etc/husk/board.yaml`. What its data partition has in `board.yaml` wins.
+/// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Board {
-    /// Its name; also the node's, unless the agent's configuration says otherwise.
+    /// Hostname. Also the node name, unless the agent's configuration sets one.
     pub(super) hostname: Option<String>,
     pub(super) data: Data,
     pub(super) network: Option<Network>,
     watchdog: Option<Watchdog>,
 }
 
-/// Where what outlives a power cut is.
+/// The partition that holds persistent data.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Data {
-    /// A path, or `LABEL=name` for ext4.
+    /// A device path, or `LABEL=name` for ext4.
     pub(super) device: String,
     pub(super) file_system: String,
-    /// Seconds after which it is gone on without: a card may take a while to be found.
+    /// Seconds to wait for the partition before continuing without it. An SD card may take a while to appear.
     pub(super) wait_seconds: u64,
 }
 
@@ -36,14 +36,14 @@ impl Default for Data {
     }
 }
 
-/// How the board gets its address.
+/// Network configuration of the board.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Network {
-    /// As in `eth0`; the first that is no loopback if nothing is said.
+    /// Interface name, such as `eth0`. Defaults to the first interface other than loopback.
     #[serde(default)]
     pub(super) interface: Option<String>,
-    /// `dhcp`, or an address with its prefix as in `192.168.1.7/24`.
+    /// `dhcp`, or a static address in CIDR notation, such as `192.168.1.7/24`.
     pub(super) address: String,
     #[serde(default)]
     pub(super) gateway: Option<Ipv4Addr>,
@@ -51,37 +51,39 @@ pub(super) struct Network {
     pub(super) nameservers: Vec<Ipv4Addr>,
 }
 
-/// What starts the board anew when not all is well.
+/// Watchdog configuration: when an unhealthy board is rebooted.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Watchdog {
     pub(super) device: PathBuf,
-    /// Seconds after which the hardware does, if the kernel or init stands still.
+    /// Seconds after which the hardware resets the board if the kernel or init hangs.
     pub(super) timeout_seconds: u32,
-    /// Seconds after which init does, if there is no agent that works or nothing can be kept; never with 0.
+    /// Seconds after which init reboots the board if the agent is not healthy or the data partition is unusable. 0
+    /// disables this.
     pub(super) reboot_after_seconds: u32,
 }
 
 impl Default for Watchdog {
     fn default() -> Self {
-        // A Raspberry Pi's can't wait for longer.
+        // 15 s is the longest timeout that a Raspberry Pi's watchdog supports.
         Self { device: "/dev/watchdog".into(), timeout_seconds: 15, reboot_after_seconds: 600 }
     }
 }
 
 impl Board {
-    /// A board that can't be read is one with the usual things: it has to come up, or nobody can mend it.
+    /// Reads the configuration. Falls back to the defaults on error, because a board that does not boot cannot be
+    /// repaired.
     pub(super) fn read(path: &Path) -> Self {
         match fs::read_to_string(path).map_err(|error| error.to_string()).and_then(|text| Self::parse(&text)) {
             Ok(board) => board,
             Err(error) => {
-                say(format_args!("{}: {error}; going on as if it were empty", path.display()));
+                say(format_args!("{}: {error}; using the defaults", path.display()));
                 Self::default()
             }
         }
     }
 
-    /// Takes what another file says, if it is there.
+    /// Overrides settings with those in another file, if it exists.
     pub(super) fn override_by(&mut self, path: &Path) {
         let Ok(text) = fs::read_to_string(path) else { return };
         match Self::parse(&text) {
@@ -90,11 +92,11 @@ impl Board {
                 self.network = own.network.or(self.network.take());
                 self.watchdog = own.watchdog.or(self.watchdog.take());
             }
-            Err(error) => say(format_args!("{}: {error}; it is left out", path.display())),
+            Err(error) => say(format_args!("{}: {error}; ignoring the file", path.display())),
         }
     }
 
-    /// What it says of its watchdog, or what is usual.
+    /// Returns the watchdog configuration, or its default.
     pub(super) fn watchdog(&self) -> Watchdog {
         self.watchdog.clone().unwrap_or_default()
     }
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_board_says_what_is_not_usual() {
+    fn board_config_parses_with_defaults() {
         let board = Board::parse(
             "hostname: pump-3\ndata: {device: /dev/mmcblk0p2}\nnetwork: {address: 10.0.0.7/24, gateway: 10.0.0.1}\n",
         )
@@ -124,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn what_the_data_partition_says_wins_and_what_is_wrong_there_changes_nothing() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn data_partition_overrides_unless_invalid() {
+        let folder = tempfile::tempdir().expect("temp dir");
         let path = folder.path().join("board.yaml");
         let mut board =
             Board::parse("hostname: a\nnetwork: {address: dhcp}\nwatchdog: {timeoutSeconds: 5}").expect("valid");
@@ -137,7 +139,7 @@ mod tests {
         board.override_by(&path);
         assert_eq!((board.hostname.as_deref(), board.network.is_some()), (Some("b"), true));
         assert_eq!(board.watchdog().timeout_seconds, 5);
-        // Also where it says what is usual.
+        // An override also applies if its value equals the default.
         std::fs::write(&path, "watchdog: {timeoutSeconds: 15}\n").expect("written");
         board.override_by(&path);
         assert_eq!(board.watchdog().timeout_seconds, 15);

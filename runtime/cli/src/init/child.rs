@@ -1,4 +1,4 @@
-//! This program once more, for whatever may fail: the first process must not.
+//! Runs this binary as a child process for any work that may fail, because PID 1 must never exit.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -6,14 +6,14 @@ use std::process::{Child, Command, Stdio};
 use super::DATA;
 use super::say::say;
 
-/// With these words. What is typed on the console is not for it.
+/// Returns a command that runs this binary with `args`. It does not inherit the console's input.
 pub(super) fn husk(words: &[&str]) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.args(words).stdin(Stdio::null());
     command
 }
 
-/// The same with the board's data folder, and a configuration.
+/// Like `husk`, but adds the board's data directory and configuration file.
 pub(super) fn of_device(words: &[&str], config: &Path) -> Command {
     let mut command = husk(words);
     command.arg("--data-dir").arg(Path::new(DATA).join("husk"));
@@ -23,12 +23,13 @@ pub(super) fn of_device(words: &[&str], config: &Path) -> Command {
     command
 }
 
-/// Waits for its end. How it ended isn't known: the first process reaps whatever ends, and may be first.
+/// Runs a command and waits for it. Its exit status is not returned, because PID 1 reaps all children and may reap this
+/// one first.
 pub(super) fn run(command: &mut Command) {
     let _ = start(command).map(|mut child| child.wait());
 }
 
-/// Starts it, or says why not.
+/// Spawns a command. Logs the error if that fails.
 pub(super) fn start(command: &mut Command) -> Option<Child> {
-    command.spawn().inspect_err(|error| say(format_args!("{command:?}: can't be started: {error}"))).ok()
+    command.spawn().inspect_err(|error| say(format_args!("{command:?}: cannot start: {error}"))).ok()
 }

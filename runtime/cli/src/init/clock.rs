@@ -1,6 +1,7 @@
-//! The wall clock of a board, which may have none that runs without power.
+//! The wall clock of a board, which may have no battery-backed RTC.
 //!
-//! Nothing that Husk decides depends on it (RESTART-12), but people read it: it never goes back behind what this device has seen.
+//! No decision in Husk depends on the wall clock (RESTART-12), but people read timestamps, so it is never left earlier
+//! than the last time that this node recorded.
 
 use std::fs::{self, File, FileTimes};
 use std::path::{Path, PathBuf};
@@ -11,14 +12,15 @@ use rustix::time::{ClockId, Timespec, clock_settime};
 use super::DATA;
 use super::say::say;
 
-/// Its age says what the time was at least.
+/// Returns the path of the file whose mtime is a lower bound for the current time.
 fn seen() -> PathBuf {
     Path::new(DATA).join("clock")
 }
 
-/// Sets a clock that is behind what is known to the latest time that this device has seen, or that its image was made.
+/// Advances a clock that has lost its time to the latest of the image's build time, the last recorded time and the RTC.
 pub(super) fn set() {
-    // A clock that is ahead of the image was set by something that knew: it is believed, even if it was once further.
+    // A clock later than the image's build time was set by a reliable source. Trust it, even if a later time was
+    // recorded.
     let made = modified("/init".as_ref());
     let now = SystemTime::now();
     if made.is_some_and(|made| now >= made) && now > SystemTime::UNIX_EPOCH + A_YEAR {
@@ -31,25 +33,25 @@ pub(super) fn set() {
     };
     let time = Timespec { tv_sec: since.as_secs() as _, tv_nsec: 0 };
     match clock_settime(ClockId::Realtime, time) {
-        Ok(()) => say("the clock had lost its time: it goes on from the last one that is known"),
-        Err(error) => say(format_args!("the clock has lost its time and can't be set: {error}")),
+        Ok(()) => say("system clock was not set; restored the last known time"),
+        Err(error) => say(format_args!("system clock is not set, and setting it failed: {error}")),
     }
 }
 
-/// What the clock that runs without power says. A kernel of 32 bits does not take that over from 2038 on.
+/// Reads the RTC. A 32-bit kernel does not set the system clock from it after 2038.
 fn of_battery() -> Option<SystemTime> {
     let seconds = fs::read_to_string("/sys/class/rtc/rtc0/since_epoch").ok()?.trim().parse().ok()?;
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
 }
 
-/// An hour of the seventies is nobody's.
+/// A time within one year of the Unix epoch means that the clock was never set.
 const A_YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Notes the time.
+/// Records the current time on the data partition.
 pub(super) fn keep() {
     let path = seen();
     let noted = File::options().create(true).append(true).open(&path);
-    // The disk may be full or not writable, which others say.
+    // The disk may be full or read-only, which is reported elsewhere.
     let _ = noted.and_then(|file| file.set_times(FileTimes::new().set_modified(SystemTime::now())));
 }
 
@@ -57,7 +59,7 @@ fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|file| file.modified()).ok()
 }
 
-/// Seconds that the processors have computed since the board was switched on.
+/// Returns the CPU time used since boot, in seconds, summed over all CPUs.
 pub(super) fn busy() -> Option<f64> {
     let times = fs::read_to_string("/proc/uptime").ok()?;
     let (up, idle) = times.trim().split_once(' ')?;

@@ -1,4 +1,4 @@
-//! The serial console: a page of what runs on the board, for who stands before it with a cable.
+//! A minimal command prompt on the serial console, for inspecting a board on site.
 
 use std::io::BufRead as _;
 use std::path::PathBuf;
@@ -12,30 +12,30 @@ use super::supervise::Happened;
 use super::{child, journal, mounts};
 use crate::out::out;
 
-/// What can be typed.
+/// List of the console commands.
 const HELP: &str = "\
-status      what runs here (Enter does the same)
-events      what happened lately
-get, describe, logs, top …   as kubectl has them, for example `logs -f web-husk`; Enter ends that
-messages    warnings of the kernel, and what init and agents that ended said, over reboots
-crashes     what kernels said before they died
-reboot      end the pods in good order and start again
-poweroff    end the pods in good order and switch off";
+status      show the node and its pods (same as Enter)
+events      show recent events
+get, describe, logs, top …   as in kubectl, for example `logs -f web-husk`; Enter stops the command
+messages    show the persistent log: kernel warnings, init messages and the last output of exited agents
+crashes     show saved kernel crash logs
+reboot      stop the pods gracefully and reboot
+poweroff    stop the pods gracefully and power off";
 
-/// Verbs of this program that only look.
+/// The read-only subcommands that the console accepts.
 const LOOKS: &[&str] = &["get", "describe", "logs", "top"];
 
-/// How long one of them has before the next line ends it. Ctrl-C does not, for it may be noise.
+/// Time that a command may run before the next input line kills it. Ctrl-C is ignored, because it may be line noise.
 const ITS_TIME: Duration = Duration::from_secs(5);
 
-/// Waits for words. Who has the cable has the board: nothing is asked of him.
+/// Starts a thread that reads console commands. There is no authentication: physical access implies full control.
 pub(super) fn watch(tell: &Sender<Happened>) {
     let tell = tell.clone();
     thread::spawn(move || {
         let (stdin, mut screen) = (std::io::stdin().lock(), Screen(None));
         for line in stdin.split(b'\n').map_while(Result::ok) {
             screen.clear();
-            // A cable that is plugged in sends what is no text.
+            // Plugging in a cable can produce bytes that are not UTF-8.
             let line = String::from_utf8_lossy(&line);
             let words: Vec<&str> = line.split_whitespace().collect();
             match words.join(" ").as_str() {
@@ -48,19 +48,20 @@ pub(super) fn watch(tell: &Sender<Happened>) {
                 "messages" => print(&journal::files()),
                 "crashes" => print(&mounts::crashes()),
                 "help" => out(HELP),
-                "reboot" => drop(tell.send(Happened::Asked(Power::Reboot, "asked for on the console"))),
-                "poweroff" => drop(tell.send(Happened::Asked(Power::Off, "asked for on the console"))),
-                other => out(format_args!("`{other}` is nothing that can be done here:\n{HELP}")),
+                "reboot" => drop(tell.send(Happened::Asked(Power::Reboot, "reboot requested on the console"))),
+                "poweroff" => drop(tell.send(Happened::Asked(Power::Off, "poweroff requested on the console"))),
+                other => out(format_args!("unknown command `{other}`; available commands:\n{HELP}")),
             }
         }
     });
 }
 
-/// What writes to the console, and since when. Nobody waits for it: it may follow a log for ever, or ask an agent that hangs.
+/// The child process that is writing to the console, and its start time. It runs in the background, because it may
+/// follow a log forever or wait for a hung agent.
 struct Screen(Option<(Child, Instant)>);
 
 impl Screen {
-    /// As `kubectl` would print it.
+    /// Runs a client subcommand with its output on the console.
     fn show(&mut self, arguments: &[&str]) {
         self.clear();
         self.0 = child::start(&mut child::husk(arguments)).map(|child| (child, Instant::now()));
@@ -68,7 +69,7 @@ impl Screen {
 
     fn clear(&mut self) {
         let Some((mut child, begun)) = self.0.take() else { return };
-        // An error says that it was reaped.
+        // An error means that the child was already reaped.
         while let Ok(None) = child.try_wait() {
             if begun.elapsed() > ITS_TIME {
                 let _ = child.kill();
@@ -81,6 +82,6 @@ impl Screen {
 
 fn print(files: &[PathBuf]) {
     let text: Vec<u8> = files.iter().filter_map(|file| std::fs::read(file).ok()).flatten().collect();
-    // Line by line: a serial port is slow, and others have to wait while one is written.
-    String::from_utf8_lossy(if text.is_empty() { b"there are none" } else { &text }).lines().for_each(out);
+    // Print line by line: a serial port is slow, and each write blocks other writers.
+    String::from_utf8_lossy(if text.is_empty() { b"no entries" } else { &text }).lines().for_each(out);
 }

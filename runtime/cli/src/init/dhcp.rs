@@ -1,4 +1,4 @@
-//! An address from the network (RFC 2131), and again before it runs out.
+//! A DHCP client (RFC 2131) that acquires a lease and renews it before it expires.
 
 use std::io;
 use std::mem;
@@ -12,61 +12,62 @@ use dhcproto::{Decodable, Decoder, Encodable};
 use super::network::Address;
 use super::say::say;
 
-/// How long one answer is waited for: a server may try an address for three seconds before it offers it.
+/// Timeout for one reply. A server may probe an address for three seconds before offering it.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Between two questions that nobody answers, at first and at most.
+/// Initial and maximum delay between unanswered requests.
 const FIRST: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(60);
-/// Bytes of a message: relays drop shorter ones (RFC 1542, 2.1).
+/// Minimum message size in bytes. Relays drop shorter messages (RFC 1542, 2.1).
 const SHORTEST: usize = 300;
-/// What a lease is taken for that says nothing.
+/// Lease time assumed if the server specifies none.
 const LEASE: Duration = Duration::from_secs(3600);
-/// The ports of servers and clients.
+/// UDP ports of the server and the client.
 const SERVER: u16 = 67;
 const CLIENT: u16 = 68;
 
-/// What a server has given.
+/// A lease granted by a server.
 struct Lease {
     address: Address,
     ends: Instant,
 }
 
-/// Who has a lease, or wants one.
+/// State of the DHCP client.
 #[derive(Default)]
 pub(super) struct Client {
     lease: Option<Lease>,
-    /// Questions in a row that nobody has answered.
+    /// Number of consecutive unanswered requests.
     unanswered: u32,
 }
 
 impl Client {
-    /// What it may use.
+    /// Returns the currently leased address.
     pub(super) fn address(&self) -> Option<&Address> {
         self.lease.as_ref().map(|lease| &lease.address)
     }
 
-    /// The network may be another one: that nobody answered before means nothing.
+    /// Resets the backoff after a link change, since the board may be on a different network.
     pub(super) fn hurry(&mut self) {
         self.unanswered = 0;
     }
 
-    /// Asks for the address that it has, and else for any. The answer is when to do so again.
+    /// Renews the current lease, or else requests a new one. Returns the delay until the next attempt.
     pub(super) fn ask(&mut self, interface: &str) -> Duration {
         let answer = Talk::new(interface).and_then(|talk| {
             let Some(ip) = self.address().map(|address| address.ip) else { return talk.discover(None) };
             talk.renew(ip).or_else(|error| {
                 self.lease.take_if(|_| error.kind() == REFUSED);
-                // A router that has taken the place of another one may say nothing about that one's leases.
+                // A replacement router may silently ignore renewals of its predecessor's leases.
                 talk.discover(Some(ip))
             })
         });
         if let (Err(error), 0) = (&answer, self.unanswered) {
-            say(format_args!("{interface}: no lease by DHCP yet ({error}); it is asked again"));
+            say(format_args!("{interface}: no DHCP lease yet ({error}); retrying"));
         }
         self.take(answer.ok(), Instant::now())
     }
 
-    /// Without an answer a lease holds until it ends: the server may be all that is missing.
+    /// Records the result of an attempt and returns the delay until the next one. Without a reply the lease stays in
+    /// use until it expires, because only the server may be down.
     fn take(&mut self, answer: Option<Lease>, now: Instant) -> Duration {
         if let Some(lease) = answer {
             let half = lease.ends.saturating_duration_since(now) / 2;
@@ -80,10 +81,10 @@ impl Client {
     }
 }
 
-/// What a server's no is as an error.
+/// Error kind that represents a DHCPNAK.
 const REFUSED: io::ErrorKind = io::ErrorKind::ConnectionRefused;
 
-/// Questions and answers with one number.
+/// A DHCP transaction: the messages that share one `xid`.
 struct Talk {
     socket: UdpSocket,
     hardware: Vec<u8>,
@@ -101,7 +102,7 @@ impl Talk {
         Ok(Self { socket, hardware: hardware.unwrap_or_default(), number })
     }
 
-    /// Any address, and best this one.
+    /// Requests a new lease, preferably for the given address.
     fn discover(&self, liked: Option<Ipv4Addr>) -> io::Result<Lease> {
         let mut discover = self.message(MessageType::Discover);
         if let Some(liked) = liked {
@@ -111,11 +112,11 @@ impl Talk {
         let server = offer.opts().get(OptionCode::ServerIdentifier);
         let mut request = self.message(MessageType::Request);
         request.opts_mut().insert(DhcpOption::RequestedIpAddress(offer.yiaddr()));
-        request.opts_mut().insert(server.ok_or_else(|| io::Error::other("an offer names no server"))?.clone());
+        request.opts_mut().insert(server.ok_or_else(|| io::Error::other("offer has no server identifier"))?.clone());
         self.say(&request, MessageType::Ack).map(|answer| lease(&answer))
     }
 
-    /// The address that is in use, for longer, from whichever server knows it (4.3.2, REBINDING).
+    /// Extends the lease of the current address with any server that knows it (4.3.2, REBINDING).
     fn renew(&self, ip: Ipv4Addr) -> io::Result<Lease> {
         self.say(self.message(MessageType::Request).set_ciaddr(ip), MessageType::Ack).map(|answer| lease(&answer))
     }
@@ -123,7 +124,7 @@ impl Talk {
     fn message(&self, kind: MessageType) -> Message {
         let none = Ipv4Addr::UNSPECIFIED;
         let mut message = Message::new_with_id(self.number, none, none, none, none, &self.hardware);
-        // There may be no address yet that an answer could be sent to.
+        // The client may not have an address yet at which it could receive a unicast reply.
         message.set_flags(Flags::default().set_broadcast());
         message.opts_mut().insert(DhcpOption::MessageType(kind));
         let wanted =
@@ -132,7 +133,7 @@ impl Talk {
         message
     }
 
-    /// Sends a message and waits for the answer of this kind to it.
+    /// Sends a message and waits for a reply of the given type.
     fn say(&self, message: &Message, wanted: MessageType) -> io::Result<Message> {
         let mut bytes = message.to_vec().map_err(io::Error::other)?;
         bytes.resize(bytes.len().max(SHORTEST), 0);
@@ -142,25 +143,26 @@ impl Talk {
         loop {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "nobody answers"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "no reply from a server"));
             }
             self.socket.set_read_timeout(Some(left))?;
             let length = match self.socket.recv(&mut buffer) {
                 Ok(length) => length,
-                // With a timeout a signal ends the wait, and init gets one for each process that ends.
+                // With a read timeout set, any signal interrupts the call, and init gets SIGCHLD for every process that
+                // exits.
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            // What can't be read, or is for somebody else, is no answer.
+            // Ignore malformed messages and those of other transactions.
             let Ok(answer) = Message::decode(&mut Decoder::new(&buffer[..length])) else { continue };
             if answer.xid() != self.number {
                 continue;
             }
             match answer.opts().msg_type() {
                 Some(kind) if kind == wanted => return Ok(answer),
-                Some(MessageType::Nak) => return Err(io::Error::new(REFUSED, "the server refuses")),
+                Some(MessageType::Nak) => return Err(io::Error::new(REFUSED, "the server sent DHCPNAK")),
                 _ => {}
             }
         }
@@ -189,10 +191,10 @@ fn lease(answer: &Message) -> Lease {
     Lease { address, ends: Instant::now() + time }
 }
 
-/// What is sent goes out there, though no route says so yet.
+/// Binds a socket to an interface, so that it can send before any route exists.
 fn bind_to(socket: &UdpSocket, interface: &str) -> io::Result<()> {
     let length = u32::try_from(interface.len()).unwrap_or(0);
-    // SAFETY: the kernel reads so many bytes of the name.
+    // SAFETY: the kernel reads `length` bytes of `interface`, which is at least that long.
     let bound = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_renewed_from_half_of_its_time_on_and_used_until_it_ends() {
+    fn lease_is_renewed_from_half_time_until_expiry() {
         let (mut client, begun) = (Client::default(), Instant::now());
         let mut now = begun + client.take(lease(begun + Duration::from_secs(400)), begun);
         let mut asked = Vec::new();
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_gives_no_time_is_not_flooded() {
+    fn zero_lease_time_does_not_flood_server() {
         let now = Instant::now();
         assert_eq!(Client::default().take(lease(now), now), FIRST);
     }

@@ -1,14 +1,14 @@
-//! Disks and their partitions, as the kernel has found them so far.
+//! The disks and partitions that the kernel has detected so far.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-/// Where ext4 has its mark and its label, from the beginning of a partition.
+/// Offsets of the ext4 magic number and label from the start of a partition.
 const MAGIC: (u64, [u8; 2]) = (1024 + 0x38, [0x53, 0xef]);
 const LABEL: u64 = 1024 + 0x78;
 
-/// Their files in `/dev`, in order. Cards come before sticks.
+/// Returns the block devices in `/dev`, sorted by name. SD cards sort before USB drives.
 pub(super) fn all() -> Vec<PathBuf> {
     let entries = fs::read_dir("/sys/class/block").into_iter().flatten().flatten();
     let mut all: Vec<_> =
@@ -17,7 +17,7 @@ pub(super) fn all() -> Vec<PathBuf> {
     all
 }
 
-/// The one that a path or `LABEL=name` means. Which number a card gets differs from board to board.
+/// Finds a block device by path or by `LABEL=name`. Labels are needed because device numbers differ between boards.
 pub(super) fn find(name: &str) -> Option<PathBuf> {
     match name.strip_prefix("LABEL=") {
         Some(wanted) => all().into_iter().find(|disk| label(disk).is_some_and(|label| label == wanted)),
@@ -25,7 +25,7 @@ pub(super) fn find(name: &str) -> Option<PathBuf> {
     }
 }
 
-/// The label of the ext4 that is on one; none for anything else.
+/// Returns the label of the ext4 file system on `disk`, or `None` if it is not ext4.
 pub(super) fn label(disk: &Path) -> Option<String> {
     let (disk, mut magic, mut label) = (File::open(disk).ok()?, [0; 2], [0; 16]);
     disk.read_exact_at(&mut magic, MAGIC.0).and_then(|()| disk.read_exact_at(&mut label, LABEL)).ok()?;

@@ -1,4 +1,4 @@
-//! What a board remembers over a reboot: warnings of its kernel, what init has said, and the last words of an agent that ended.
+//! The board's persistent log: kernel warnings, init's messages, and the last output of each agent that exited.
 
 use std::collections::VecDeque;
 use std::fmt::{Display, Write as _};
@@ -13,25 +13,26 @@ use std::{mem, thread};
 use super::{DATA, clock};
 use crate::out::err;
 
-/// Bytes of a file, after which it takes the place of the one before; and all that is written in an hour, for the sake of the flash.
+/// File size in bytes at which the log is rotated. Also the maximum written per hour, to limit flash wear.
 const SIZE: usize = 128 << 10;
 const HOUR: Duration = Duration::from_secs(3600);
-/// Bytes that wait to be written. Of a flood the beginning says most.
+/// Maximum number of buffered bytes. Later lines are dropped, because the start of a flood is the most informative
+/// part.
 const MOST_WAITING: usize = 32 << 10;
-/// Lines of an agent that are its last words.
+/// Number of final lines that are kept of an agent's log.
 const LAST_LINES: usize = 12;
-/// `KERN_WARNING`; what is worse has a lower number.
+/// `KERN_WARNING`. More severe levels have lower numbers.
 const WARNING: u32 = 4;
 
 static WAITING: Mutex<String> = Mutex::new(String::new());
 static IS_REFUSED: AtomicBool = AtomicBool::new(false);
 
-/// The older file, and the one that is written.
+/// Returns the paths of the rotated file and of the current file.
 pub(super) fn files() -> [PathBuf; 2] {
     ["messages.old", "messages"].map(|name| Path::new(DATA).join(name))
 }
 
-/// Notes a line, which the next [`write()`] keeps.
+/// Buffers a line for the next [`write()`].
 pub(super) fn note(who: &str, line: impl Display) {
     let mut waiting = WAITING.lock().unwrap_or_else(PoisonError::into_inner);
     if waiting.len() < MOST_WAITING {
@@ -39,8 +40,8 @@ pub(super) fn note(who: &str, line: impl Display) {
     }
 }
 
-/// Begins to listen to the kernel, from its first word on, and to keep what is noted, and the time once an hour. On a thread of its own: a
-/// card may take longer than a watchdog waits.
+/// Starts threads that collect kernel warnings since boot, flush the buffer, and record the time once per hour. Writing
+/// has its own thread because an SD card may stall for longer than the watchdog timeout.
 pub(super) fn start() {
     thread::spawn(hear_kernel);
     thread::spawn(|| {
@@ -55,7 +56,7 @@ pub(super) fn start() {
     });
 }
 
-/// Keeps what was noted, and says how many bytes that were.
+/// Flushes the buffer to disk and returns the number of bytes that it held.
 pub(super) fn write() -> usize {
     let lines = mem::take(&mut *WAITING.lock().unwrap_or_else(PoisonError::into_inner));
     if !lines.is_empty() {
@@ -65,21 +66,22 @@ pub(super) fn write() -> usize {
         }
         let file = File::options().create(true).append(true).open(&new);
         let written = file.and_then(|mut file| file.write_all(lines.as_bytes()).and_then(|()| file.sync_data()));
-        // A disk that is full is the agent's to tell of, and to mend.
+        // A full disk does not count: the agent reports that and frees space.
         let is_refused = written.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO)));
-        // It may be one bad block of this file, and then the next lines get another.
+        // The cause may be a single bad block in this file. Rotating moves further lines to a new one.
         IS_REFUSED.store(is_refused && fs::rename(new, old).is_err(), Ordering::Relaxed);
     }
     lines.len()
 }
 
-/// Whether the kernel has stopped writing to the data partition, as after an error of the card. Nothing but writing shows that on all
-/// kernels; each warns when it does so, and that is written.
+/// Returns whether the kernel rejects writes to the data partition, as after an SD card error.
+///
+/// Only a write detects this on all kernels. Every kernel logs a warning when it happens, which causes such a write.
 pub(super) fn is_refused() -> bool {
     IS_REFUSED.load(Ordering::Relaxed)
 }
 
-/// Passes an agent's log on to the console, and notes the end of it: a panic is there.
+/// Forwards an agent's log to the console and saves its last lines, which contain any panic message.
 pub(super) fn hear_agent(log: impl Read + Send + 'static) {
     thread::spawn(move || {
         let mut last = VecDeque::new();
@@ -100,14 +102,14 @@ fn hear_kernel() -> io::Result<()> {
             Ok(length) => {
                 warning(&String::from_utf8_lossy(&record[..length])).into_iter().for_each(|text| note("kernel", text))
             }
-            // It has said more than was read.
+            // Records were overwritten before they were read.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
             Err(error) => return Err(error),
         }
     }
 }
 
-/// The text of a record, `priority,number,time,flags;text`, if it is a warning or worse.
+/// Returns the text of a `/dev/kmsg` record (`priority,number,time,flags;text`) if it is a warning or more severe.
 fn warning(record: &str) -> Option<&str> {
     let (head, text) = record.split_once(';')?;
     let priority: u32 = head.split(',').next()?.parse().ok()?;
@@ -119,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_of_the_kernel_are_kept_and_its_chatter_is_not() {
+    fn only_kernel_warnings_and_errors_are_kept() {
         assert_eq!(warning("3,301,5140900,-;I/O error; dev vda\n SUBSYSTEM=block\n"), Some("I/O error; dev vda"));
         assert_eq!(warning("12,302,5140901,-;of a process\n"), Some("of a process"));
         assert_eq!(warning("6,303,5140902,-;mounted\n"), None);

@@ -1,4 +1,5 @@
-//! A network interface and its cable, both of which come and go: an adapter on USB is found anew, a switch loses its power.
+//! Tracks a network interface and its carrier. Both can come and go: a USB adapter is re-enumerated, or a switch loses
+//! power.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,22 +8,22 @@ use std::{fs, thread};
 use super::say::say;
 
 const INTERFACES: &str = "/sys/class/net";
-/// After so long it is said that there is none.
+/// Time after which a missing interface is logged.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two looks.
+/// Interval at which the interface is polled.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// An interface, from one change of its carrier to the next.
+/// An interface, between two changes of its carrier.
 #[derive(PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) name: String,
-    /// The kernel's number for it: one that is found anew has the same name, another number and no address.
+    /// The kernel's interface index. A re-enumerated interface has the same name, but a new index and no address.
     pub(super) index: u64,
     changes: u64,
 }
 
 impl Link {
-    /// Waits for the interface that is named, or for the first by its name.
+    /// Waits for the named interface, or for the first one in name order.
     pub(super) fn wait_for(wanted: Option<&str>) -> Self {
         let mut tell_at = Some(Instant::now() + PATIENCE);
         loop {
@@ -30,7 +31,7 @@ impl Link {
                 return link;
             }
             if tell_at.take_if(|at| *at < Instant::now()).is_some() {
-                say("there is no network interface: going on without, until one comes");
+                say("no network interface found; continuing without a network until one appears");
             }
             thread::sleep(LOOK);
         }
@@ -43,7 +44,8 @@ impl Link {
         Some(Self { index: number("ifindex")?, changes: number("carrier_changes")?, name })
     }
 
-    /// Waits so long. False, and sooner, if it has changed or is no longer the one that is wanted.
+    /// Waits for `time` and returns `true`. Returns `false` early if the link changes or is no longer the selected
+    /// interface.
     pub(super) fn lasts(&self, wanted: Option<&str>, time: Duration) -> bool {
         let begun = Instant::now();
         while Self::find(wanted).as_ref() == Some(self) {

@@ -1,7 +1,7 @@
-//! `husk init`: this program as the first process of a board that has nothing else.
+//! `husk init`: runs this binary as PID 1 on a board that has no other user space.
 //!
-//! It makes of a kernel a place where an agent can run, starts the agent, and looks after it as systemd would: the two talk over the
-//! same socket. It stays small and does nothing that can fail for good: whatever is broken on the board, the rest goes on.
+//! It prepares the system, starts the agent and supervises it as systemd would, over the same `sd_notify` protocol. It
+//! is kept small and treats no error as fatal: whatever is broken on the board, the rest keeps running.
 
 mod board;
 mod child;
@@ -32,44 +32,44 @@ use self::power::Power;
 use self::say::say;
 use self::watchdog::Watchdog;
 
-/// Where what outlives a power cut is.
+/// Mount point of the persistent data partition.
 const DATA: &str = "/data";
-/// What a board is, as its image says.
+/// The image's board configuration.
 const BOARD: &str = "/etc/husk/board.yaml";
-/// The agent's configuration, of the image.
+/// The image's agent configuration.
 const CONFIG: &str = "/etc/husk/config.yaml";
 
-/// What `husk init` is asked.
+/// Arguments of `husk init`.
 #[derive(Args)]
 pub(crate) struct Init {
-    /// What the board is
+    /// Board configuration file
     #[arg(long, value_name = "FILE", default_value = BOARD)]
     board: PathBuf,
 }
 
-/// Whether this process is the first of a machine and called so: the kernel gives it no arguments that it could be told by.
+/// Returns whether this process is PID 1 and is named `init`. The kernel passes no subcommand that would identify it.
 pub(crate) fn is_called() -> bool {
     let name = std::env::args_os().next().unwrap_or_default();
     std::process::id() == 1 && Path::new(&name).file_name().is_some_and(|name| name == "init")
 }
 
 impl Init {
-    /// As the kernel starts it.
+    /// Returns the default arguments, for when the kernel starts this binary.
     pub(crate) fn of_kernel() -> Self {
         Self { board: BOARD.into() }
     }
 
-    /// Runs until the machine is switched off.
+    /// Runs until the board is powered off or rebooted.
     pub(crate) fn run(self) -> Result<ExitCode> {
         if std::process::id() != 1 {
             bail!(
-                "husk init is for the first process of a board (rdinit=/init); here, use `husk agent` or `husk install`"
+                "husk init must run as PID 1 of a board (rdinit=/init); otherwise use `husk agent` or `husk install`"
             );
         }
         mounts::system();
         say::begin();
         let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::busy().unwrap_or_default());
-        say(format_args!("husk {version} on {}; the kernel has computed for {busy:.2} s", std::env::consts::ARCH));
+        say(format_args!("husk {version} on {}; kernel boot CPU time {busy:.2} s", std::env::consts::ARCH));
         let mut board = Board::read(&self.board);
         modules::load(modules::FIRST);
         let watchdog = Watchdog::start(&board.watchdog());
@@ -78,7 +78,7 @@ impl Init {
         watchdog.set(&board.watchdog());
         clock::set();
         for folder in ["pods", "bundles", "trust.d"] {
-            // Of a new partition. What is wrong with one, the agent says.
+            // Needed on a new partition. The agent reports any problem with these directories.
             let _ = std::fs::create_dir(Path::new(DATA).join(folder));
         }
         mounts::keep_crashes();
@@ -88,7 +88,8 @@ impl Init {
         journal::write();
         clock::keep();
         mounts::close(data);
-        // A board that can only halt is to stay so. One that hangs on its way to the next start is not.
+        // A board that can only halt, not power off, must not be reset by the watchdog. One that hangs while rebooting
+        // must be.
         if power == Power::Off {
             watchdog.stop();
         }
@@ -96,12 +97,13 @@ impl Init {
     }
 }
 
-/// The configuration of the data partition, or else the image's: with one that is wrong no agent would run, and nobody could mend it.
+/// Returns the configuration on the data partition if it is valid, or else the image's. With an invalid one no agent
+/// would start, and the board could not be repaired.
 fn config() -> PathBuf {
     let own = Path::new(DATA).join("config.yaml");
     match own.exists().then(|| AgentConfiguration::read(&own)) {
         Some(Ok(_)) => return own,
-        Some(Err(error)) => say(format_args!("{error}; going on with {CONFIG}")),
+        Some(Err(error)) => say(format_args!("{error}; falling back to {CONFIG}")),
         None => {}
     }
     CONFIG.into()

@@ -1,4 +1,4 @@
-//! What is mounted where.
+//! Mounts the system file systems and the data partition.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use super::say::say;
 use super::watchdog::Watchdog;
 use super::{DATA, disks, journal, supervise};
 
-/// Panics of the kernel that are kept.
+/// Maximum number of kernel crash logs to keep.
 const MOST_CRASHES: usize = 10;
 const CRASHES: &str = "crashes";
 
-/// What every Linux has.
+/// The standard virtual file systems.
 const SYSTEM: &[(&str, &str, &str, &str)] = &[
-    // Device, place, kind, options.
+    // Device, mount point, type, options.
     ("proc", "/proc", "proc", ""),
     ("sysfs", "/sys", "sysfs", ""),
     ("devtmpfs", "/dev", "devtmpfs", "mode=0755"),
@@ -25,47 +25,48 @@ const SYSTEM: &[(&str, &str, &str, &str)] = &[
     ("tmpfs", "/tmp", "tmpfs", "mode=1777,size=32m"),
 ];
 
-/// Where the kernel keeps what it said before it died.
+/// Mount point of pstore, where the kernel saves its log when it crashes.
 const PSTORE: &str = "/sys/fs/pstore";
 
-/// Mounts what the kernel offers.
+/// Mounts the standard virtual file systems.
 pub(super) fn system() {
     for (device, place, kind, options) in SYSTEM {
         let _ = fs::create_dir_all(place);
         let flags = MountFlags::NOSUID | if *place == "/dev" { MountFlags::empty() } else { MountFlags::NODEV };
         let options = std::ffi::CString::new(*options).unwrap_or_default();
-        // It may be there already: devtmpfs, with some kernels.
+        // Some kernels have already mounted devtmpfs.
         if let Err(error) = mount(*device, *place, *kind, flags, &*options)
             && error != rustix::io::Errno::BUSY
         {
-            say(format_args!("{place}: can't mount {kind}: {error}"));
+            say(format_args!("{place}: cannot mount {kind}: {error}"));
         }
     }
 }
 
-/// What became of the data partition.
+/// How the data directory is mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mounted {
-    /// It is there.
+    /// The partition is mounted read-write.
     Partition,
-    /// It can be read and not written: the device keeps running from what it has.
+    /// The partition is read-only. The node keeps running from its existing contents.
     ReadOnly,
-    /// Something in memory is there in its place, which is gone with the power.
+    /// A tmpfs replaces the partition. Its contents are lost at power-off.
     Memory,
 }
 
 impl Mounted {
-    /// What is wrong with it that another start may mend. A card that can only be read stays so, and its pods are left to run.
+    /// Returns a problem that a reboot may fix. A card that was read-only at boot stays so, and its pods are left
+    /// running.
     pub(super) fn trouble(self) -> Option<&'static str> {
         match self {
-            Self::Partition => journal::is_refused().then_some("the data partition can't be written any more"),
+            Self::Partition => journal::is_refused().then_some("data partition is no longer writable"),
             Self::ReadOnly => None,
-            Self::Memory => Some("there is no data partition"),
+            Self::Memory => Some("no data partition"),
         }
     }
 }
 
-/// Mounts the data partition, or what there is instead: the device has to run in any case, and to say what is wrong.
+/// Mounts the data partition or a fallback, because the node must run in any case and be able to report the problem.
 pub(super) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     let _ = fs::create_dir_all(DATA);
     let (name, kind) = (&data.device, data.file_system.as_str());
@@ -78,26 +79,27 @@ pub(super) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     match disks::find(name).map(|device| (mount(&device, DATA, kind, flags, None), device)) {
         Some((Ok(()), _)) => return Mounted::Partition,
         Some((Err(error), device)) => {
-            say(format_args!("{name}: can't be mounted as {kind} ({error})"));
+            say(format_args!("{name}: cannot mount as {kind} ({error})"));
             if below_memory(&device, kind, flags).is_ok() {
-                say(format_args!("{name}: it can be read, but nothing that happens from now on is kept"));
+                say(format_args!("{name}: mounted read-only; changes will not be saved"));
                 return Mounted::ReadOnly;
             }
         }
         None => say(format_args!("{name}: no such partition")),
     }
-    say("there is no data partition: what happens from now on is kept in memory, and gone with the power");
+    say("no data partition: changes are kept in memory and will be lost at power-off");
     if let Err(error) = mount("tmpfs", DATA, "tmpfs", flags, Some(c"mode=0755,size=50%")) {
-        say(format_args!("{DATA}: can't mount tmpfs: {error}"));
+        say(format_args!("{DATA}: cannot mount tmpfs: {error}"));
     }
     Mounted::Memory
 }
 
-/// Mounts a partition that can only be read, as a worn card is, with memory above it for what is written: no agent runs without writing.
+/// Mounts a read-only partition, such as a worn-out SD card, under a tmpfs overlay, because the agent cannot run
+/// without writing.
 fn below_memory(device: &Path, kind: &str, flags: MountFlags) -> std::io::Result<()> {
     ["/run/card", "/run/changes"].into_iter().try_for_each(fs::create_dir_all)?;
     let read_only = flags | MountFlags::RDONLY;
-    // After a cut there is a journal to replay, which takes writing too.
+    // After a power cut the file system journal needs replaying, which also requires writes.
     mount(device, "/run/card", kind, read_only, None)
         .or_else(|_| mount(device, "/run/card", kind, read_only, c"norecovery"))?;
     mount("tmpfs", "/run/changes", "tmpfs", flags, c"mode=0755,size=50%")?;
@@ -106,7 +108,7 @@ fn below_memory(device: &Path, kind: &str, flags: MountFlags) -> std::io::Result
     Ok(mount("overlay", DATA, "overlay", flags, layers)?)
 }
 
-/// What kernels said before they died, the oldest first.
+/// Returns the saved kernel crash logs, oldest first.
 pub(super) fn crashes() -> Vec<PathBuf> {
     let entries = fs::read_dir(Path::new(DATA).join(CRASHES)).into_iter().flatten().flatten();
     let mut kept: Vec<_> = entries.map(|entry| entry.path()).collect();
@@ -114,7 +116,7 @@ pub(super) fn crashes() -> Vec<PathBuf> {
     kept
 }
 
-/// Keeps what the kernel said before it died last time, beside what else happened on this device.
+/// Moves the previous boot's kernel crash logs from pstore to the data partition.
 pub(super) fn keep_crashes() {
     if mount("pstore", PSTORE, "pstore", MountFlags::NOSUID | MountFlags::NODEV, None).is_err() {
         return;
@@ -128,30 +130,30 @@ pub(super) fn keep_crashes() {
         });
         match kept {
             Ok(()) => {
-                say(format_args!("the kernel died last time; what it said is in {}", folder.display()));
+                say(format_args!("the kernel crashed in the previous boot; its log is in {}", folder.display()));
                 rustix::fs::sync();
                 let _ = fs::remove_file(record.path());
             }
-            Err(error) => say(format_args!("{name}: what the kernel said can't be kept: {error}")),
+            Err(error) => say(format_args!("{name}: cannot save the kernel crash log: {error}")),
         }
     }
-    // The oldest go.
+    // Delete the oldest logs.
     for old in crashes().iter().rev().skip(MOST_CRASHES) {
         let _ = fs::remove_file(old);
     }
 }
 
-/// Lets go of the data partition, so that it is whole when the power goes.
+/// Unmounts the data partition, so that it is clean at power-off.
 pub(super) fn close(data: Mounted) {
     rustix::fs::sync();
     if data != Mounted::Partition {
         return;
     }
-    // Somebody may still hold a file: then what is there is written at least, and nothing more is.
+    // A file may still be open. Then remount read-only, which flushes the data and prevents further writes.
     if rustix::mount::unmount(DATA, UnmountFlags::empty()).is_err() {
         let read_only = MountFlags::RDONLY;
         if let Err(error) = rustix::mount::mount_remount(DATA, read_only, c"") {
-            say(format_args!("{DATA}: could not be closed: {error}"));
+            say(format_args!("{DATA}: cannot unmount or remount read-only: {error}"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The board's own network. Pods need none of it: each has its loopback address.
+//! Configures the board's network. Pods do not depend on it: each has its own loopback address.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -14,10 +14,10 @@ use super::dhcp;
 use super::link::Link;
 use super::say::say;
 
-/// Before the kernel is asked again for what it has refused.
+/// Delay before retrying after the kernel rejects a configuration.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// An address as it is given to an interface.
+/// IPv4 configuration of an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
     pub(super) ip: Ipv4Addr,
@@ -26,27 +26,27 @@ pub(super) struct Address {
     pub(super) nameservers: Vec<Ipv4Addr>,
 }
 
-/// Names the board and brings its interfaces up. What takes time goes on by itself: no pod waits for a network.
+/// Sets the hostname and brings up the interfaces. Slow steps run in the background, so no pod waits for the network.
 pub(super) fn start(board: &Board) {
     if let Some(name) = &board.hostname
         && let Err(error) = rustix::system::sethostname(name.as_bytes())
     {
-        say(format_args!("{name}: can't be the board's name: {error}"));
+        say(format_args!("{name}: cannot set the hostname: {error}"));
     }
     if let Err(error) = up("lo") {
-        say(format_args!("lo: can't be brought up: {error}"));
+        say(format_args!("lo: cannot bring up the interface: {error}"));
     }
     let Some(network) = board.network.clone() else { return };
     let fixed = parse(&network);
     if fixed.is_none() && network.address != "dhcp" {
-        // Without an address nobody could mend it.
+        // Fall back to DHCP: a board without an address could not be repaired remotely.
         let wrong = &network.address;
-        say(format_args!("network.address: `{wrong}` is no address as in 10.0.0.7/24; going on with dhcp"));
+        say(format_args!("network.address: `{wrong}` is not a valid address such as 10.0.0.7/24; using dhcp"));
     }
     thread::spawn(move || keep(network.interface.as_deref(), fixed.as_ref()));
 }
 
-/// Sees to it that an interface has its address, a fixed one or by DHCP, for as long as the board runs.
+/// Keeps an interface configured, with a static address or by DHCP, for as long as the board runs.
 fn keep(interface: Option<&str>, fixed: Option<&Address>) -> ! {
     let (mut client, mut given) = (dhcp::Client::default(), None);
     loop {
@@ -58,7 +58,7 @@ fn keep(interface: Option<&str>, fixed: Option<&Address>) -> ! {
             let pause = if fixed.is_some() { Duration::MAX } else { client.ask(&link.name) };
             let address = fixed.or(client.address());
             if address != given.as_ref().map(|(_, address)| address) {
-                // What it had is gone, however this ends.
+                // The old address is removed even if `configure` fails.
                 given = None;
                 configure(&link.name, address)?;
                 given = address.map(|address| (link.index, address.clone()));
@@ -66,7 +66,7 @@ fn keep(interface: Option<&str>, fixed: Option<&Address>) -> ! {
             Ok(pause)
         };
         let refused = |error| {
-            say(format_args!("{}: can't be set up: {error}", link.name));
+            say(format_args!("{}: cannot configure the interface: {error}", link.name));
             AGAIN
         };
         while link.lasts(interface, turn().unwrap_or_else(refused)) {}
@@ -80,21 +80,21 @@ fn parse(network: &Network) -> Option<Address> {
     Some(Address { ip: ip.parse().ok()?, prefix, gateway, nameservers })
 }
 
-/// Gives an interface an address in place of the one that it has, or none, and tells resolvers whom to ask.
+/// Replaces or removes the address of an interface, and writes the nameservers to `/etc/resolv.conf`.
 fn configure(interface: &str, address: Option<&Address>) -> io::Result<()> {
-    // The routes go with it.
+    // Clearing the address also removes its routes.
     let mut request = Request::of(interface)?;
     request.0.ifr_ifru.ifru_addr = socket_address(Ipv4Addr::UNSPECIFIED);
     request.order(libc::SIOCSIFADDR)?;
     let Some(Address { ip, prefix, gateway, nameservers }) = address else {
-        say(format_args!("{interface}: it has lost its address"));
+        say(format_args!("{interface}: address lost"));
         return Ok(());
     };
     give(interface, *ip, *prefix)?;
-    // Its neighbours reach it all the same.
+    // Without a gateway the board is still reachable from its own subnet.
     let by = match gateway.map(|gateway| (gateway, route(gateway))) {
-        Some((gateway, Ok(()))) => format!(" by {gateway}"),
-        Some((gateway, Err(error))) => format!(", and {gateway} can't be its gateway: {error}"),
+        Some((gateway, Ok(()))) => format!(" via {gateway}"),
+        Some((gateway, Err(error))) => format!("; cannot use gateway {gateway}: {error}"),
         None => String::new(),
     };
     say(format_args!("{interface}: {ip}/{prefix}{by}"));
@@ -116,9 +116,9 @@ fn give(interface: &str, ip: Ipv4Addr, prefix: u8) -> io::Result<()> {
     request.order(libc::SIOCSIFNETMASK)
 }
 
-/// Sends there what is for no neighbour.
+/// Adds the default route.
 fn route(gateway: Ipv4Addr) -> io::Result<()> {
-    // SAFETY: a plain structure of C, for which zeros are a value.
+    // SAFETY: a plain C struct, for which all zeros is a valid value.
     let mut route: libc::rtentry = unsafe { mem::zeroed() };
     route.rt_dst = socket_address(Ipv4Addr::UNSPECIFIED);
     route.rt_genmask = socket_address(Ipv4Addr::UNSPECIFIED);
@@ -136,12 +136,12 @@ fn up(interface: &str) -> io::Result<()> {
     request.order(libc::SIOCSIFFLAGS)
 }
 
-/// What the kernel is asked about an interface.
+/// Argument of an interface ioctl.
 struct Request(libc::ifreq);
 
 impl Request {
     fn of(interface: &str) -> io::Result<Self> {
-        // SAFETY: a plain structure of C, for which zeros are a value.
+        // SAFETY: a plain C struct, for which all zeros is a valid value.
         let mut request: libc::ifreq = unsafe { mem::zeroed() };
         if interface.len() >= request.ifr_name.len() {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -159,7 +159,7 @@ impl Request {
 
 fn order<T>(what: libc::c_ulong, with: &mut T) -> io::Result<()> {
     let socket = socket(AddressFamily::INET, SocketType::DGRAM, None)?;
-    // SAFETY: the orders above are given with the structures that they are for, which live until the call returns.
+    // SAFETY: every caller passes the struct that its request expects, and the struct outlives the call.
     match unsafe { libc::ioctl(socket.as_raw_fd(), what as _, with as *mut T) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -167,7 +167,7 @@ fn order<T>(what: libc::c_ulong, with: &mut T) -> io::Result<()> {
 }
 
 fn socket_address(ip: Ipv4Addr) -> libc::sockaddr {
-    // SAFETY: plain structures of C, for which zeros are a value; one is as big as the other by the kernel's definition.
+    // SAFETY: plain C structs, for which all zeros is a valid value. The kernel ABI gives both the same size.
     unsafe {
         let mut address: libc::sockaddr_in = mem::zeroed();
         address.sin_family = libc::AF_INET as _;
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_a_prefix() {
+    fn address_requires_a_prefix_length() {
         let of = |address: &str| {
             parse(&Network { interface: None, address: address.into(), gateway: None, nameservers: Vec::new() })
         };

@@ -1,4 +1,4 @@
-//! Off, or on again.
+//! Power-off, reboot and the power button.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -12,24 +12,24 @@ use rustix::system::{RebootCommand, reboot};
 use super::say::say;
 use super::supervise::Happened;
 
-/// How a board ends.
+/// The final action of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Power {
-    /// It is switched off.
+    /// Power off.
     Off,
-    /// It starts again.
+    /// Reboot.
     Reboot,
 }
 
 impl Power {
-    /// Does it. What is left of this process must not end, for the kernel would take that for a fault.
+    /// Powers off or reboots. Never returns, because the kernel panics if PID 1 exits.
     pub(super) fn switch(self) -> Result<ExitCode> {
         let command = match self {
             Self::Off => RebootCommand::PowerOff,
             Self::Reboot => RebootCommand::Restart,
         };
         if let Err(error) = reboot(command) {
-            say(format_args!("the kernel can't do that: {error}; the power can be cut now"));
+            say(format_args!("cannot power off or reboot: {error}; it is safe to cut the power"));
         }
         loop {
             std::thread::park();
@@ -37,13 +37,13 @@ impl Power {
     }
 }
 
-/// Kind and number of the key, of linux/input-event-codes.h.
+/// Event type and key code, from linux/input-event-codes.h.
 const EV_KEY: u16 = 1;
 const KEY_POWER: u16 = 116;
-/// Value of a key that goes down.
+/// Event value of a key press.
 const DOWN: i32 = 1;
 
-/// Waits for power buttons.
+/// Starts a thread per input device that waits for the power button.
 pub(super) fn watch_buttons(tell: &Sender<Happened>) {
     for entry in std::fs::read_dir("/dev/input").into_iter().flatten().flatten() {
         if !entry.file_name().as_bytes().starts_with(b"event") {
@@ -55,7 +55,7 @@ pub(super) fn watch_buttons(tell: &Sender<Happened>) {
 }
 
 fn watch(mut device: File, tell: &Sender<Happened>) {
-    // `struct input_event`: a time of two words, kind, code, value.
+    // `struct input_event`: a two-word timestamp, then type, code and value.
     const TIME: usize = 2 * size_of::<usize>();
     let mut event = [0; TIME + 8];
     while device.read_exact(&mut event).is_ok() {

@@ -1,4 +1,4 @@
-//! What a board says: lines on its console, which is the only thing that is there from the beginning to the end.
+//! Logging to the console, the only output that is available from boot to shutdown.
 
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
@@ -7,18 +7,19 @@ use std::os::fd::AsRawFd as _;
 
 use rustix::termios::{InputModes, LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 
-/// Makes the console this process's output, if the kernel could not.
+/// Connects the standard streams to the console, in case the kernel could not.
 pub(super) fn begin() {
     let Ok(console) = OpenOptions::new().read(true).write(true).open("/dev/console") else { return };
     for standard in 0..=2 {
-        // SAFETY: both are numbers of files, and the standard ones are nobody's before this.
+        // SAFETY: both are file descriptor numbers, and nothing in this process owns the standard ones yet.
         let _ = unsafe { libc::dup2(console.as_raw_fd(), standard) };
     }
     ignore_noise(&console);
 }
 
-/// A line without a cable picks up any byte. None may stop the output, and with it who writes (Ctrl-S), end the input (Ctrl-D) or
-/// switch the board off (a break, and the kernel's magic key after it).
+/// Makes the console immune to line noise, since a disconnected serial line can receive any byte. Noise must not stop
+/// output and block writers (Ctrl-S), end the input (Ctrl-D), or power off the board (a break followed by a `SysRq`
+/// key).
 fn ignore_noise(console: &File) {
     let _ = fs::write("/proc/sys/kernel/sysrq", "0");
     let Ok(mut settings) = tcgetattr(console) else { return };
@@ -28,7 +29,7 @@ fn ignore_noise(console: &File) {
     let _ = tcsetattr(console, OptionalActions::Now, &settings);
 }
 
-/// Writes a line, and notes it: nobody may be there to read it.
+/// Writes a line to the console and also to the journal, because the console may be unattended.
 pub(super) fn say(line: impl Display) {
     super::journal::note("init", &line);
     let _ = writeln!(std::io::stderr().lock(), "init: {line}");

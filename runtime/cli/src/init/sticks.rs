@@ -1,4 +1,4 @@
-//! Sticks: the bundles in the folder `husk` of a disk on USB are taken when it is plugged in, or found at boot.
+//! Imports bundles from the `husk` directory of a USB drive when it is plugged in or found at boot.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,26 +11,27 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use super::say::say;
 use super::{DATA, child, disks, modules};
 
-/// Where one is while it is read.
+/// Temporary mount point of a drive.
 const PLACE: &str = "/run/stick";
 const FOLDER: &str = "husk";
-/// Between two looks.
+/// Interval at which drives are polled.
 const PAUSE: Duration = Duration::from_secs(2);
-/// One that is found so soon was there when the board started.
+/// A drive found within this time is considered to have been plugged in before boot.
 const LEFT_IN: Duration = Duration::from_secs(30);
-/// The file of the data partition that says which bundles were seen on sticks, and how many of them.
+/// File on the data partition that lists the bundles already seen on drives, and its maximum number of entries.
 const SEEN: &str = "sticks";
 const MOST_SEEN: usize = 100;
 
-/// Waits for sticks. Anybody can plug one in: what they bring has to be signed by a key of this configuration.
+/// Starts a thread that watches for drives. Anyone can plug one in, so bundles must be signed by a key that `config`
+/// trusts.
 pub(super) fn watch(config: PathBuf) {
     thread::spawn(move || {
-        // Pods come first.
+        // Let the pods start first.
         thread::sleep(PAUSE);
         modules::load(modules::OF_STICKS);
         let (mut known, begun) = (Vec::new(), Instant::now());
         loop {
-            // Another stick may have got the same name since the last look, but its file is a new one.
+            // Another drive may have received the same name since the last poll, but its device file has a new inode.
             let with_file = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
             let there: Vec<_> = disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_file).collect();
             there
@@ -51,7 +52,7 @@ fn is_on_usb(disk: &Path) -> bool {
 fn take(disk: &Path, config: &Path, was_left_in: bool) {
     let _ = fs::create_dir_all(PLACE);
     let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
-    // A disk with partitions has no file system of its own.
+    // A partitioned disk has no file system of its own.
     if !["vfat", "exfat", "ext4"].into_iter().any(|kind| mount(disk, PLACE, kind, flags, None).is_ok()) {
         return;
     }
@@ -59,14 +60,14 @@ fn take(disk: &Path, config: &Path, was_left_in: bool) {
     let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
     let mut bundles: Vec<_> = shown.map(|entry| entry.path()).collect();
     bundles.sort();
-    // Each by a process of its own: nothing on a stick may end the first one, nor keep another bundle out.
+    // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
     for bundle in &bundles {
         let about = fs::metadata(bundle).ok().map(|about| (about.len(), about.mtime()));
         let (stamp, notes) = (format!("{bundle:?} {about:?}"), Path::new(DATA).join(SEEN));
         let seen = fs::read_to_string(&notes).unwrap_or_default();
-        // A stick that was forgotten would undo each later update, with the next power cut.
+        // A drive left plugged in would otherwise undo every later update at the next reboot.
         if was_left_in && seen.lines().any(|line| line == stamp) {
-            say(format_args!("{}: seen before; plug the stick in anew to have it taken again", bundle.display()));
+            say(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
             continue;
         }
         child::run(child::of_device(&["bundle", "import", "--signed-only"], config).arg(bundle));
@@ -75,5 +76,5 @@ fn take(disk: &Path, config: &Path, was_left_in: bool) {
         rustix::fs::sync();
     }
     let _ = unmount(PLACE, UnmountFlags::DETACH);
-    say(format_args!("{}: {} found in its folder {FOLDER}; it can be pulled out", disk.display(), bundles.len()));
+    say(format_args!("{}: {} found in directory {FOLDER}; safe to unplug", disk.display(), bundles.len()));
 }

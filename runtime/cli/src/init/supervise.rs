@@ -1,4 +1,5 @@
-//! Looks after the agent, as systemd would: starts it, starts it again when it ends, hears that it is well, and ends it in good order.
+//! Supervises the agent as systemd would: starts it, restarts it when it exits, monitors its heartbeat and stops it
+//! gracefully.
 
 use std::collections::HashMap;
 use std::os::unix::net::UnixDatagram;
@@ -20,46 +21,47 @@ use super::say::say;
 use super::watchdog::Watchdog;
 use super::{child, journal, sticks};
 
-/// Where the agent says how it is.
+/// Path of the `sd_notify` socket.
 const NOTIFY: &str = "/run/notify";
-/// The agent says within this time that it is well.
+/// Maximum time between two heartbeats of the agent.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two starts of an agent that ends by itself.
+/// Initial and maximum delay before an agent that exited is restarted.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// After so long, an agent that ends has nothing to do with the one before.
+/// The restart backoff is reset once an agent has run for this long.
 const LONG_ENOUGH: Duration = Duration::from_secs(60);
-/// How often it is looked at what nobody tells.
+/// Interval at which conditions without a notification are polled.
 const TURN: Duration = Duration::from_secs(1);
 
-/// What is to be reacted to.
+/// An event that the supervisor handles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Happened {
-    /// A process ended.
+    /// A child process exited.
     Ended,
-    /// The agent says that it is ready.
+    /// The agent reported that it is ready.
     Ready,
-    /// The agent says that it is well.
+    /// The agent sent a watchdog heartbeat.
     Well,
-    /// The agent says that it needs so long to end.
+    /// The agent requested this much time to shut down.
     Needs(Duration),
-    /// Somebody wants the board to end.
+    /// A power-off or reboot was requested, for the given reason.
     Asked(Power, &'static str),
 }
 
-/// Seconds since 1970, as far as the board knows.
+/// Returns the board's wall clock time in seconds since the Unix epoch.
 pub(super) fn wall_seconds() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// Files that the agent may have open: each folder and socket of each container is one. Nobody else on the board wants any.
+/// The agent's limit on open files. Each directory and socket of each container uses one, and nothing else on the board
+/// needs any.
 const OPEN_FILES: u64 = 1 << 20;
 
-/// Runs the agent until the board is to end, and says how.
+/// Supervises the agent until the board must shut down. Returns whether to power off or reboot.
 pub(super) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchdog) -> Power {
     let limit = Rlimit { current: Some(OPEN_FILES), maximum: Some(OPEN_FILES) };
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        say(format_args!("the limit of open files stays as it is: {error}"));
+        say(format_args!("cannot raise the open file limit: {error}"));
     }
     let (tell, happened) = channel();
     hear_signals(&tell);
@@ -76,33 +78,34 @@ pub(super) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
             Ok(Happened::Ended) => agent.reap().into_iter().for_each(|status| agent.plan_next(status)),
             Ok(Happened::Ready) => {
                 (agent.heard, agent.works) = (Instant::now(), true);
-                // Not before: it is the agent that makes the data folder.
+                // Wait until the agent is ready, because it creates the data directory.
                 sticks.call_once(|| sticks::watch(config.to_owned()));
-                say("the agent is ready; Enter shows what runs, `help` what else there is");
+                say("the agent is ready; press Enter for status, or type `help`");
             }
             Ok(Happened::Well) => agent.heard = Instant::now(),
-            // The senders live as long as this process.
+            // The senders live as long as this process, so the channel never disconnects.
             Ok(Happened::Needs(_)) | Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
         }
         agent.look();
         watchdog.step();
-        // Nobody is there to pull the plug, which mends a card that has stalled and has a journal replayed.
-        match data.trouble().or((!agent.works).then_some("no agent works")) {
+        // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
+        // system journal.
+        match data.trouble().or((!agent.works).then_some("no healthy agent")) {
             Some(why) if !reboot_after.is_zero() && was_well.elapsed() > reboot_after => break (Power::Reboot, why),
             Some(_) => {}
             None => was_well = Instant::now(),
         }
     };
-    say(format_args!("{why}: the pods are ended, then the board"));
+    say(format_args!("{why}: stopping pods and shutting down"));
     agent.end(&happened, watchdog);
     power
 }
 
-/// The agent, while it runs and between two runs.
+/// The supervised agent, whether running or waiting to be restarted.
 struct Agent<'a> {
     config: &'a Path,
     process: Option<Child>,
-    /// It has said that it is ready, and has neither ended nor fallen silent since.
+    /// Whether it has reported readiness and has since neither exited nor missed its heartbeat.
     works: bool,
     started: Instant,
     heard: Instant,
@@ -119,13 +122,13 @@ impl<'a> Agent<'a> {
         agent
     }
 
-    /// Starts one where there is none, and ends one that says nothing any more.
+    /// Starts the agent if a start is due, and kills it if it has missed its heartbeat.
     fn look(&mut self) {
         let now = Instant::now();
         match &mut self.process {
             None if now >= self.next => self.start(),
             Some(process) if now.duration_since(self.heard) > PATIENCE => {
-                say("the agent says nothing any more: it is started again");
+                say("the agent missed its watchdog heartbeat; restarting it");
                 let _ = process.kill();
                 (self.heard, self.works) = (now, false);
             }
@@ -143,13 +146,13 @@ impl<'a> Agent<'a> {
                 self.process = Some(process);
             }
             Err(error) => {
-                say(format_args!("the agent can't be started: {error}"));
+                say(format_args!("cannot start the agent: {error}"));
                 self.next = Instant::now() + LONGEST_PAUSE;
             }
         }
     }
 
-    /// Takes note of all processes that ended: those that lost their parents end here too. How the agent did, if it is among them.
+    /// Reaps all exited children, including orphans. Returns the agent's exit status if it is among them.
     fn reap(&mut self) -> Option<WaitStatus> {
         let mut its = None;
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
@@ -160,22 +163,22 @@ impl<'a> Agent<'a> {
         its
     }
 
-    /// It has ended so, and nobody asked it to.
+    /// Schedules a restart after the agent exited unexpectedly.
     fn plan_next(&mut self, status: WaitStatus) {
         if self.started.elapsed() > LONG_ENOUGH {
             self.pause = FIRST_PAUSE;
         }
         let how = match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => format!("with code {code}"),
-            (None, Some(signal)) => format!("by signal {signal}"),
-            (None, None) => "somehow".into(),
+            (None, Some(signal)) => format!("on signal {signal}"),
+            (None, None) => "unexpectedly".into(),
         };
-        say(format_args!("the agent ended {how}; it is started again in {} s", self.pause.as_secs()));
+        say(format_args!("the agent exited {how}; restarting in {} s", self.pause.as_secs()));
         self.next = Instant::now() + self.pause;
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
     }
 
-    /// Has it end the pods and itself, within the time that it asks for.
+    /// Asks the agent to stop its pods and exit, and waits for as long as it requests. Kills it after that.
     fn end(&mut self, happened: &Receiver<Happened>, watchdog: &Watchdog) {
         let Some(process) = &self.process else { return };
         let _ = kill_process(Pid::from_child(process), Signal::TERM);
@@ -188,13 +191,14 @@ impl<'a> Agent<'a> {
             watchdog.step();
         }
         if let Some(process) = &mut self.process {
-            say("the agent does not end: it is killed");
+            say("the agent did not stop in time; killing it");
             let _ = process.kill();
         }
     }
 }
 
-/// What signals mean to the first process: those that `reboot` and `poweroff` of other systems send, and the kernel's own.
+/// Turns signals into events: those that the usual `reboot` and `poweroff` commands send to PID 1, and the kernel's
+/// own.
 fn hear_signals(tell: &Sender<Happened>) {
     let meanings = HashMap::from([
         (SignalKind::child(), Happened::Ended),
@@ -202,7 +206,7 @@ fn hear_signals(tell: &Sender<Happened>) {
         // Ctrl-Alt-Del.
         (SignalKind::interrupt(), Happened::Asked(Power::Reboot, "Ctrl-Alt-Del")),
         (SignalKind::user_defined2(), Happened::Asked(Power::Off, "USR2")),
-        (SignalKind::from_raw(libc::SIGPWR), Happened::Asked(Power::Off, "the power fails")),
+        (SignalKind::from_raw(libc::SIGPWR), Happened::Asked(Power::Off, "power failure")),
     ]);
     tell_of_ctrl_alt_del();
     let tell = tell.clone();
@@ -215,7 +219,7 @@ fn hear_signals(tell: &Sender<Happened>) {
                 let tell = tell.clone();
                 heard.push(tokio::task::spawn_local(async move {
                     let Ok(mut signals) = signal(kind) else { return };
-                    // Processes may have ended before this was listened to.
+                    // Children may have exited before the handler was installed.
                     if what == Happened::Ended {
                         let _ = tell.send(what);
                     }
@@ -231,17 +235,17 @@ fn hear_signals(tell: &Sender<Happened>) {
     });
 }
 
-/// The kernel tells this process of Ctrl-Alt-Del, in place of starting again at once.
+/// Makes the kernel send SIGINT to PID 1 on Ctrl-Alt-Del instead of rebooting immediately.
 fn tell_of_ctrl_alt_del() {
     let _ = rustix::system::reboot(rustix::system::RebootCommand::CadOff);
 }
 
-/// Hears what the agent says, in systemd's words.
+/// Starts a thread that receives the agent's `sd_notify` messages.
 fn hear_agent(tell: &Sender<Happened>) {
     let _ = std::fs::remove_file(NOTIFY);
     let socket = match UnixDatagram::bind(NOTIFY) {
         Ok(socket) => socket,
-        Err(error) => return say(format_args!("{NOTIFY}: {error}; nobody hears whether the agent is well")),
+        Err(error) => return say(format_args!("{NOTIFY}: {error}; cannot monitor the agent's health")),
     };
     let tell = tell.clone();
     thread::spawn(move || {

@@ -1,7 +1,7 @@
-//! The hardware that starts a board anew when nobody tells it any longer that all is well.
+//! The hardware watchdog, which resets the board unless it is fed regularly.
 //!
-//! It is fed by a thread of its own, since a card may take longer than it can wait, and only as long as init gets on: from before the
-//! data partition is mounted until the kernel has started again.
+//! It has its own feeding thread, because an SD card may stall for longer than the timeout. The thread feeds it only
+//! while init makes progress, from before the data partition is mounted until the kernel restarts.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -16,22 +16,23 @@ use super::say::say;
 
 /// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
 const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);
-/// Between two meals.
+/// Interval at which the watchdog is fed.
 const MEAL: Duration = Duration::from_secs(1);
-/// No step of init takes so long unless it hangs, as on a card that doesn't answer.
+/// Maximum time between two progress reports. Init exceeds it only if it hangs, for example on an unresponsive SD card.
 const LONGEST_STEP: Duration = Duration::from_secs(180);
 
-/// The watchdog, whether the board has one or not.
+/// Handle to the watchdog. Does nothing if the board has none.
 pub(super) struct Watchdog(Arc<Mutex<State>>);
 
 struct State {
     device: Option<File>,
-    /// When init last got on.
+    /// Time of init's last progress report.
     step: Instant,
 }
 
 impl Watchdog {
-    /// Starts it, if it is there already: a driver may wait for another one.
+    /// Starts feeding the watchdog, and opens the device if it already exists. Its driver may still be waiting for
+    /// another driver.
     pub(super) fn start(board: &board::Watchdog) -> Self {
         let watchdog = Self(Arc::new(Mutex::new(State { device: None, step: Instant::now() })));
         let _ = watchdog.open(board);
@@ -48,18 +49,21 @@ impl Watchdog {
         watchdog
     }
 
-    /// Goes on with this device and this time, and says what has become of that.
+    /// Switches to the given device and timeout, and logs the result.
     pub(super) fn set(&self, board: &board::Watchdog) {
         self.stop();
         match self.open(board) {
-            Ok(seconds) => say(format_args!("{} watches, {seconds} s", board.device.display())),
-            Err(error) => {
-                say(format_args!("{}: can't be set to {} s: {error}", board.device.display(), board.timeout_seconds))
-            }
+            Ok(seconds) => say(format_args!("{}: timeout {seconds} s", board.device.display())),
+            Err(error) => say(format_args!(
+                "{}: cannot set the timeout to {} s: {error}",
+                board.device.display(),
+                board.timeout_seconds
+            )),
         }
     }
 
-    /// The answer is the seconds that it waits. One that refuses them runs with its own.
+    /// Opens the device and returns its timeout in seconds. A device that rejects the requested timeout keeps running
+    /// with its own.
     fn open(&self, board: &board::Watchdog) -> io::Result<i32> {
         let mut state = self.state();
         let device = state.device.insert(OpenOptions::new().write(true).open(&board.device)?);
@@ -69,12 +73,12 @@ impl Watchdog {
         Ok(seconds)
     }
 
-    /// Init gets on.
+    /// Reports that init is making progress.
     pub(super) fn step(&self) {
         self.state().step = Instant::now();
     }
 
-    /// Nobody will feed it any more, and that is well.
+    /// Disarms the watchdog with the magic close character.
     pub(super) fn stop(&self) {
         if let Some(mut device) = self.state().device.take() {
             let _ = device.write_all(b"V");

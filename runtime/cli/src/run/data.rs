@@ -1,4 +1,4 @@
-//! The folder of a run's volumes.
+//! The directory that holds the volumes of a `husk run`.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -8,21 +8,21 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-/// What the names of folders begin with that go with their run.
+/// Name prefix of the temporary directories.
 const PREFIX: &str = "husk-run-";
-/// A folder that is younger may not be locked yet.
+/// Minimum age of a directory before it counts as abandoned. A newer one may not be locked yet.
 const YOUNG: Duration = Duration::from_secs(60);
 
-/// The folder of emptyDirs.
+/// The directory for `emptyDir` volumes.
 pub(crate) enum Data {
-    /// The user's.
+    /// A directory given by the user, which is kept.
     Kept(PathBuf),
-    /// Removed at the end. As long as it is locked its run is alive.
+    /// A temporary directory, removed at exit. The lock shows that its run is still alive.
     Passing { folder: TempDir, _lock: File },
 }
 
 impl Data {
-    /// The one that the user named, or one that goes with this run.
+    /// Uses the given directory, or creates a temporary one.
     pub(crate) fn new(said: Option<PathBuf>) -> Result<Self> {
         if let Some(path) = said {
             return Ok(Self::Kept(path));
@@ -34,7 +34,7 @@ impl Data {
             lock.lock()?;
             Ok::<_, std::io::Error>(Self::Passing { folder, _lock: lock })
         };
-        made().context("can't make a folder for volumes: name one with --data-dir")
+        made().context("cannot create a directory for volumes: pass one with --data-dir")
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -45,12 +45,12 @@ impl Data {
     }
 }
 
-/// Removes what runs left behind that were killed.
+/// Removes the directories left behind by runs that were killed.
 fn remove_abandoned(folder: &Path) {
     let Ok(me) = fs::metadata("/proc/self") else { return };
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let is_ours = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX));
-        // Of the entry itself: a link that somebody laid there is not followed.
+        // This is the metadata of the entry itself, so a planted symlink is not followed.
         let Ok(metadata) = entry.metadata() else { continue };
         let is_old = metadata.modified().is_ok_and(|time| time.elapsed().is_ok_and(|age| age > YOUNG));
         if !(is_ours && is_old && metadata.is_dir() && metadata.uid() == me.uid()) {

@@ -1,4 +1,4 @@
-//! What can happen in a run, and those who show it.
+//! The updates that a run produces, and the trait for displaying them.
 
 use std::io;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
 use husk_engine::Line;
 
-/// A pod of the run.
+/// Identifies a pod of the run.
 #[derive(Clone, Debug)]
 pub(crate) struct Who {
-    /// Which of the run's pods, from 0.
+    /// Zero-based index among the run's pods.
     pub(crate) place: usize,
     /// `namespace/name`.
     pub(crate) name: Arc<str>,
 }
 
-/// Something that happened.
+/// An update about a pod.
 #[derive(Clone, Debug)]
 pub(crate) enum What {
     /// An event was recorded.
@@ -27,42 +27,42 @@ pub(crate) enum What {
     Status(Arc<PodStatus>, Arc<[ContainerView]>),
     /// A container wrote a line.
     Log(Arc<str>, Line),
-    /// So many lines of a container were pushed out of its log before they could be shown.
+    /// This many lines of a container were dropped from its log before they could be displayed.
     Lost(Arc<str>, u64),
-    /// Nothing is left of the pod.
+    /// The pod was removed.
     Gone,
 }
 
-/// Shows what happens. It has a thread of its own and may wait for its reader; a broken pipe says that there is none any more.
+/// Displays updates. It runs on its own thread and may block on output. A broken pipe means that the reader has gone.
 pub(crate) trait Reporter: Send {
-    /// Something happened to a pod, so long after the beginning.
+    /// Reports an update about a pod. `after` is the time since the start of the run.
     fn happened(&mut self, after: Duration, who: &Who, what: &What) -> io::Result<()>;
 
-    /// Something about the run as a whole.
+    /// Reports a message about the run as a whole.
     fn note(&mut self, after: Duration, text: &str) -> io::Result<()>;
 
-    /// Time has passed.
+    /// Called periodically, to refresh the display.
     fn tick(&mut self, _after: Duration) -> io::Result<()> {
         Ok(())
     }
 
-    /// It is over.
+    /// Called once at the end of the run.
     fn finish(&mut self) {}
 }
 
-/// The statuses of all containers, init containers first.
+/// Returns the statuses of all containers, init containers first.
 pub(crate) fn containers(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
     let app = status.container_statuses.iter().chain(&status.ephemeral_container_statuses);
     status.init_container_statuses.iter().chain(app)
 }
 
-/// What is said of lines that were lost.
+/// Returns the message about dropped log lines.
 pub(crate) fn lost(lines: u64) -> String {
     let lines = if lines == 1 { "1 line was".to_owned() } else { format!("{lines} lines were") };
-    format!("{lines} lost: more was written than could be shown")
+    format!("{lines} lost: output was written faster than it could be shown")
 }
 
-/// The newest end of a container.
+/// Returns the most recent termination of a container.
 pub(crate) fn last_end(status: &ContainerStatus) -> Option<&Terminated> {
     match &status.state {
         ContainerState::Terminated(end) => Some(end),
@@ -70,14 +70,14 @@ pub(crate) fn last_end(status: &ContainerStatus) -> Option<&Terminated> {
     }
 }
 
-/// Tells ends of containers that weren't told yet.
+/// Tracks which container terminations have already been reported.
 #[derive(Default)]
 pub(crate) struct Ends {
     told: std::collections::HashMap<(usize, String), husk_core::Instant>,
 }
 
 impl Ends {
-    /// The containers of a status with an end that is new.
+    /// Returns the terminations in `status` that have not been returned before, with their container names.
     pub(crate) fn new_in<'a>(&mut self, pod: usize, status: &'a PodStatus) -> Vec<(&'a str, &'a Terminated)> {
         let ended = containers(status).filter_map(|container| Some((container.name.as_str(), last_end(container)?)));
         ended

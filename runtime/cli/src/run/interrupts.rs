@@ -1,8 +1,8 @@
-//! Ctrl-C, and the signals that mean the same to a command in the foreground.
+//! Handles Ctrl-C and the other signals that stop a foreground command.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The signals that end a run.
+/// Listeners for the signals that stop a run.
 pub(crate) struct Interrupts {
     int: Option<Signal>,
     term: Option<Signal>,
@@ -10,23 +10,23 @@ pub(crate) struct Interrupts {
 }
 
 impl Interrupts {
-    /// From now on they don't end the process at once.
+    /// Installs the handlers, so that the signals do not terminate the process immediately.
     pub(crate) fn catch() -> Self {
         let of = |kind| signal(kind).ok();
         Self {
             int: of(SignalKind::interrupt()),
             term: of(SignalKind::terminate()),
-            // Whoever says nohup wants it to go on when the terminal is closed.
+            // Under `nohup`, keep running when the terminal closes.
             hup: if hang_up_is_ignored() { None } else { of(SignalKind::hangup()) },
         }
     }
 
-    /// None that would come.
+    /// Returns an instance that never receives a signal.
     pub(crate) fn none() -> Self {
         Self { int: None, term: None, hup: None }
     }
 
-    /// Waits for the next one; its number.
+    /// Waits for the next signal and returns its number.
     pub(crate) async fn next(&mut self) -> u8 {
         async fn of(signal: &mut Option<Signal>) {
             match signal {

@@ -1,4 +1,4 @@
-//! A JSON object on a line for each thing that happens. docs/run-output.md describes them.
+//! JSON Lines output, with one object per update. The format is described in docs/run-output.md.
 
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
@@ -15,12 +15,12 @@ use super::happening::{Reporter, What, Who, lost};
 /// Writes JSON lines.
 pub(crate) struct Json {
     wall: Wall,
-    /// Wall-clock time of the run's beginning.
+    /// Wall-clock time at the start of the run.
     began: Timestamp,
 }
 
 impl Json {
-    /// To standard output; `epoch` is the wall-clock time of the node's beginning.
+    /// Creates a reporter for standard output. `epoch` is the wall-clock time at which the node started.
     pub(crate) fn new(epoch: SystemTime) -> Result<Self> {
         let epoch = Timestamp::try_from(epoch).context("the machine's clock is out of range")?;
         Ok(Self { wall: Wall(epoch), began: Timestamp::now() })

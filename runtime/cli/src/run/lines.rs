@@ -1,4 +1,4 @@
-//! A line for each thing that happens: for pipes, files and CI.
+//! Plain text output, with one line per update, for pipes, files and CI.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use super::happening::{Ends, Reporter, What, Who, lost};
 use crate::out::printable;
 use crate::style;
 
-/// Width of the column of names.
+/// Width of the name column.
 const NAMES: usize = 14;
 
-/// Writes lines.
+/// Writes plain text lines.
 pub(crate) struct Lines {
-    /// Names need their pod only if there are several.
+    /// Whether there are several pods, so that container names need a pod prefix.
     several: bool,
     phases: Vec<Option<Phase>>,
     ready: Vec<bool>,
@@ -23,12 +23,12 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
-    /// To standard output.
+    /// Creates a reporter for standard output.
     pub(crate) fn new(pods: usize) -> Self {
         Self { several: pods > 1, phases: vec![None; pods], ready: vec![false; pods], ends: Ends::default() }
     }
 
-    /// The lines for something that happened.
+    /// Formats an update as lines.
     fn lines_of(&mut self, after: Duration, who: &Who, what: &What) -> Vec<String> {
         match what {
             What::Event(event) => {
@@ -102,7 +102,7 @@ impl Reporter for Lines {
     }
 }
 
-/// A line about the run as a whole.
+/// Formats a line about the run as a whole.
 fn note(after: Duration, text: &str) -> String {
     format!("{} {:<NAMES$} {text}", style::faint(&format!("{:>8.2}s", after.as_secs_f64())), "husk")
 }

@@ -1,4 +1,4 @@
-//! The live view: what happens scrolls by as usual, and at the bottom stands what is.
+//! The live view: logs and events scroll as usual, and the current state stays at the bottom of the terminal.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,9 +21,9 @@ use super::happening::{Ends, Reporter, What, Who, containers, lost};
 use crate::manifest::Found;
 use crate::out::{self, out};
 
-/// Most rows of the view, so that there is room for what scrolls above it.
+/// Maximum height of the view, which leaves space for the scrolling output above it.
 const MOST_ROWS: u16 = 16;
-/// Most rows that are written above it in one go.
+/// Maximum number of rows inserted above the view at once.
 const ROWS_AT_ONCE: usize = 20;
 const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "⠧", "⠇", "⠏"];
 
@@ -37,7 +37,7 @@ pub(crate) struct Live {
     ticks: usize,
     last: Duration,
     footer: String,
-    /// From the node's epoch to the beginning of the run.
+    /// Time from the node's epoch to the start of the run.
     offset: Duration,
 }
 
@@ -55,7 +55,7 @@ impl Pod {
 }
 
 impl Live {
-    /// On standard output; `epoch` is the wall-clock time of the node's beginning.
+    /// Creates a view on standard output. `epoch` is the wall-clock time at which the node started.
     pub(crate) fn new(found: &[Found], epoch: SystemTime) -> io::Result<Self> {
         let roles: Vec<_> = found.iter().map(|found| roles(&found.pod)).collect();
         let wanted = 2 + roles.iter().map(|roles| 1 + roles.len()).sum::<usize>();
@@ -69,7 +69,7 @@ impl Live {
             ticks: 0,
             last: Duration::ZERO,
             footer: "Ctrl-C stops gracefully".to_owned(),
-            // The run begins as soon as there is somebody to show it.
+            // The run starts as soon as the reporter exists.
             offset: SystemTime::now().duration_since(epoch).unwrap_or_default(),
         })
     }
@@ -78,7 +78,7 @@ impl Live {
     fn above(&mut self, line: Line<'_>) {
         let width = usize::from(self.terminal.size().map_or(80, |size| size.width)).max(20);
         for rows in wrapped(&line, width).chunks(ROWS_AT_ONCE) {
-            // A terminal that can't be written to is no reason to end the pods.
+            // A failed write to the terminal must not stop the pods.
             let _ = self.terminal.insert_before(rows.len() as u16, |buffer: &mut Buffer| {
                 let area = buffer.area;
                 for (row, y) in rows.iter().zip(area.y..area.bottom()) {
@@ -100,12 +100,12 @@ impl Live {
         });
     }
 
-    /// What stands in a view of so many rows: an empty one, the pods, the footer.
+    /// Returns at most `height` rows: an empty row, the pods and the footer.
     fn view(&self, after: Duration, height: usize) -> Vec<Line<'static>> {
         let room = height.saturating_sub(2);
         let mut rows = self.pods(after, |_| true);
         if rows.len() > room {
-            // Who is at an end has nothing to say that wasn't said above.
+            // Hide finished pods. Their results are already in the output above.
             rows = self.pods(after, |pod| !pod.is_over());
         }
         if rows.len() > room {
@@ -174,7 +174,7 @@ impl Live {
             }
             ContainerState::Terminated(end) => ("✘", Color::Red, format!("exit {} {}", end.exit_code, end.reason)),
             ContainerState::Waiting { reason, .. } => match retry.map(|at| left(at, self.offset + after)) {
-                Some(left) => ("↻", Color::Yellow, format!("{reason}, again in {left}")),
+                Some(left) => ("↻", Color::Yellow, format!("{reason}, retry in {left}")),
                 None if reason == "PodInitializing" => ("○", Color::DarkGray, reason.to_string()),
                 None => (spinner, Color::Yellow, reason.to_string()),
             },
@@ -244,7 +244,7 @@ impl Reporter for Live {
 
     fn note(&mut self, after: Duration, text: &str) -> io::Result<()> {
         self.footer = text.to_owned();
-        // The terminal has written ^C into the view.
+        // The terminal has echoed ^C into the view.
         let _ = self.terminal.clear();
         self.draw(after);
         Ok(())
@@ -259,7 +259,7 @@ impl Reporter for Live {
     fn finish(&mut self) {
         self.footer.clear();
         self.draw(self.last);
-        // The shell's prompt comes below the view.
+        // Move the cursor so that the shell prompt appears below the view.
         let bottom = self.terminal.get_frame().area().bottom().saturating_sub(1);
         let _ = self.terminal.set_cursor_position((0, bottom));
         let _ = self.terminal.show_cursor();
@@ -267,7 +267,7 @@ impl Reporter for Live {
     }
 }
 
-/// What its containers are for, by name.
+/// Returns the role of each container (init, sidecar or app), by name.
 fn roles(pod: &k8s::Pod) -> HashMap<String, &'static str> {
     let Some(spec) = &pod.spec else { return HashMap::new() };
     let init = spec.init_containers.iter().flatten().map(|container| {
@@ -287,12 +287,12 @@ fn prefixed(after: Duration, name: &str, text: Span<'static>) -> Line<'static> {
     Line::from(vec![time, Span::styled(format!("{name:<14} "), Style::new().fg(Color::Cyan)), text])
 }
 
-/// A tab has no width of its own here.
+/// Sanitizes text and expands tabs, which ratatui gives no width.
 fn printable(text: &str) -> String {
     out::printable(text).replace('\t', "    ")
 }
 
-/// Cuts a line into rows: at any character, so that none is lost whatever its width.
+/// Wraps a line into rows. Breaks at any character, so that none is lost regardless of its width.
 fn wrapped(line: &Line<'_>, width: usize) -> Vec<Line<'static>> {
     let (mut rows, mut used) = (vec![Line::default()], 0);
     for part in line.styled_graphemes(Style::default()) {

@@ -1,4 +1,4 @@
-//! `husk run`: runs pods in the foreground, from the first image to the last exit.
+//! `husk run`: runs pods in the foreground until they have all finished.
 
 mod data;
 mod happening;
@@ -36,60 +36,60 @@ use crate::out::err;
 use crate::{BAD_INPUT, INTERNAL, check, compile, style};
 use husk_sim::Span;
 
-/// Exit code when time is up, as `timeout` has it.
+/// Exit code after a timeout, as in `timeout(1)`.
 const TIMED_OUT: u8 = 124;
-/// A preflight that takes longer is compiling.
+/// A preflight check that takes longer than this is assumed to be compiling.
 const LONG: Duration = Duration::from_millis(500);
 
-/// What `husk run` is asked.
+/// Arguments of `husk run`.
 #[derive(Args)]
 pub(crate) struct Run {
-    /// Manifests: Pods, or what has a pod template (Job, Deployment, …: one replica), and the ConfigMaps and Secrets that they
-    /// refer to; `-` reads standard input
+    /// Manifests with Pods or workloads (Job, Deployment, …: one replica is run), and the ConfigMaps and Secrets they
+    /// reference; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// What an image is: a .wasm file or a folder with one; also adds to the well-known names or replaces one
+    /// Map an image name to a .wasm file or to a directory that contains one; may override a well-known name
     #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
-    /// A configuration of the agent, for the devices that it names under `husk.devices`
+    /// Agent configuration file, read for the peripherals under `husk.devices`
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
     config: Option<PathBuf>,
-    /// Delete the pods after this time, as in 90s or 1h; the exit code is 124 then
+    /// Delete the pods after this time, such as 90s or 1h, and exit with 124
     #[arg(short, long, value_name = "TIME")]
     timeout: Option<Span>,
-    /// How it is shown; without it a live view on a terminal, otherwise a line for each thing that happens
+    /// Output format (default: live on a terminal, otherwise lines)
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     output: Option<Output>,
-    /// The longest delay before a container is restarted, 1s to 300s
+    /// Maximum delay before a container is restarted, from 1s to 300s
     #[arg(long, value_name = "TIME", value_parser = restart_period)]
     max_container_restart_period: Option<Span>,
-    /// Where emptyDir volumes live; without it a folder that goes with the command
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory for emptyDir volumes (default: a temporary directory)
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where compiled modules are kept; without it husk's folder in the user's cache
-    #[arg(long, value_name = "FOLDER", env = "HUSK_CACHE")]
+    /// Directory for compiled modules (default: husk's directory in the user's cache)
+    #[arg(long, value_name = "DIR", env = "HUSK_CACHE")]
     cache_dir: Option<PathBuf>,
 }
 
-/// How a run is shown.
+/// Output format of `husk run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
     /// Containers, probes and back-off at the bottom of the terminal, logs and events above
     Live,
-    /// A line for each event and each line of a log
+    /// One line per event and per log line
     Lines,
-    /// A JSON object for each of them
+    /// One JSON object per event and per log line
     Json,
 }
 
 impl Run {
-    /// Runs the pods; the exit code says how they ended.
+    /// Runs the pods. The exit code reflects their outcome.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let mut manifests = manifest::read(&self.files);
         if !manifests.errors.is_empty() {
             return Ok(refuse(&manifests));
         }
-        let runtime = tokio::runtime::Runtime::new().context("can't start")?;
+        let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(async {
             let mut interrupts = Interrupts::catch();
             let data = Data::new(self.data_dir.clone())?;
@@ -114,7 +114,7 @@ impl Run {
             }
             check::report(&manifests);
             let reporter = self.reporter(&node, &manifests.pods)?;
-            let printer = Printer::start(reporter).context("can't start a thread")?;
+            let printer = Printer::start(reporter).context("cannot start the output thread")?;
             let session = Session::begin(node, manifests.pods, printer, interrupts, self.timeout);
             Ok(match session.finish().await {
                 Ending::Succeeded => ExitCode::SUCCESS,
@@ -147,20 +147,23 @@ impl Run {
             },
         };
         match LocalNode::start(config.clone()) {
-            // A cache that nobody asked for is no reason not to run.
+            // An unusable cache is not fatal unless the user specified it.
             Err(error @ AgentError::Engine(EngineError::Cache(_)))
                 if self.cache_dir.is_none() && config.cache_dir.is_some() =>
             {
                 let node = LocalNode::start(AgentConfig { cache_dir: None, ..config })?;
                 let warning = style::yellow("warning");
-                err(format_args!("{warning}: {error}; going on without, so modules are compiled on each run"));
+                err(format_args!(
+                    "{warning}: {error}; continuing without a cache, so modules are compiled on each run"
+                ));
                 Ok(node)
             }
             started => Ok(started?),
         }
     }
 
-    /// Compiling takes seconds the first time: says so, or it looks as if nothing happened.
+    /// Runs the preflight check. The first compilation takes seconds, so a notice is printed to show that husk is not
+    /// stuck.
     async fn preflight(&self, node: &LocalNode, found: &Found) -> Vec<Trouble> {
         let mut preflight = pin!(node.preflight(&found.pod, &found.base));
         tokio::select! {
@@ -169,7 +172,7 @@ impl Run {
         }
         if self.output != Some(Output::Json) || std::io::stderr().is_terminal() {
             let kept = self.cache_dir.clone().or_else(cache_folder);
-            let once = kept.map(|folder| format!(" (once; kept in {})", folder.display())).unwrap_or_default();
+            let once = kept.map(|folder| format!(" (once; cached in {})", folder.display())).unwrap_or_default();
             err(format_args!("compiling {}{once}", found.images().join(", ")));
         }
         preflight.await
@@ -181,13 +184,15 @@ impl Run {
             Some(output) => output,
             None if terminal => match Live::new(pods, node.epoch()) {
                 Ok(live) => return Ok(Box::new(live)),
-                // A terminal that doesn't say where its cursor is.
+                // The terminal does not report its cursor position.
                 Err(_) => Output::Lines,
             },
             None => Output::Lines,
         };
         Ok(match output {
-            Output::Live => Box::new(Live::new(pods, node.epoch()).context("no live view here: use -o lines")?),
+            Output::Live => Box::new(
+                Live::new(pods, node.epoch()).context("this terminal does not support the live view: use -o lines")?,
+            ),
             Output::Lines => Box::new(lines::Lines::new(pods.len())),
             Output::Json => Box::new(json::Json::new(node.epoch())?),
         })

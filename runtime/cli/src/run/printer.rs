@@ -1,4 +1,4 @@
-//! Shows what happens from a thread of its own: whoever reads may be slow or gone, and neither pods nor Ctrl-C wait for that.
+//! Runs the reporter on its own thread, so that a slow or absent reader blocks neither the pods nor Ctrl-C.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,35 +8,35 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::happening::{Reporter, What, Who};
 
-/// What the thread has before it.
+/// Capacity of the channel to the output thread.
 const QUEUE: usize = 256;
-/// What waits here at most while the thread waits for the reader.
+/// Maximum number of messages buffered while the output thread is blocked.
 const BACKLOG: usize = 8192;
 
-/// Something to show.
+/// A message to the output thread.
 enum Told {
     Happened(Duration, Who, What),
     Note(Duration, String),
     Tick(Duration),
-    /// That was all.
+    /// No more messages follow.
     End,
 }
 
-/// Hands what happens to a reporter.
+/// Forwards updates to a reporter on the output thread.
 pub(crate) struct Printer {
     queue: mpsc::Sender<Told>,
     backlog: VecDeque<Told>,
-    /// So much found no place in the backlog.
+    /// Number of messages dropped because the backlog was full.
     lost: u64,
     done: oneshot::Receiver<()>,
 }
 
-/// What became of something that was to be shown.
+/// Result of forwarding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passed {
-    /// It is on its way.
+    /// The message was queued.
     On,
-    /// There is no reader any more.
+    /// The reader has gone.
     Nowhere,
 }
 
@@ -63,17 +63,17 @@ impl Printer {
         Ok(Self { queue, backlog: VecDeque::new(), lost: 0, done })
     }
 
-    /// Something happened to a pod.
+    /// Queues an update about a pod.
     pub(crate) fn happened(&mut self, after: Duration, who: &Who, what: What) {
         self.tell(Told::Happened(after, who.clone(), what));
     }
 
-    /// Something about the run as a whole.
+    /// Queues a message about the run as a whole.
     pub(crate) fn note(&mut self, after: Duration, text: &str) {
         self.tell(Told::Note(after, text.to_owned()));
     }
 
-    /// Time has passed. Nobody misses it if there is no room.
+    /// Queues a tick. It is dropped if the queue is full.
     pub(crate) fn tick(&mut self, after: Duration) {
         if self.backlog.is_empty() {
             self.tell_lost(after);
@@ -83,18 +83,19 @@ impl Printer {
 
     fn tell_lost(&mut self, after: Duration) {
         if self.lost > 0 {
-            let text = format!("{} happenings weren't shown: they weren't read fast enough", self.lost);
+            let text = format!("{} updates were dropped: the output was not read fast enough", self.lost);
             self.lost = 0;
             self.note(after, &text);
         }
     }
 
-    /// So many lines may be told now. What becomes of the pods always finds some room beside them.
+    /// Returns how many log lines may be queued. Half of the backlog is reserved for status updates and events.
     pub(crate) fn room(&self) -> usize {
         (BACKLOG / 2).saturating_sub(self.backlog.len())
     }
 
-    /// Waits until something of the backlog is on its way; if there is none, until the reader is gone.
+    /// Waits until one message has moved from the backlog to the output thread. With an empty backlog, waits until the
+    /// reader has gone.
     pub(crate) async fn pass(&mut self) -> Passed {
         if self.backlog.is_empty() {
             self.queue.closed().await;
@@ -110,7 +111,7 @@ impl Printer {
         Passed::On
     }
 
-    /// Waits until the backlog is on its way.
+    /// Waits until the whole backlog has moved to the output thread.
     pub(crate) async fn empty(&mut self) -> Passed {
         while !self.backlog.is_empty() {
             if self.pass().await == Passed::Nowhere {
@@ -120,7 +121,7 @@ impl Printer {
         Passed::On
     }
 
-    /// Waits until all is shown.
+    /// Waits until everything has been written.
     pub(crate) async fn finish(&mut self, after: Duration) {
         if self.empty().await == Passed::Nowhere {
             return;
@@ -128,7 +129,7 @@ impl Printer {
         self.tell_lost(after);
         self.backlog.push_back(Told::End);
         if self.empty().await == Passed::On {
-            // Fails if the reader goes away now.
+            // Fails if the reader goes away in the meantime.
             let _ = (&mut self.done).await;
         }
     }

@@ -1,4 +1,4 @@
-//! One run: pods from apply to gone, whatever the user and the clock want in between.
+//! One run: drives the pods from creation to removal, and handles interrupts and the timeout.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -20,60 +20,61 @@ use crate::manifest::Found;
 use crate::out::err;
 use husk_sim::Span;
 
-/// How often a live view is brought up to date if nothing happens.
+/// Interval at which the live view is refreshed while nothing happens.
 const TICK: Duration = Duration::from_millis(200);
-/// Grace after the second Ctrl-C, in seconds, counted from the first.
+/// Grace period in seconds after the second Ctrl-C, counted from the first.
 const SHORT_GRACE: i64 = 2;
-/// How long a reader who doesn't read is waited for when the pods are gone and somebody wants an end.
+/// Time to wait for a stalled reader once the pods are gone, if the run was interrupted or timed out.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// How a run ended.
+/// Outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// All pods succeeded.
     Succeeded,
-    /// One at least did not.
+    /// At least one pod did not succeed.
     Failed,
-    /// Time was up.
+    /// The timeout expired.
     TimedOut,
-    /// The agent is gone, or what it told was lost.
+    /// The agent stopped, or some of its notifications were lost.
     Lost,
 }
 
-/// A run.
+/// State of a run.
 pub(crate) struct Session {
     node: LocalNode,
     printer: Printer,
-    /// Nobody reads any more.
+    /// Whether the reader of the output has gone.
     deserted: bool,
     interrupts: Interrupts,
     notices: broadcast::Receiver<Notice>,
     logs: Vec<Followed>,
-    /// Lines that were read and not shown, by time.
+    /// Log lines that were read but not yet displayed, sorted by time.
     waiting: Vec<(Duration, Who, Arc<str>, Line)>,
-    /// Some log has grown.
+    /// Notified when any log grows.
     grown: Arc<Notify>,
     pods: HashMap<PodUid, OnePod>,
     began: Instant,
-    /// From the node's epoch to the beginning of the run.
+    /// Time from the node's epoch to the start of the run.
     offset: Duration,
     timeout: Option<Duration>,
     timed_out: bool,
-    /// So often its end was asked for.
+    /// Number of interrupts received.
     interrupted: u32,
 }
 
-/// A container's log, and how far it was shown. A guest that writes faster than is shown loses lines in its bounded log.
+/// A container's log and the read position in it. The log is bounded, so a guest that writes faster than the output is
+/// read loses lines.
 struct Followed {
     who: Who,
     container: Arc<str>,
     follower: Follower,
-    /// Lines that were pushed out of the log, as far as it was told.
+    /// Number of dropped lines that have been reported.
     missed: u64,
 }
 
 impl Followed {
-    /// The next line that is there already.
+    /// Returns the next line if one is available, without waiting.
     fn next(&mut self) -> Option<Line> {
         match pin!(self.follower.next()).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(line) => line,
@@ -85,7 +86,7 @@ impl Followed {
 struct OnePod {
     who: Who,
     phase: Phase,
-    /// Its end was asked for, because it ended.
+    /// Whether its deletion was requested after it finished.
     reaped: bool,
     gone: bool,
 }
@@ -130,7 +131,7 @@ impl Session {
         }
     }
 
-    /// Goes on until nothing is left of any pod.
+    /// Runs until all pods are gone.
     pub(crate) async fn finish(mut self) -> Ending {
         let (timeout, mut ran_out) = (self.timeout, false);
         let mut time_is_up = pin!(async {
@@ -143,7 +144,7 @@ impl Session {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !self.pods.values().all(|pod| pod.gone) {
             tokio::select! {
-                // In this order: the user first, and lines only when all that happened before them was told.
+                // Order matters: user input first, and log lines only after all earlier notifications.
                 biased;
                 _ = self.interrupts.next() => self.interrupted(),
                 () = &mut time_is_up, if !ran_out => {
@@ -153,12 +154,12 @@ impl Session {
                 notice = self.notices.recv() => match notice {
                     Ok(notice) => self.notice(notice),
                     Err(error) => {
-                        // Nothing here waits for anybody, so this can't be for want of time.
+                        // This loop never blocks, so it should not fall behind.
                         let why = match error {
-                            RecvError::Lagged(missed) => format!("{missed} happenings were lost"),
-                            RecvError::Closed => "the agent is gone".to_owned(),
+                            RecvError::Lagged(missed) => format!("{missed} notifications were lost"),
+                            RecvError::Closed => "the agent stopped".to_owned(),
                         };
-                        err(format_args!("error: {why}: what became of the pods is not known"));
+                        err(format_args!("error: {why}: the outcome of the pods is unknown"));
                         return self.end(Ending::Lost).await;
                     }
                 },
@@ -178,7 +179,8 @@ impl Session {
         self.end(ending).await
     }
 
-    /// Shows what is left to show, unless somebody is tired of waiting for who reads it, and clears away.
+    /// Flushes the remaining output and shuts the node down. An interrupt or a timeout cuts the wait for the reader
+    /// short.
     async fn end(mut self, ending: Ending) -> Ending {
         let impatient = self.timed_out || self.interrupted > 0;
         let mut interrupts = std::mem::replace(&mut self.interrupts, Interrupts::none());
@@ -209,10 +211,10 @@ impl Session {
         }
     }
 
-    /// Nobody reads what is shown (`| head`): the pods mustn't go on unseen.
+    /// Stops the pods because the reader has gone (`| head`). They must not keep running unobserved.
     fn desert(&mut self) {
         self.deserted = true;
-        err("nobody reads the output any more: stopping gracefully");
+        err("standard output was closed: stopping gracefully");
         self.delete_all(None);
     }
 
@@ -231,7 +233,7 @@ impl Session {
             Notice::Gone { at, pod } => (at, pod, What::Gone),
             Notice::Moved { .. } | Notice::Forgotten { .. } | Notice::Node { .. } | Notice::ShutDown { .. } => return,
         };
-        // What a container wrote comes before what became of it.
+        // Show a container's output before the status change that followed it.
         self.show_lines(Some(at.since_epoch()));
         let Some(one) = self.pods.get_mut(&pod) else { return };
         self.printer.happened(at.since_epoch().saturating_sub(self.offset), &one.who, what.clone());
@@ -239,7 +241,7 @@ impl Session {
             What::Status(status, _) => {
                 one.phase = status.phase;
                 if status.phase.is_terminal() && !one.reaped {
-                    // It is over: nobody is there to look at its remains later.
+                    // Delete a finished pod at once, since it cannot be inspected later.
                     one.reaped = true;
                     self.node.delete(&pod, None);
                 }
@@ -249,10 +251,10 @@ impl Session {
         }
     }
 
-    /// Shows the lines that are there, in the order they were written in; with a time only those from before it. Says whether
-    /// there were any. If they aren't read fast enough they wait in their log, which forgets the oldest.
+    /// Displays the available log lines in the order of writing, or only those up to `before`. Returns whether there
+    /// were any. Lines that are not read fast enough stay in their log, which drops the oldest.
     fn show_lines(&mut self, before: Option<Duration>) -> bool {
-        // One that writes much leaves room for the others.
+        // Share the capacity equally, so that a noisy container cannot crowd out the others.
         let share = self.printer.room().saturating_sub(self.waiting.len()).div_ceil(self.logs.len().max(1));
         for log in &mut self.logs {
             for _ in 0..share {
@@ -278,8 +280,8 @@ impl Session {
     fn interrupted(&mut self) {
         self.interrupted += 1;
         let (grace, note) = match self.interrupted {
-            1 => (None, "stopping gracefully; Ctrl-C again for less grace"),
-            2 => (Some(SHORT_GRACE), "stopping with little grace; Ctrl-C again to kill"),
+            1 => (None, "stopping gracefully; Ctrl-C again to shorten the grace period"),
+            2 => (Some(SHORT_GRACE), "stopping with a short grace period; Ctrl-C again to kill"),
             _ => (Some(0), "killing"),
         };
         self.note(note);
@@ -288,12 +290,12 @@ impl Session {
 
     fn time_is_up(&mut self) {
         if self.pods.values().all(|pod| pod.phase.is_terminal()) {
-            // They made it; all that is left is to clear away.
+            // The pods finished in time. Only cleanup remains.
             return;
         }
         self.timed_out = true;
         let after = Span(self.timeout.unwrap_or_default());
-        self.note(&format!("time is up after {after}: stopping gracefully"));
+        self.note(&format!("timed out after {after}: stopping gracefully"));
         self.delete_all(None);
     }
 
@@ -310,7 +312,7 @@ impl Session {
     }
 }
 
-/// Tells when a log grows, for as long as the program lives.
+/// Spawns a task that notifies `grown` whenever the log grows.
 fn tell_growth(log: &Log, grown: &Arc<Notify>) {
     let (mut follower, grown) = (log.follow(), Arc::clone(grown));
     tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! `husk simulate`: plays a pod's life in virtual time, and shows it as a table and as a picture.
+//! `husk simulate`: simulates a pod's lifecycle in virtual time, and shows it as a table and as a diagram.
 
 mod recorders;
 
@@ -18,31 +18,31 @@ use crate::out::{err, out};
 use crate::timeline::{Output, svg, table};
 use crate::{BAD_INPUT, INTERNAL, check, style};
 
-/// If neither the command line nor the scenario says where the picture ends.
+/// Simulated time if neither the command line nor the scenario specifies one.
 const UNTIL: Span = Span::secs(600);
 
-/// What `husk simulate` is asked.
+/// Arguments of `husk simulate`.
 #[derive(Args)]
 pub(crate) struct Simulate {
-    /// A manifest with pods (or a Job, Deployment, …; its pod is taken); `-` reads standard input
+    /// Manifest with pods, or with a workload (Job, Deployment, …) whose pod template is used; `-` reads standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// What happens and when; without it all goes well
+    /// Scenario file that describes what happens and when (default: nothing fails)
     #[arg(short, long, value_name = "FILE")]
     scenario: Option<PathBuf>,
-    /// Virtual time that is played at most, as in 90s or 1h
+    /// Maximum virtual time to simulate, such as 90s or 1h
     #[arg(short, long, value_name = "TIME")]
     until: Option<Span>,
-    /// Draw a picture: a lane for each container
+    /// Write an SVG diagram with one lane per container
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// How the timeline is printed
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table, value_name = "FORMAT")]
     output: Output,
 }
 
 impl Simulate {
-    /// Plays, prints and draws.
+    /// Runs the simulation, prints the timeline and writes the diagram.
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let manifests = manifest::read(std::slice::from_ref(&self.file));
         check::report(&manifests);
@@ -51,7 +51,7 @@ impl Simulate {
         }
         if self.svg.is_some() && manifests.pods.len() > 1 {
             let (file, pods) = (self.file.display(), manifests.pods.len());
-            err(format_args!("{file}: has {pods} pods: a picture shows one"));
+            err(format_args!("{file}: has {pods} pods, but --svg supports only one"));
             return Ok(ExitCode::from(BAD_INPUT));
         }
         let pods =
@@ -93,15 +93,15 @@ impl Simulate {
         }
         if let (Some(path), [found], [timeline]) = (&self.svg, manifests.pods.as_slice(), timelines.as_slice()) {
             let picture = svg::draw(timeline, &self.about(found, timeline));
-            std::fs::write(path, picture).with_context(|| format!("can't write the picture {}", path.display()))?;
+            std::fs::write(path, picture).with_context(|| format!("cannot write the diagram {}", path.display()))?;
         }
         let Some(broken) = broken else { return Ok(ExitCode::SUCCESS) };
         err(format_args!("{}: {broken}", style::red("error")));
-        err("this is a fault of Husk: please report it with the manifest and the scenario");
+        err("this is a bug in Husk: please report it with the manifest and the scenario");
         Ok(ExitCode::from(INTERNAL))
     }
 
-    /// The line under the picture's title.
+    /// Returns the diagram's subtitle.
     fn about(&self, found: &Found, timeline: &Timeline) -> String {
         let name = |path: &PathBuf| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let policy = found.pod.spec.as_ref().and_then(|spec| spec.restart_policy.clone()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A recorder for each pod of a simulation.
+//! Records a timeline for each pod of a simulation.
 
 use husk_core::io::PodUid;
 use husk_core::{Action, Input, Instant, Node};
@@ -6,11 +6,11 @@ use husk_sim::play::End;
 use husk_sim::{Subject, Watch};
 use husk_timeline::{Recorder, Timeline};
 
-/// One for each pod.
+/// One recorder per pod.
 pub(super) struct Recorders(Vec<(PodUid, Recorder)>);
 
 impl Recorders {
-    /// For the pods of a simulation.
+    /// Creates the recorders for the pods of a simulation.
     pub(super) fn new(subjects: &[Subject]) -> Self {
         let recorder = |subject: &Subject| {
             let recorder = Recorder::new(Instant::ZERO, &subject.meta, &subject.spec);
@@ -19,7 +19,7 @@ impl Recorders {
         Self(subjects.iter().map(recorder).collect())
     }
 
-    /// What they wrote.
+    /// Returns the recorded timelines.
     pub(super) fn timelines(self, end: End) -> Vec<Timeline> {
         let written = self.0.iter().map(|(_, recorder)| match end {
             End::Over(at) => recorder.timeline(at).finished(at),

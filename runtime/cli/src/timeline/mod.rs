@@ -1,4 +1,4 @@
-//! What happened to a pod, in virtual time or really: as a table and as a picture.
+//! Renders a pod's timeline, simulated or recorded, as a table or as an SVG diagram.
 
 pub(crate) mod clock;
 pub(crate) mod svg;
@@ -6,13 +6,13 @@ pub(crate) mod table;
 
 use clap::ValueEnum;
 
-/// How a timeline is printed.
+/// Output format of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// For people
+    /// A human-readable table
     Table,
-    /// For programs
+    /// A JSON document
     Json,
-    /// Not at all
+    /// No output
     None,
 }

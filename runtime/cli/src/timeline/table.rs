@@ -1,4 +1,4 @@
-//! The timeline as a table of what changed.
+//! Renders a timeline as a table of changes.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use husk_timeline::{Kind, Row, Timeline, rows};
 use super::clock::local;
 use crate::out::printable;
 
-/// The table for people. What really happened has a time by their clock as well.
+/// Returns the table. A recorded timeline also gets a column with the wall-clock time.
 pub(crate) fn table(timeline: &Timeline) -> String {
     let rows = rows(timeline);
     let width = |cell: fn(&Row) -> &str, title: &str| {
@@ -56,7 +56,7 @@ fn who(row: &Row) -> &str {
     }
 }
 
-/// How it ended, in a few lines.
+/// Returns a short summary of the outcome.
 fn summary(timeline: &Timeline) -> String {
     let mut out = String::new();
     let end = Span(timeline.duration());
@@ -74,11 +74,11 @@ fn summary(timeline: &Timeline) -> String {
     out
 }
 
-/// Why there isn't more of the time before.
+/// Explains why the history before `since` is incomplete.
 fn what_is_missing(timeline: &Timeline, since: Instant) -> String {
     let time = timeline.wall(since).map_or_else(|| Span(timeline.after(since)).to_string(), local);
     match timeline.interruptions.iter().any(|(at, _)| *at == since) {
-        true => format!("Before {time} the agent was another: of that time it knows what the pod's record says."),
-        false => format!("Before {time} more happened than the agent keeps: of that time only what lasted is here."),
+        true => format!("The agent restarted at {time}: earlier history comes from the pod's checkpoint."),
+        false => format!("History before {time} exceeded the agent's buffer: only states that lasted are shown."),
     }
 }

@@ -4,13 +4,13 @@ use std::fmt::Write;
 
 use super::palette;
 
-/// A picture in the making.
+/// An SVG document under construction.
 pub(super) struct Canvas {
     width: f64,
     body: String,
 }
 
-/// How a text is set.
+/// Style and alignment of a text.
 #[derive(Clone, Copy)]
 pub(super) struct Text<'a> {
     class: &'a str,
@@ -18,36 +18,36 @@ pub(super) struct Text<'a> {
 }
 
 impl<'a> Text<'a> {
-    /// Starts at its point.
+    /// Creates a left-aligned style with the given CSS class.
     pub(super) const fn class(class: &'a str) -> Self {
         Self { class, anchor: "start" }
     }
 
-    /// Ends at its point.
+    /// Aligns the text's end with its position.
     pub(super) const fn end(self) -> Self {
         Self { anchor: "end", ..self }
     }
 
-    /// Has its middle at its point.
+    /// Centres the text on its position.
     pub(super) const fn middle(self) -> Self {
         Self { anchor: "middle", ..self }
     }
 }
 
 impl Canvas {
-    /// An empty picture.
+    /// Creates an empty canvas.
     pub(super) const fn new(width: f64) -> Self {
         Self { width, body: String::new() }
     }
 
-    /// A text.
+    /// Draws a text.
     pub(super) fn text(&mut self, x: f64, y: f64, text: &str, set: Text<'_>) {
         let anchor = if set.anchor == "start" { String::new() } else { format!(r#" text-anchor="{}""#, set.anchor) };
         let (class, text) = (set.class, escape(text));
         let _ = writeln!(self.body, r#"<text x="{x:.1}" y="{y:.1}" class="{class}"{anchor}>{text}</text>"#);
     }
 
-    /// A filled stretch with a title that browsers show when it is pointed at.
+    /// Draws a filled bar, with a title that browsers show as a tooltip.
     pub(super) fn bar(&mut self, x: f64, y: f64, width: f64, height: f64, class: &str, title: &str) {
         let radius = (height / 5.0).min(width / 2.0).min(4.0);
         let title = escape(title);
@@ -57,17 +57,17 @@ impl Canvas {
         );
     }
 
-    /// A line.
+    /// Draws a line.
     pub(super) fn line(&mut self, x1: f64, y1: f64, x2: f64, y2: f64, class: &str) {
         let _ = writeln!(self.body, r#"<line x1="{x1:.2}" y1="{y1:.1}" x2="{x2:.2}" y2="{y2:.1}" class="{class}"/>"#);
     }
 
-    /// A dot.
+    /// Draws a dot.
     pub(super) fn dot(&mut self, x: f64, y: f64, radius: f64, class: &str) {
         let _ = writeln!(self.body, r#"<circle cx="{x:.2}" cy="{y:.1}" r="{radius:.1}" class="{class}"/>"#);
     }
 
-    /// A cross.
+    /// Draws a cross.
     pub(super) fn cross(&mut self, x: f64, y: f64, size: f64, class: &str) {
         let (l, r, t, b) = (x - size, x + size, y - size, y + size);
         let _ = writeln!(
@@ -76,7 +76,7 @@ impl Canvas {
         );
     }
 
-    /// A small triangle that points down to its place.
+    /// Draws a small triangle that points down at the given position.
     pub(super) fn pointer(&mut self, x: f64, y: f64, class: &str, title: &str) {
         let (l, r, t) = (x - 3.5, x + 3.5, y - 5.0);
         let title = escape(title);
@@ -86,7 +86,7 @@ impl Canvas {
         );
     }
 
-    /// The document.
+    /// Returns the finished SVG document.
     pub(super) fn finish(self, height: f64, title: &str) -> String {
         let (width, title) = (self.width, escape(title));
         let (style, defs, body) = (palette::style(), palette::DEFS, self.body);
@@ -111,7 +111,7 @@ fn escape(text: &str) -> String {
             '>' => out.push_str("&gt;"),
             '&' => out.push_str("&amp;"),
             '"' => out.push_str("&quot;"),
-            // Other control characters can't stand in XML at all.
+            // XML does not allow other control characters.
             c if c.is_control() && c != '\n' && c != '\t' => out.push('\u{fffd}'),
             c => out.push(c),
         }

@@ -1,41 +1,42 @@
-//! Places the labels of marks so that none covers another: the important ones first.
+//! Places the labels of marks without overlap, the most important first.
 
-/// Average width of a character at the size of a label.
+/// Average character width at the label font size.
 const CHARACTER: f64 = 5.6;
 
 /// Classes of labels that are set in bold.
 const BOLD: [&str; 2] = ["bad-label", "well-label"];
 
-/// A label that wants a place.
+/// A label to be placed.
 #[derive(Clone, Debug)]
 pub(super) struct Label {
-    /// What it points to.
+    /// The x coordinate of its mark.
     pub(super) x: f64,
     /// Its text.
     pub(super) text: String,
-    /// Class of its text.
+    /// CSS class of its text.
     pub(super) class: &'static str,
-    /// The lower the more important.
+    /// Priority. A lower value is more important.
     pub(super) rank: u8,
 }
 
-/// Width of a text in a label.
+/// Returns the estimated width of a label's text.
 pub(super) fn width(text: &str) -> f64 {
     text.chars().count() as f64 * CHARACTER
 }
 
-/// Does a text fit into a bar of that width?
+/// Returns whether a text fits in a bar of the given width.
 pub(super) fn fits(text: &str, bar: f64) -> bool {
     width(text) + 12.0 <= bar
 }
 
-/// The labels that find room, each with the x of its left end; none covers another or one of the `marks`.
+/// Returns the labels that fit, each with the x coordinate of its left edge. None overlaps another label or one of the
+/// `marks`.
 pub(super) fn place(mut labels: Vec<Label>, marks: &[f64], left: f64, right: f64) -> Vec<(f64, Label)> {
     labels.sort_by(|a, b| a.rank.cmp(&b.rank).then(a.x.total_cmp(&b.x)));
     let mut placed: Vec<(f64, f64, Label)> = Vec::new();
     for label in labels {
         let width = width(&label.text) * if BOLD.contains(&label.class) { 1.15 } else { 1.0 };
-        // Beside its mark, or else before it.
+        // Try to the right of the mark, then to the left.
         let choices = [label.x + 6.0, label.x - 6.0 - width];
         let free = |from: f64| {
             let to = from + width;
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_important_label_wins_and_none_covers_another() {
+    fn labels_are_placed_by_rank_without_overlap() {
         let label = |x, text: &str, rank| Label { x, text: text.into(), class: "event-label", rank };
         let placed = place(
             vec![label(300.0, "Started", 3), label(302.0, "Unhealthy", 0), label(500.0, "Killing", 1)],

@@ -8,7 +8,7 @@ use super::canvas::{Canvas, Text};
 use super::labels::{self, Label};
 use super::{LEFT, RIGHT, WIDTH, at, between};
 
-/// Room for marks and their labels.
+/// Height reserved for marks and their labels.
 const MARKS: f64 = 20.0;
 /// Height of the bar.
 const BAR: f64 = 20.0;
@@ -18,15 +18,15 @@ const PROBES: f64 = 11.0;
 const GAP: f64 = 12.0;
 /// Space between init containers and app containers.
 pub(super) const GROUP_GAP: f64 = 12.0;
-/// Probes closer than this are drawn as one.
+/// Minimum distance between probe results. Closer ones are drawn as one.
 const PROBE_ROOM: f64 = 5.0;
 
-/// Height of a lane.
+/// Returns the height of a lane.
 pub(super) fn height(lane: &Lane) -> f64 {
     MARKS + BAR + lane.probe_kinds.len() as f64 * PROBES + GAP
 }
 
-/// How many gaps between groups there are.
+/// Returns the number of gaps between init and app containers.
 pub(super) fn groups(timeline: &Timeline) -> f64 {
     let starts = timeline.lanes.windows(2).filter(|pair| is_init(&pair[0]) && !is_init(&pair[1])).count();
     starts as f64
@@ -110,7 +110,7 @@ fn draw_state(
         LaneState::Waiting(reason) if !reason.is_empty() => reason.to_string(),
         LaneState::Succeeded(reason) => reason.to_string(),
         LaneState::Failed(code, reason) => format!("{reason} ({code})"),
-        // A hatched bar is hard to read on: its label is in the legend.
+        // Text on a hatched bar is hard to read, so only the legend labels it.
         LaneState::BackOff(_) => return,
         LaneState::Running | LaneState::Ready if instance > 1 => format!("{word}, attempt {instance}"),
         _ => word.to_owned(),
@@ -120,7 +120,7 @@ fn draw_state(
     }
 }
 
-/// Ends of instances and events, each a pointer above the bar, labelled where there is room.
+/// Draws container exits and events as pointers above the bar, with labels where they fit.
 fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane, bar: f64) {
     let (mut wanted, mut marks) = (Vec::new(), Vec::new());
     for exit in &lane.exits {
@@ -155,12 +155,12 @@ fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane
     }
 }
 
-/// How much an event deserves a label; those of every ordinary start get none.
+/// Returns the priority of an event's label. The events of every normal start get no label.
 fn rank(event: &Mark) -> Option<u8> {
     match event.reason.as_str() {
         "Pulling" | "Pulled" | "Created" => None,
         "Unhealthy" | "Killing" => Some(1),
-        // The hatching says so already.
+        // The hatching already shows this.
         "BackOff" => Some(3),
         "Started" => Some(4),
         _ if event.warning => Some(1),

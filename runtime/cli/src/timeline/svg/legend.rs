@@ -1,11 +1,11 @@
-//! The legend: only what the picture shows.
+//! The legend, which lists only the symbols that occur in the diagram.
 
 use husk_timeline::{LaneState, Timeline};
 
 use super::canvas::{Canvas, Text};
 use super::labels;
 
-/// A test whether a state is of a kind.
+/// A predicate on a lane state.
 type Is = fn(&LaneState) -> bool;
 
 const STATES: [(&str, &str, Is); 9] = [
@@ -20,7 +20,7 @@ const STATES: [(&str, &str, Is); 9] = [
     ("s-failed", "failed", |s| matches!(s, LaneState::Failed(..))),
 ];
 
-/// Draws it from `top` down, breaking lines at `right`; gives its bottom.
+/// Draws the legend from `top` down, wrapping at `right`. Returns its bottom coordinate.
 pub(super) fn draw(canvas: &mut Canvas, timeline: &Timeline, left: f64, right: f64, top: f64) -> f64 {
     let states = || timeline.lanes.iter().flat_map(|lane| &lane.states).map(|(_, state)| state);
     let probes = || timeline.lanes.iter().flat_map(|lane| &lane.probes);

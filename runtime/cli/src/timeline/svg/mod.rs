@@ -1,6 +1,7 @@
-//! The timeline as a picture: a lane per container on one axis of time, the pod's phase above.
+//! Draws a timeline as SVG: one lane per container on a shared time axis, with the pod's phase above.
 //!
-//! The picture carries its own style sheet with a light and a dark palette, so that it looks right in a README on either ground.
+//! The diagram embeds a style sheet with a light and a dark palette, so that it is legible in a README with either
+//! theme.
 
 mod axis;
 mod canvas;
@@ -18,18 +19,18 @@ use self::axis::Axis;
 use self::canvas::{Canvas, Text};
 use super::clock::local;
 
-/// Width of the picture.
+/// Width of the diagram.
 const WIDTH: f64 = 1120.0;
-/// Where time begins: left of it are the names.
+/// The x coordinate at which the time axis starts. The names are to its left.
 const LEFT: f64 = 158.0;
-/// Free space at the right.
+/// Right margin.
 const RIGHT: f64 = 28.0;
-/// Height of the head: title and what the picture shows.
+/// Height of the header with the title and subtitle.
 const HEAD: f64 = 64.0;
-/// Height of the band of phases.
+/// Height of the phase band.
 const PHASE: f64 = 22.0;
 
-/// Draws a timeline. `about` is the line under the title.
+/// Draws a timeline with the given subtitle.
 pub(crate) fn draw(timeline: &Timeline, about: &str) -> String {
     let axis = Axis::new(timeline, LEFT, WIDTH - RIGHT);
     let mut canvas = Canvas::new(WIDTH);
@@ -49,7 +50,7 @@ pub(crate) fn draw(timeline: &Timeline, about: &str) -> String {
     canvas.finish(bottom + 20.0, &format!("Timeline of pod {}", timeline.pod))
 }
 
-/// The band of phases, and under it a thin strip that is green while the pod is Ready.
+/// Draws the phase band, and below it a thin strip that is green while the pod is Ready.
 fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
     canvas.text(24.0, HEAD + 15.0, "pod", Text::class("name"));
     canvas.text(LEFT - 12.0, HEAD + 15.0, "phase", Text::class("tag").end());
@@ -77,7 +78,7 @@ fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
     }
 }
 
-/// Lines down through all lanes where the pod was asked to go and where it was gone.
+/// Draws vertical lines across all lanes at each deletion request and at the pod's removal.
 fn draw_deletions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom: f64) {
     let gone = timeline.gone.map(|gone| axis.x(gone));
     for (n, deleted) in timeline.deleted.iter().enumerate() {
@@ -96,7 +97,8 @@ fn draw_deletions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom:
     }
 }
 
-/// Lines down through all lanes where all instances ended and none had to.
+/// Draws vertical lines across all lanes where an interruption, such as an agent restart, ended all container
+/// instances.
 fn draw_interruptions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom: f64) {
     for (when, what) in &timeline.interruptions {
         let x = axis.x(*when);
@@ -108,7 +110,7 @@ fn draw_interruptions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bot
     }
 }
 
-/// After what time, and when that was by people's clocks.
+/// Formats an instant as elapsed time, followed by the wall-clock time if it is known.
 fn at(timeline: &Timeline, instant: Instant) -> String {
     let after = Span(timeline.after(instant));
     timeline.wall(instant).map_or_else(|| after.to_string(), |time| format!("{after} ({})", local(time)))

@@ -1,8 +1,8 @@
-//! Colours, light and dark, in one table.
+//! The light and dark colour palettes.
 
 use std::fmt::Write;
 
-/// Class, property, on a light ground, on a dark ground.
+/// CSS class, property, light theme value and dark theme value.
 const COLOURS: &[(&str, &str, &str, &str)] = &[
     ("ground", "fill", "#ffffff", "#0d1117"),
     ("ground", "stroke", "#d8dee4", "#30363d"),
@@ -48,7 +48,7 @@ const COLOURS: &[(&str, &str, &str, &str)] = &[
     ("probe-bad", "stroke", "#cf222e", "#ff6a61"),
 ];
 
-/// What doesn't depend on the ground.
+/// The style rules that do not depend on the theme.
 const SHAPES: &str = "
 text{font-family:ui-sans-serif,-apple-system,'Segoe UI','Noto Sans','DejaVu Sans',Helvetica,Arial,sans-serif;font-size:11px}
 .title{font-size:17px;font-weight:600}
@@ -67,10 +67,10 @@ text{font-family:ui-sans-serif,-apple-system,'Segoe UI','Noto Sans','DejaVu Sans
 .s-hatched{fill:url(#backoff)}
 ";
 
-/// Patterns.
+/// SVG pattern definitions.
 pub(super) const DEFS: &str = r#"<defs><pattern id="backoff" width="8" height="8" patternUnits="userSpaceOnUse"><rect width="8" height="8" class="s-backoff"/><path d="M-2 2L2 -2M0 8L8 0M6 10L10 6" class="hatch"/></pattern></defs>"#;
 
-/// The style sheet.
+/// Returns the style sheet.
 pub(super) fn style() -> String {
     let mut out = SHAPES.to_owned();
     for (class, property, light, _) in COLOURS {
