@@ -1,4 +1,4 @@
-//! What an event costs, and a pod that idles, on a node with few and with many pods: `cargo xtask bench core`.
+//! Measures the cost of an event and of an idle pod on nodes with few and with many pods: `cargo xtask bench core`.
 
 #[path = "../tests/counting/mod.rs"]
 mod counting;
@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use counting::{allocations, live_bytes};
 use fleet::{EVENTS, Event, Fleet};
 
-/// Pods beside the busy one.
+/// Numbers of idle pods in addition to the busy one.
 const SIZES: [usize; 3] = [10, 1000, 10_000];
 
-/// How often each event happens in one measurement: so short that there are some in which nothing else ran.
+/// Repetitions of an event per measurement. Kept small, so that some measurements are undisturbed by other processes.
 const TIMES: u32 = 20;
 
-/// Measurements; the fastest counts, since whatever else runs on the machine can only make one slower.
+/// Number of measurements. The fastest counts, because other load on the machine can only slow one down.
 const ROUNDS: usize = 300;
 
 fn main() {
@@ -44,7 +44,7 @@ fn bytes_each(size: usize, fleet: fn(usize) -> Fleet) -> (i64, Fleet) {
     ((live_bytes() - before) / i64::try_from(size).unwrap_or(i64::MAX), fleet)
 }
 
-/// Round by round for all sizes, so that a slow moment of the machine meets all of them.
+/// Measures an event for all sizes in interleaved rounds, so that a temporary slowdown affects all of them.
 fn measure(event: &Event, fleets: &mut [Fleet]) -> String {
     let mut best = vec![(Duration::MAX, 0); fleets.len()];
     for _ in 0..ROUNDS {

@@ -1,8 +1,8 @@
 //! One probe of one container as a state machine (PROBE-03 to PROBE-07).
 //!
-//! The node decides when it is time to probe and calls [`Prober::begin`] with what it knows then. If that says
-//! [`Next::Probe`], the probe is carried out, and its outcome goes to [`Prober::finish`]. A prober lives as long as the pod:
-//! it sees the container's instances come and go.
+//! When a probe is due, the node calls [`Prober::begin`] with the current state. If that returns [`Next::Probe`], the
+//! probe is run and its outcome is passed to [`Prober::finish`]. A prober lives as long as the pod, across all
+//! instances of its container.
 
 use alloc::string::String;
 
@@ -14,80 +14,80 @@ use crate::spec::{Probe, ProbeKind};
 use crate::status::Phase;
 use crate::time::{Duration, Instant};
 
-/// How often a probe is tried that could not be carried out.
+/// Maximum number of attempts for a probe that cannot be run.
 const MAX_TRIES: u8 = 3;
 
-/// What is known about the pod when a probe is due.
+/// The state of the pod when a probe is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View<'a> {
     /// Phase of the pod.
     pub phase: Phase,
-    /// The pod is being deleted.
+    /// Whether the pod is being deleted.
     pub deleting: bool,
-    /// The newest instance of the container; none if there is none yet.
+    /// The newest instance of the container, if any.
     pub instance: Option<InstanceView<'a>>,
 }
 
-/// What is known about the instance that is to be probed.
+/// The state of the instance to probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InstanceView<'a> {
     /// `containerID`.
     pub id: &'a str,
-    /// Its state.
+    /// State of the instance.
     pub state: InstanceState,
     /// `started` of the container: its startup probe succeeded, or it has none.
     pub started: bool,
-    /// It was running before this node agent was: what its probes said then still holds.
+    /// Whether the instance was running before this agent started, in which case its earlier probe results still apply.
     pub adopted: bool,
-    /// It is a sidecar's.
+    /// Whether the container is a sidecar.
     pub sidecar: bool,
 }
 
-/// State of the instance, as far as a probe cares.
+/// The state of an instance, as far as it affects probing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceState {
     /// Not running yet.
     Waiting,
     /// Running.
     Running {
-        /// Since when.
+        /// The start time.
         since: Instant,
     },
-    /// Ended.
+    /// Exited.
     Ended {
-        /// Another instance will follow.
+        /// Whether another instance will follow.
         will_restart: bool,
     },
 }
 
-/// What to do after [`Prober::begin`].
+/// The next step after [`Prober::begin`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing more, ever: there won't be another instance to probe.
+    /// Stop permanently, because there will be no other instance to probe.
     Stop,
-    /// Nothing now.
+    /// Do not probe now.
     Wait,
-    /// Carry out the probe.
+    /// Run the probe.
     Probe,
 }
 
-/// Answer of [`Prober::begin`].
+/// The result of [`Prober::begin`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begun {
-    /// Another result is published than before.
+    /// Whether the published result changed.
     pub changed: bool,
-    /// What to do.
+    /// The next step.
     pub next: Next,
 }
 
-/// Answer of [`Prober::finish`].
+/// The result of [`Prober::finish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finished {
-    /// It could not be carried out: try again at once.
+    /// The probe could not be run: retry immediately.
     Retry,
-    /// This round is over.
+    /// This run is complete.
     Done {
-        /// Another result is published than before.
+        /// Whether the published result changed.
         changed: bool,
     },
 }
@@ -96,39 +96,39 @@ pub enum Finished {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prober {
     kind: ProbeKind,
-    /// The instance that everything below is about; empty before the first.
+    /// Id of the instance that the other fields refer to; empty before the first instance.
     id: String,
     published: Option<Verdict>,
-    /// The verdict is final for this instance.
+    /// Whether the verdict is final for this instance.
     on_hold: bool,
     last: Option<Verdict>,
-    /// How often `last` was the result, in a row. Not cleared by a new instance, as upstream has it.
+    /// Number of consecutive results equal to `last`. As upstream, a new instance does not reset it.
     run: u32,
     tries: u8,
 }
 
 impl Prober {
-    /// A prober that has seen no instance yet.
+    /// Creates a prober without an instance.
     pub const fn new(kind: ProbeKind) -> Self {
         Self { kind, id: String::new(), published: None, on_hold: false, last: None, run: 0, tries: 0 }
     }
 
-    /// Which probe it is.
+    /// Returns the kind of probe.
     pub const fn kind(&self) -> ProbeKind {
         self.kind
     }
 
-    /// What is published about the current instance.
+    /// Returns the published result for the current instance.
     pub const fn published(&self) -> Option<Verdict> {
         self.published
     }
 
-    /// The verdict is final: no probe until there is another instance.
+    /// Returns true if the verdict is final, so that no probe runs until there is a new instance.
     pub const fn is_on_hold(&self) -> bool {
         self.on_hold
     }
 
-    /// What is published before the first probe of an instance (PROBE-06).
+    /// Returns the result that is published before the first probe of an instance (PROBE-06).
     pub const fn initial(&self) -> Verdict {
         match self.kind {
             ProbeKind::Liveness => Verdict::Success,
@@ -137,12 +137,12 @@ impl Prober {
         }
     }
 
-    /// What was counted counts no longer.
+    /// Resets the counters of consecutive results and attempts.
     pub const fn forget_counts(&mut self) {
         (self.run, self.tries) = (0, 0);
     }
 
-    /// It is time to probe.
+    /// Decides whether to run a probe that is due.
     pub fn begin(&mut self, view: &View<'_>, probe: &Probe, now: Instant) -> Begun {
         if view.phase.is_terminal() {
             return Begun { changed: false, next: Next::Stop };
@@ -156,7 +156,7 @@ impl Prober {
         Begun { changed: renewed || changed, next }
     }
 
-    /// The probe was carried out, or not.
+    /// Records the outcome of a probe run.
     pub fn finish(&mut self, outcome: ProbeOutcome, probe: &Probe) -> Finished {
         let verdict = match outcome {
             ProbeOutcome::Success | ProbeOutcome::Warning => Verdict::Success,
@@ -178,7 +178,7 @@ impl Prober {
             return Finished::Done { changed: false };
         }
         let changed = self.publish(verdict);
-        // A container that failed is about to be stopped: probing it then would only be in the way.
+        // A failed container is about to be stopped, and further probes would only interfere.
         let is_final = match self.kind {
             ProbeKind::Startup => true,
             ProbeKind::Liveness => verdict == Verdict::Failure,
@@ -191,8 +191,8 @@ impl Prober {
         Finished::Done { changed }
     }
 
-    /// Another instance begins with the initial result, unless it was there before the agent was (NODE-03). Of a sidecar that
-    /// had started then, it is known that it did: the init containers behind it need not wait for another probe.
+    /// Switches to a new instance, which starts with the initial result unless it was adopted (NODE-03). An adopted
+    /// sidecar that had started keeps its startup success, so later init containers need not wait for another probe.
     fn take_up(&mut self, instance: &InstanceView<'_>) -> bool {
         if self.id == instance.id {
             return false;
@@ -225,7 +225,8 @@ impl Prober {
             InstanceState::Ended { will_restart: false } => return (Some(Verdict::Failure), Next::Stop),
             InstanceState::Running { since } => since,
         };
-        // Nothing may kill a container that is stopping anyway; whether it still serves goes on to matter (PROBE-05).
+        // Liveness and startup probes must not kill a container that is already stopping. Readiness still matters
+        // (PROBE-05).
         if deleting && self.kind != ProbeKind::Readiness {
             return (Some(Verdict::Success), Next::Stop);
         }
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_initial_delay_counts_from_the_start_of_the_instance() {
+    fn initial_delay_counts_from_instance_start() {
         let mut prober = Prober::new(ProbeKind::Readiness);
         let early = prober.begin(&view("c1", true), &PROBE, Instant::from_secs(4));
         assert_eq!(early, Begun { changed: true, next: Next::Wait });
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn startup_gates_the_others_and_never_runs_after_its_verdict() {
+    fn startup_gates_other_probes_and_stops_after_verdict() {
         let (mut startup, mut liveness) = (Prober::new(ProbeKind::Startup), Prober::new(ProbeKind::Liveness));
         assert_eq!(begin(&mut liveness, &view("c1", false)), Next::Wait);
         assert_eq!(begin(&mut startup, &view("c1", false)), Next::Probe);
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_below_the_threshold_change_nothing_and_a_verdict_holds_until_the_next_instance() {
+    fn verdict_needs_threshold_and_holds_until_next_instance() {
         let mut liveness = Prober::new(ProbeKind::Liveness);
         begin(&mut liveness, &view("c1", true));
         for changed in [false, false, true] {
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_that_cannot_be_carried_out_is_tried_three_times_and_then_ignored() {
+    fn erroring_probe_is_tried_three_times_then_ignored() {
         let mut readiness = Prober::new(ProbeKind::Readiness);
         begin(&mut readiness, &view("c1", true));
         let tried = [(); 3].map(|()| readiness.finish(ProbeOutcome::Error, &PROBE));

@@ -1,4 +1,4 @@
-//! Quality of service: who is spared longest when a node runs short (RES-07).
+//! Quality-of-service classes, which affect how pods are treated under node pressure (RES-07).
 
 use serde::{Deserialize, Serialize};
 
@@ -6,19 +6,19 @@ use crate::quantity::Quantity;
 use crate::resources::is_pod_level;
 use crate::spec::{ContainerSpec, PodSpec, ResourceList, Resources};
 
-/// `status.qosClass`; the first is evicted first.
+/// `status.qosClass`, ordered from lowest to highest class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum QosClass {
-    /// Asks for nothing.
+    /// No CPU or memory requests or limits.
     BestEffort,
-    /// Asks for something.
+    /// Some CPU or memory requests or limits, but not `Guaranteed`.
     Burstable,
-    /// Asks for exactly what it is limited to.
+    /// CPU and memory limits are set and equal the requests.
     Guaranteed,
 }
 
 impl QosClass {
-    /// As written in the API.
+    /// Returns the class as written in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::BestEffort => "BestEffort",
@@ -28,10 +28,10 @@ impl QosClass {
     }
 }
 
-/// Only these decide.
+/// The resources that determine the class.
 const COMPUTE: [&str; 2] = ["cpu", "memory"];
 
-/// The class of a pod: by what it says as a whole if it says that, or else by all its containers, init included.
+/// Returns the class of a pod: from its pod-level resources if set, otherwise from all init and app containers.
 pub fn qos_class(pod: &PodSpec) -> QosClass {
     match pod.resources.as_ref().filter(|resources| says_something(resources)) {
         Some(resources) => class_of([resources].into_iter()),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_three_classes() {
+    fn class_follows_requests_and_limits() {
         let all = [("cpu", "100m"), ("memory", "64Mi")];
         assert_eq!(qos_class(&pod(&all, &all)), QosClass::Guaranteed);
         assert_eq!(qos_class(&pod(&all[..1], &[])), QosClass::Burstable);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_pod_says_as_a_whole_decides() {
+    fn pod_level_resources_determine_class() {
         let both = list(&[("cpu", "1"), ("memory", "1Gi")]);
         let resources = Resources { requests: both.clone(), limits: both };
         let pod = PodSpec { resources: Some(resources), ..pod(&[("cpu", "100m")], &[]) };

@@ -1,7 +1,7 @@
 //! Kubernetes quantities (RES-01): `100m`, `0.1`, `1Gi`, `129e6`.
 //!
-//! A quantity is an exact number of billionths together with the notation it is printed in. What is smaller than a billionth
-//! is rounded away from zero, so that nobody who asks for something gets nothing.
+//! A quantity is an exact number of billionths, together with the notation in which it is printed. Smaller fractions
+//! are rounded away from zero, so that a non-zero request never becomes zero.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -18,9 +18,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Quantity {
     nanos: i128,
     notation: Notation,
-    /// Was too long for upstream's 64-bit representation; see [`Quantity::scaled`].
+    /// Whether the value was too long for upstream's 64-bit representation; see [`Quantity::scaled`].
     wide: bool,
-    /// As it was typed, if that is a form people expect to see again.
+    /// The original text, if it is in a form that is printed unchanged.
     typed: Option<Box<str>>,
 }
 
@@ -36,14 +36,14 @@ pub enum Notation {
     Binary,
 }
 
-/// Why a text is no quantity.
+/// The reason why a string is not a valid quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuantityError {
     /// Not a number with an optional suffix.
     Malformed,
-    /// A suffix that doesn't exist.
+    /// An unknown suffix.
     UnknownSuffix,
-    /// A number beyond all use.
+    /// A number that is too large to represent.
     OutOfRange,
 }
 
@@ -53,23 +53,23 @@ const BINARY_MAX: i128 = i64::MAX as i128 * NANO;
 const SHORT_DIGITS: usize = 18;
 
 impl Quantity {
-    /// Nothing.
+    /// The zero quantity.
     pub const ZERO: Self = Self { nanos: 0, notation: Notation::Decimal, wide: false, typed: None };
 
-    /// A whole number.
+    /// Creates a quantity from a whole number.
     pub const fn new(value: i64, notation: Notation) -> Self {
         Self { nanos: value as i128 * NANO, notation, wide: false, typed: None }
     }
 
-    /// So many thousandths.
+    /// Creates a quantity from a number of thousandths.
     pub const fn from_milli(milli: i64) -> Self {
         Self { nanos: milli as i128 * 1_000_000, notation: Notation::Decimal, wide: false, typed: None }
     }
 
-    /// Reads a quantity as people write it.
+    /// Parses a quantity.
     ///
     /// # Errors
-    /// If it is none, or too large for any use.
+    /// Fails if the text is malformed, has an unknown suffix or is out of range.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         let parts = Parts::split(text)?;
         let (base, exponent) = parts.suffix()?;
@@ -88,20 +88,21 @@ impl Quantity {
         Ok(Self { nanos: if parts.negative { -nanos } else { nanos }, notation, wide, typed })
     }
 
-    /// Whole units, rounded away from zero, and cut to 64 bits.
+    /// Returns the amount in whole units, rounded away from zero and clamped to 64 bits.
     pub fn value(&self) -> i64 {
         self.scaled(1).unwrap_or_else(|| self.extreme())
     }
 
-    /// Thousandths, rounded away from zero, and cut to 64 bits.
+    /// Returns the amount in thousandths, rounded away from zero and clamped to 64 bits.
     pub fn milli_value(&self) -> i64 {
         self.scaled(1000).unwrap_or_else(|| self.extreme())
     }
 
-    /// So many parts of a unit each (1 for units, 1000 for thousandths), rounded away from zero; none if that does not fit 64 bits.
+    /// Returns the amount times `parts` (1 for units, 1000 for thousandths), rounded away from zero, or `None` if that
+    /// exceeds 64 bits.
     ///
-    /// A negative amount that was written with too many digits or with a fraction of a binary unit comes out as upstream's
-    /// arithmetic has it, which is not what it says. No resource may be negative, so nothing is decided by it.
+    /// A negative amount written with too many digits or with a fraction of a binary unit reproduces upstream's
+    /// incorrect result. Resources cannot be negative, so no decision depends on it.
     pub fn scaled(&self, parts: i64) -> Option<i64> {
         let divisor = NANO / i128::from(parts);
         let exact = i64::try_from(div_away_from_zero(self.nanos, divisor)).ok()?;
@@ -112,7 +113,7 @@ impl Quantity {
         Some(wrapped / divisor + i64::from(wrapped % divisor != 0))
     }
 
-    /// The amount in whole thousandths, rounded away from zero.
+    /// Returns the quantity rounded away from zero to whole thousandths.
     pub fn in_milli(&self) -> Self {
         const MICRO: i128 = NANO / 1000;
         let nanos = div_away_from_zero(self.nanos, MICRO) * MICRO;
@@ -120,44 +121,44 @@ impl Quantity {
         Self { nanos, typed, ..*self }
     }
 
-    /// Billionths, exactly.
+    /// Returns the exact amount in billionths.
     pub const fn nanos(&self) -> i128 {
         self.nanos
     }
 
-    /// Is it nothing?
+    /// Returns true if the amount is zero.
     pub const fn is_zero(&self) -> bool {
         self.nanos == 0
     }
 
-    /// Is it less than nothing?
+    /// Returns true if the amount is negative.
     pub const fn is_negative(&self) -> bool {
         self.nanos < 0
     }
 
-    /// -1, 0 or 1.
+    /// Returns -1, 0 or 1, according to the sign.
     pub const fn signum(&self) -> i32 {
         self.nanos.signum() as i32
     }
 
-    /// The sum, in the notation of `self` unless that is zero; none if it is beyond all use.
+    /// Returns the sum, in the notation of `self` unless `self` is zero, or `None` on overflow.
     pub fn checked_add(&self, other: &Self) -> Option<Self> {
         Some(self.with_nanos(self.nanos.checked_add(other.nanos)?, other))
     }
 
-    /// The difference, in the notation of `self` unless that is zero; none if it is beyond all use.
+    /// Returns the difference, in the notation of `self` unless `self` is zero, or `None` on overflow.
     pub fn checked_sub(&self, other: &Self) -> Option<Self> {
         Some(self.with_nanos(self.nanos.checked_sub(other.nanos)?, other))
     }
 
-    /// Adds, and stays at the largest amount there is if the sum is beyond that.
+    /// Adds `other`, saturating on overflow.
     pub fn add_saturating(&mut self, other: &Self) {
         *self = self.with_nanos(self.nanos.saturating_add(other.nanos), other);
     }
 
     fn with_nanos(&self, nanos: i128, other: &Self) -> Self {
         let notation = if self.is_zero() { other.notation } else { self.notation };
-        // As far below zero as above, or what is printed could not be read again.
+        // Keep the range symmetric, so that every printed value can be parsed again.
         Self { nanos: nanos.max(-i128::MAX), notation, wide: self.wide || other.wide, typed: None }
     }
 
@@ -197,7 +198,8 @@ impl Quantity {
 }
 
 impl fmt::Display for Quantity {
-    /// Canonical form: the largest suffix that leaves a whole number. Short forms are printed as they were typed.
+    /// Prints the canonical form, with the largest suffix that leaves a whole number. Short forms are printed as they
+    /// were written.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(typed) = &self.typed {
             return f.write_str(typed);
@@ -206,7 +208,7 @@ impl fmt::Display for Quantity {
             return f.write_str("0");
         }
         match self.notation {
-            // A binary suffix is read up to 64 bits only.
+            // Values with a binary suffix are parsed only up to 64 bits.
             Notation::Binary
                 if !(1024 * NANO..=BINARY_MAX).contains(&self.nanos.saturating_abs()) || self.nanos % NANO != 0 =>
             {
@@ -275,15 +277,15 @@ const DECIMAL_SUFFIXES: [(&str, i32); 10] =
     [("n", -9), ("u", -6), ("m", -3), ("", 0), ("k", 3), ("M", 6), ("G", 9), ("T", 12), ("P", 15), ("E", 18)];
 const BINARY_SUFFIXES: [(&str, i32); 6] = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
 
-/// A quantity's text, taken apart.
+/// The components of a quantity string.
 struct Parts<'a> {
     negative: bool,
     /// Digits before the point, without leading zeros.
     whole: &'a str,
-    /// Digits behind the point.
+    /// Digits after the point.
     fraction: &'a str,
     suffix: &'a str,
-    /// Is there a digit at all? What is kept short may do without: `Ki` is 0.
+    /// Whether there is any digit. Short forms need none: `Ki` is 0.
     has_digits: bool,
 }
 
@@ -300,7 +302,7 @@ impl<'a> Parts<'a> {
         Ok(Self { negative, whole: whole.trim_start_matches('0'), fraction, suffix, has_digits })
     }
 
-    /// Notation and exponent, to base 2 for [`Notation::Binary`] and to base 10 otherwise.
+    /// Returns the notation and the exponent, which is to base 2 for [`Notation::Binary`] and to base 10 otherwise.
     fn suffix(&self) -> Result<(Notation, i32), QuantityError> {
         let known = |table: &[(&str, i32)]| table.iter().find(|(name, _)| *name == self.suffix).map(|(_, e)| *e);
         if let Some(exponent) = known(&DECIMAL_SUFFIXES) {
@@ -310,7 +312,7 @@ impl<'a> Parts<'a> {
             return Ok((Notation::Binary, exponent));
         }
         match self.suffix.strip_prefix(['e', 'E']) {
-            // Upstream, too, reads 64 bits and takes 32.
+            // Upstream also parses 64 bits and truncates to 32.
             Some(exponent) => {
                 exponent.parse().map(|e: i64| (Notation::Exponent, e as i32)).map_err(|_| QuantityError::Malformed)
             }
@@ -341,7 +343,7 @@ impl<'a> Parts<'a> {
         nanos.checked_add(i128::from(lost)).ok_or(QuantityError::OutOfRange)
     }
 
-    /// Cut at the largest 64-bit number, as upstream does for binary suffixes only.
+    /// Returns the value in billionths, capped at the largest 64-bit number. Upstream caps only binary suffixes.
     fn binary_nanos(&self, exponent: i32) -> Result<i128, QuantityError> {
         let mut whole = 0_i128;
         for digit in self.whole.bytes() {
@@ -353,7 +355,7 @@ impl<'a> Parts<'a> {
         Ok(nanos.min(BINARY_MAX))
     }
 
-    /// What is behind the point times 2 to the exponent, in billionths, rounded up.
+    /// Returns the fractional part times 2 to the power of `exponent`, in billionths, rounded up.
     fn binary_fraction_nanos(&self, exponent: i32) -> i128 {
         let mut digits: Vec<u8> = self.fraction.bytes().map(|digit| digit - b'0').collect();
         let mut nanos = 0_i128;
@@ -370,7 +372,7 @@ impl<'a> Parts<'a> {
         nanos + i128::from(digits.iter().skip(9).any(|digit| *digit != 0))
     }
 
-    /// Would upstream keep it as a 64-bit number?
+    /// Returns true if upstream would store the value as a 64-bit number.
     fn is_short(&self, notation: Notation, exponent: i32) -> bool {
         let (whole, fraction) = (self.whole.len().max(1), self.fraction.len());
         match notation {
@@ -379,7 +381,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Is the short text in a form that is printed as typed?
+    /// Returns true if a short value is in a form that is printed as written.
     fn is_plain(&self, notation: Notation, exponent: i32) -> bool {
         if self.whole.is_empty() {
             return false;
@@ -413,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documented_spellings_of_one_amount_are_equal() {
+    fn equivalent_spellings_are_equal() {
         let amount = Quantity::parse("0.1").unwrap();
         assert_eq!(amount, Quantity::parse("100m").unwrap());
         assert_eq!(amount.milli_value(), 100);
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn printing_takes_the_largest_suffix_that_leaves_a_whole_number() {
+    fn prints_largest_suffix_with_whole_number() {
         for (typed, canonical) in
             [("1024Mi", "1Gi"), ("1.5Gi", "1536Mi"), ("0.5", "500m"), ("1000k", "1M"), ("1.25e3", "1250")]
         {
@@ -440,7 +442,7 @@ mod tests {
 
     /// `ParseQuantity`: a binary number is kept as typed unless it is a multiple of eight.
     #[test]
-    fn multiples_of_eight_are_printed_afresh() {
+    fn binary_multiples_of_eight_are_canonicalized() {
         for (typed, canonical) in [
             ("0.000000000000000000001Ei", "1152922n"),
             ("+8Ki", "8Ki"),
@@ -453,7 +455,7 @@ mod tests {
         }
     }
 
-    /// `RoundUp`: the notation stays.
+    /// `RoundUp`: the notation is preserved.
     #[test]
     fn thousandths_round_away_from_zero() {
         let table = [("0.0005", "1m"), ("-500u", "-1m"), ("1.0005e0", "1001e-3"), ("+5", "+5"), ("10P", "10P")];
@@ -463,18 +465,18 @@ mod tests {
     }
 
     #[test]
-    fn nothing_but_a_number_with_a_suffix_is_accepted() {
+    fn malformed_quantities_are_rejected() {
         for bad in ["", " 1", "1 Ki", "--1", "1..5", "1,5", "1K", "1mm", "1e", "1e1.5", "0x10", "Pi", ".Ei", "-e-20"] {
             assert!(Quantity::parse(bad).is_err(), "{bad:?}");
         }
     }
 
     #[test]
-    fn amounts_at_the_ends_of_what_can_be_held_are_printed_and_read_again() {
+    fn extreme_amounts_round_trip() {
         let largest = "170141183460469231731687303715884105727n";
         assert_eq!(printed(largest), largest);
         assert_eq!(Quantity::parse(&largest.replace('n', ".5n")), Err(QuantityError::OutOfRange));
-        // All digits, in steps of a thousand: the zeros do not fit any more.
+        // With all digits in use, the zeros needed to reach a multiple of three would overflow the integer.
         assert_eq!(printed("17014118346046923173168730371e0"), "17014118346046923173168730371");
         assert_eq!(printed("170141183460469231731687303710e0"), "170141183460469231731687303710");
         for (amount, other) in
@@ -489,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_keeps_the_notation_of_the_first_that_is_not_zero() {
+    fn sum_keeps_notation_of_first_nonzero_operand() {
         let sum = |a, b| Quantity::parse(a).unwrap().checked_add(&Quantity::parse(b).unwrap()).unwrap().to_string();
         assert_eq!(sum("1Gi", "1M"), "1074741824");
         assert_eq!(sum("0", "1Gi"), "1Gi");

@@ -1,40 +1,42 @@
-//! What is persisted of a pod: the whole truth (TERM-11, STATE-04).
+//! The persisted record of a pod, which holds its complete state (TERM-11, STATE-04).
 //!
-//! A shell persists [`PodRecord::to_bytes`] of [`Node::record`](crate::Node::record) after [`Action::Persist`], drops it after
-//! [`Action::Forget`], and hands the records to a new node with [`Input::Restored`] before anything else.
+//! A driver persists [`PodRecord::to_bytes`] of [`Node::record`](crate::Node::record) after [`Action::Persist`] and
+//! deletes it after [`Action::Forget`]. It passes the records to a new node with [`Input::Restored`] before any other
+//! input.
 //!
 //! # Time
-//! A record holds instants of the node's monotonic time. That time has to go on when the agent or the board starts again: the
-//! shell takes the latest [`PodRecord::saved_at`] of all records (or a later instant that it persisted itself) as the instant
-//! of its start, plus the time that has passed since where it knows (after a restart of the agent the system's monotonic clock
-//! tells; a board without a real-time clock can't know, and the time without power does not count). So no delay is ever
-//! measured with the wall clock (RESTART-12). What a record says of the future is cut to what can be true all the same.
+//! A record holds instants of the node's monotonic time, which must continue across agent restarts and reboots. The
+//! driver starts its clock at the latest [`PodRecord::saved_at`] of all records (or at a later instant that it
+//! persisted itself), plus the elapsed time if that is known. After an agent restart the system's monotonic clock
+//! provides it. A node without a real-time clock cannot know it, so the time without power does not count. Delays are
+//! therefore never measured with the wall clock (RESTART-12). Instants in a record that lie implausibly far in the
+//! future are clamped.
 //!
-//! # What happens to containers
-//! [`Interruption`] says what became of the instances. A node that takes over from another in the same process goes on as if
-//! nothing had happened: the same facts give the same orders. After the end of the agent or of the board no instance is
-//! left, because containers are instances inside the agent:
+//! # Effect on containers
+//! [`Interruption`] describes what happened to the instances. A node that takes over from another in the same process
+//! continues unchanged: the same inputs produce the same actions. No instance survives an agent restart or a reboot,
+//! because containers run inside the agent:
 //!
-//! * A container that was running has terminated with exit code 137 and reason `AgentRestarted` or `NodeRebooted`. Its restart
-//!   rules and policy decide whether it starts again, so under Never it does not (see
-//!   [`Node::runs_at_most_once`](crate::Node::runs_at_most_once)). A new start raises `restartCount` by one, because the guest has
-//!   lost its memory, but leaves the back-off unchanged.
-//! * The same holds for a container that a graceful shutdown stopped (TERM-10), with its own exit code. Under OnFailure it
-//!   starts again even after exit code 0, because it did not complete.
-//! * Sidecars that ran come back before what they serve.
-//! * A container that waits for its back-off goes on to wait for the rest of it; one that completed stays completed.
-//! * Init containers that completed aren't run again after the agent's end. After the board's end volumes in memory
-//!   are empty, so they are, once each (INIT-06), and as upstream has it for a lost sandbox, a pod of restart policy Never
-//!   that had begun fails instead, unless its containers' own policies or rules allow them to run again.
-//! * A container that started again isn't ready before its own probes say so. So a pod that was Ready is not until then, and one
-//!   that was not Ready can't become so on the way (NODE-03).
-//! * A pod that was being deleted or had ended starts nothing any more, and its `deletionTimestamp` stands: what remains is to
-//!   remove its sandbox (TERM-07). A terminal pod stays terminal.
-//! * The sandbox is made again; the shell gives it the address that the status has.
+//! * A container that was running is terminated with exit code 137 and reason `AgentRestarted` or `NodeRebooted`. Its
+//!   restart rules and policy decide whether it starts again, so under Never it does not (see
+//!   [`Node::runs_at_most_once`](crate::Node::runs_at_most_once)). A new start increments `restartCount`, because the
+//!   guest has lost its memory, but leaves the back-off unchanged.
+//! * The same applies to a container that a graceful shutdown stopped (TERM-10), with its own exit code. Under
+//!   `OnFailure` it starts again even after exit code 0, because it did not complete.
+//! * Sidecars that were running restart before the containers they serve.
+//! * A container in back-off waits for the remaining delay. A completed container stays completed.
+//! * Completed init containers do not run again after an agent restart. After a reboot, in-memory volumes are empty, so
+//!   each runs once more (INIT-06). As upstream does for a lost sandbox, a started pod with restart policy Never fails
+//!   instead, unless its containers' own policies or rules allow them to run again.
+//! * A restarted container is not ready until its own probes succeed. A pod that was Ready is therefore not Ready until
+//!   then, and one that was not Ready cannot become Ready in the meantime (NODE-03).
+//! * A pod that was being deleted or had terminated starts no containers and keeps its `deletionTimestamp`. Only its
+//!   sandbox remains to be removed (TERM-07). A terminal pod stays terminal.
+//! * The sandbox is recreated, and the driver assigns it the address from the status.
 //!
 //! # Format
-//! A version byte, then the record in the postcard format. What is read is checked, so that any bytes give an error or a record
-//! that the node can go on with. A simple running pod takes less than 1 KiB.
+//! A version byte, followed by the record in the postcard format. Decoding validates the record, so arbitrary bytes
+//! yield either an error or a record that the node can resume from. A simple running pod takes less than 1 KiB.
 //!
 //! [`Action::Persist`]: crate::Action::Persist
 //! [`Action::Forget`]: crate::Action::Forget
@@ -53,40 +55,41 @@ use crate::spec::{PodMeta, PodSpec};
 use crate::status::PodStatus;
 use crate::time::Instant;
 
-/// Version of the format. Any change of what a pod is made of is another version, and records of the ones before have to be read
-/// on: there are devices with such bytes. `tests/record/version-1` has some, which are never written anew.
+/// Version of the format. Any change to a pod's serialised fields needs a new version, and older versions must stay
+/// readable, because deployed nodes store them. `tests/record/version-1` holds samples, which must never be
+/// regenerated.
 const VERSION: u8 = 1;
 
-/// What has to survive of one pod.
+/// The persistent state of one pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PodRecord {
     saved_at: Instant,
     pod: Pod,
 }
 
-/// What happened to a pod's instances between its record and its restoration.
+/// The interruption between saving a pod's record and restoring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
-    /// Nothing: they run on, and orders that aren't answered yet will be.
+    /// No interruption: the instances keep running, and pending actions will get their responses.
     Handover,
-    /// The agent ended, by a crash or for an upgrade, and all instances with it. Volumes are as they were.
+    /// The agent exited, in a crash or for an upgrade, and all instances with it. Volumes are unchanged.
     AgentRestart,
-    /// The board was without power or started anew: volumes in memory are empty as well.
+    /// The node lost power or rebooted. In addition, in-memory volumes are empty.
     Reboot,
 }
 
-/// Why bytes are no record.
+/// The reason why bytes are not a valid record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordError {
-    /// There are none.
+    /// The input is empty.
     Empty,
     /// Written in another version of the format.
     Version(u8),
-    /// Not of the format: cut off or damaged.
+    /// The input is truncated or corrupt.
     Malformed,
-    /// More bytes than the record has.
+    /// This number of extra bytes follows the record.
     TrailingBytes(usize),
-    /// Of the format, but no pod can be like that; says what of it.
+    /// The record is well-formed but violates the described invariant.
     Impossible(&'static str),
 }
 
@@ -95,7 +98,7 @@ impl PodRecord {
         Self { saved_at, pod: pod.to_record() }
     }
 
-    /// What a record would not have of a pod is not serialised.
+    /// Encodes a record without cloning the pod. Serialisation skips the fields that a record omits.
     pub(crate) fn write(saved_at: Instant, pod: &Pod, room: &mut [u8]) -> Option<usize> {
         postcard::to_slice(&(VERSION, saved_at, pod), room).ok().map(|bytes| bytes.len())
     }
@@ -104,57 +107,57 @@ impl PodRecord {
         self.pod
     }
 
-    /// Whose record it is.
+    /// Returns the uid of the pod.
     pub fn uid(&self) -> &PodUid {
         &self.pod.uid
     }
 
-    /// The node's time when the record was made; the node's time after a restoration must go on from there.
+    /// Returns the node's time when the record was created. After a restore, the node's time must continue from there.
     pub const fn saved_at(&self) -> Instant {
         self.saved_at
     }
 
-    /// The node's count of pods when it took this one: the order in which records are handed in.
+    /// Returns the pod's sequence number on the node. Records must be restored in this order.
     pub const fn accepted(&self) -> u64 {
         self.pod.accepted
     }
 
-    /// The pod's status when the record was made.
+    /// Returns the pod's status when the record was created.
     pub const fn status(&self) -> &PodStatus {
         &self.pod.status
     }
 
-    /// Whose record it is, by name.
+    /// Returns the metadata of the pod.
     pub const fn meta(&self) -> &PodMeta {
         &self.pod.meta
     }
 
-    /// What the pod was asked to be.
+    /// Returns the spec of the pod.
     pub const fn spec(&self) -> &PodSpec {
         &self.pod.spec
     }
 
-    /// The deletion that was under way.
+    /// Returns the deletion that was in progress, if any.
     pub const fn deletion(&self) -> Option<Deletion> {
         self.pod.deletion
     }
 
-    /// The newest of each series of events about it.
+    /// Returns the latest event of each of the pod's event series.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.pod.events()
     }
 
-    /// Has it ended, or was it about to? Then it needs nothing of the node any more.
+    /// Returns true if the pod had terminated or was terminating, and so needs no more node resources.
     pub fn is_ending(&self) -> bool {
         self.pod.is_ending()
     }
 
-    /// Was it being deleted?
+    /// Returns true if the pod was being deleted.
     pub const fn is_leaving(&self) -> bool {
         self.pod.deletion.is_some()
     }
 
-    /// Why the node ends it or has ended it, if that was the node's own doing: a reason as in its status, which may not say so yet.
+    /// Returns the status reason if the node rejected or terminated the pod. The status may not show it yet.
     pub fn ended_by_node(&self) -> Option<&str> {
         self.pod.ended_by_node()
     }
@@ -169,16 +172,17 @@ impl PodRecord {
         self.pod.is_waiting() && !self.pod.is_ending()
     }
 
-    /// The bytes to persist.
+    /// Encodes the record for persisting.
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Fails for sequences of unknown length and for a full buffer: there are no such sequences, and a vector grows.
+        // Encoding fails only for sequences of unknown length or a full buffer. There are no such sequences, and a
+        // vector grows.
         postcard::to_extend(self, Vec::from([VERSION])).unwrap_or_default()
     }
 
-    /// The record that was persisted.
+    /// Decodes a persisted record.
     ///
     /// # Errors
-    /// The bytes are not a record, or one of a pod that can't be.
+    /// Fails if the bytes are not a record of this version or the pod violates an invariant.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecordError> {
         let (&version, rest) = bytes.split_first().ok_or(RecordError::Empty)?;
         if version != VERSION {
@@ -198,15 +202,13 @@ impl fmt::Display for RecordError {
         match self {
             Self::Empty => f.write_str("the pod's record is empty")?,
             Self::Version(version) => {
-                write!(f, "the pod's record is of format version {version}, this agent reads version {VERSION}")?;
+                write!(f, "the pod's record has format version {version}, this agent reads version {VERSION}")?;
             }
-            Self::Malformed => f.write_str("the pod's record is cut off or damaged")?,
-            Self::TrailingBytes(count) => {
-                write!(f, "the pod's record is followed by {count} bytes that aren't its own")?
-            }
+            Self::Malformed => f.write_str("the pod's record is truncated or damaged")?,
+            Self::TrailingBytes(count) => write!(f, "the pod's record has {count} trailing bytes")?,
             Self::Impossible(what) => write!(f, "the pod's record is damaged: {what}")?,
         }
-        f.write_str("; delete it and the pod is started anew from its object")
+        f.write_str("; delete it to restart the pod from its object")
     }
 }
 

@@ -1,12 +1,12 @@
-//! What a pod asks for altogether (INIT-07, RES-12).
+//! Effective requests and limits of a pod (INIT-07, RES-12).
 
 use alloc::collections::btree_map::Entry;
 
 use crate::quantity::Quantity;
 use crate::spec::{ContainerSpec, PodSpec, ResourceList, Resources};
 
-/// Effective requests of a pod: apps and sidecars together, or what init needs at its worst moment if that is more; what the
-/// pod itself says instead, where it does; and the overhead of its runtime class.
+/// Returns the effective requests of a pod: the sum over app containers and sidecars, or the peak during initialization
+/// if that is larger. Pod-level requests replace these where set, and the runtime class overhead is added.
 pub fn pod_requests(pod: &PodSpec) -> ResourceList {
     let mut total = over_containers(pod, |resources| &resources.requests);
     set_pod_level(&mut total, pod, |resources| &resources.requests);
@@ -14,7 +14,8 @@ pub fn pod_requests(pod: &PodSpec) -> ResourceList {
     total
 }
 
-/// Effective limits of a pod, by the same rules. Overhead is added only where there is a limit.
+/// Returns the effective limits of a pod, by the same rules as for requests. Overhead is added only where there is a
+/// limit.
 pub fn pod_limits(pod: &PodSpec) -> ResourceList {
     let mut total = over_containers(pod, |resources| &resources.limits);
     set_pod_level(&mut total, pod, |resources| &resources.limits);
@@ -26,7 +27,7 @@ pub fn pod_limits(pod: &PodSpec) -> ResourceList {
     total
 }
 
-/// Can a pod bound this resource as a whole?
+/// Returns true if the resource can be set at pod level.
 pub fn is_pod_level(resource: &str) -> bool {
     matches!(resource, "cpu" | "memory") || resource.starts_with("hugepages-")
 }
@@ -37,7 +38,7 @@ fn over_containers(pod: &PodSpec, list: impl Fn(&Resources) -> &ResourceList) ->
     for container in &pod.containers {
         add(&mut at_work, &of(container));
     }
-    // A plain init container runs beside the sidecars that started before it.
+    // A regular init container runs together with the sidecars that started before it.
     let (mut sidecars, mut worst_init) = (ResourceList::new(), ResourceList::new());
     for container in &pod.init_containers {
         let mut at_once = of(container);
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_needs_the_larger_of_init_and_work() {
+    fn requests_are_max_of_init_and_running() {
         let mut pod = PodSpec {
             init_containers: vec![container("10Mi", Some(RestartPolicy::Always)), container("100Mi", None)],
             containers: vec![container("30Mi", None), container("30Mi", None)],
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_pod_says_as_a_whole_counts_instead() {
+    fn pod_level_requests_replace_container_sum() {
         let resources = container("64Mi", None).resources;
         let overhead = ResourceList::from([("memory".to_string(), Quantity::parse("8Mi").unwrap())]);
         let containers = vec![container("30Mi", None)];

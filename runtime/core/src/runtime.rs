@@ -1,4 +1,4 @@
-//! What the runtime reports: sandboxes and container instances, the input of all decisions.
+//! The runtime state of a pod: its sandboxes and container instances, on which all decisions are based.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,27 +8,27 @@ use serde::{Deserialize, Serialize};
 use crate::status::Word;
 use crate::time::Instant;
 
-/// The instances of a pod, as the runtime knows them.
+/// The sandboxes and instances of a pod, as the runtime reports them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RuntimeStatus {
     /// `podIPs` of the newest ready sandbox.
     pub ips: Vec<String>,
     /// Sandboxes, newest first.
     pub sandboxes: Vec<Sandbox>,
-    /// Container instances; those of one container newest first. Instances of all sandboxes.
+    /// Container instances of all sandboxes. The instances of each container are ordered newest first.
     pub instances: Vec<Instance>,
 }
 
-/// A pod's shared context: its address, volumes and devices.
+/// A pod's shared context: its address, volumes and peripherals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
-    /// Can take containers.
+    /// Whether the sandbox is ready for containers.
     pub ready: bool,
-    /// 0 for the first, one more for each that followed.
+    /// Zero for the first sandbox, incremented for each later one.
     pub attempt: u32,
-    /// Has an address.
+    /// Whether the sandbox has an IP address.
     pub has_ip: bool,
-    /// Uses the node's network: must be what `hostNetwork` of the pod says.
+    /// Whether the sandbox uses the node's network. Must match the pod's `hostNetwork`.
     pub host_network: bool,
 }
 
@@ -39,9 +39,9 @@ pub struct Instance {
     pub name: String,
     /// Unique id of the instance (`containerID`).
     pub id: String,
-    /// What it does.
+    /// State of the instance.
     pub state: InstanceState,
-    /// The container's definition is another one than it was started with.
+    /// Whether the container's definition has changed since the instance was started.
     pub changed: bool,
     /// Restarts of the container before this instance.
     pub restart_count: u32,
@@ -49,13 +49,13 @@ pub struct Instance {
     pub created_at: Option<Instant>,
     /// When it started running.
     pub started_at: Option<Instant>,
-    /// When it ended.
+    /// When it exited.
     pub finished_at: Option<Instant>,
     /// Exit code, if exited.
     pub exit_code: i32,
-    /// Signal that ended it, 0 if none.
+    /// The terminating signal, or 0 if there was none.
     pub signal: i32,
-    /// Why it ended, if exited.
+    /// Termination reason, if exited.
     pub reason: Word,
     /// Termination message.
     pub message: String,
@@ -63,27 +63,27 @@ pub struct Instance {
     pub image_id: String,
     /// Why the node stopped it, if it did.
     pub stopped_for: Option<StopReason>,
-    /// What its probes last published.
+    /// The last published probe results.
     pub verdicts: Verdicts,
 }
 
-/// Last published results of an instance's probes; none as long as a probe has published nothing.
+/// The last published probe results of an instance. Each is `None` until the probe publishes one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdicts {
-    /// Of the liveness probe.
+    /// Result of the liveness probe.
     pub liveness: Option<Verdict>,
-    /// Of the readiness probe.
+    /// Result of the readiness probe.
     pub readiness: Option<Verdict>,
-    /// Of the startup probe.
+    /// Result of the startup probe.
     pub startup: Option<Verdict>,
 }
 
 /// A published probe result, after thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// Well.
+    /// The probe is passing.
     Success,
-    /// Not well.
+    /// The probe is failing.
     Failure,
     /// Not known yet.
     Unknown,
@@ -92,14 +92,14 @@ pub enum Verdict {
 /// State of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InstanceState {
-    /// Made, not started.
+    /// Created but not started.
     #[default]
     Created,
     /// Running.
     Running,
-    /// Ended.
+    /// Exited.
     Exited,
-    /// The runtime can't tell.
+    /// The runtime cannot determine the state.
     Unknown,
 }
 
@@ -118,7 +118,7 @@ pub enum StopReason {
     Resize,
     /// Every container of the pod restarts in place.
     RestartAllContainers,
-    /// The pod ends.
+    /// The pod is terminating.
     PodEnds,
     /// The runtime lost track of it.
     Unknown,
@@ -127,12 +127,12 @@ pub enum StopReason {
 }
 
 impl RuntimeStatus {
-    /// The instances of a container, newest first.
+    /// Returns the instances of a container, newest first.
     pub fn of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Instance> {
         self.instances.iter().filter(move |i| i.name == name)
     }
 
-    /// The newest instance of a container.
+    /// Returns the newest instance of a container.
     pub fn newest(&self, name: &str) -> Option<&Instance> {
         self.instances.iter().find(|i| i.name == name)
     }

@@ -1,4 +1,4 @@
-//! May a pod run on a node? (META-10, DISR-05)
+//! Taints, tolerations and node affinity (META-10, DISR-05).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,22 +14,23 @@ pub struct Taint {
     pub key: String,
     /// `value`.
     pub value: String,
-    /// `effect`, as in `NoSchedule`.
+    /// `effect`, such as `NoSchedule`.
     pub effect: String,
 }
 
 /// A toleration of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Toleration {
-    /// `key`; empty is any.
+    /// `key`; empty matches any key.
     pub key: String,
     /// `operator`.
     pub operator: TolerationOperator,
     /// `value`.
     pub value: String,
-    /// `effect`; empty is any.
+    /// `effect`; empty matches any effect.
     pub effect: String,
-    /// `tolerationSeconds`: how long a `NoExecute` taint is tolerated; none is for ever, 0 and less not at all.
+    /// `tolerationSeconds`: how long a `NoExecute` taint is tolerated. `None` means indefinitely, and 0 or less means
+    /// not at all.
     pub seconds: Option<i64>,
 }
 
@@ -41,12 +42,13 @@ pub enum TolerationOperator {
     Equal,
     /// Any value.
     Exists,
-    /// One that this version doesn't know, such as those behind a gate that is off; tolerates nothing.
+    /// An operator that this version does not support, such as one behind a disabled feature gate. It tolerates
+    /// nothing.
     Unknown,
 }
 
 impl Toleration {
-    /// Is a taint nothing to this pod?
+    /// Returns true if this toleration matches the taint.
     pub fn tolerates(&self, taint: &Taint) -> bool {
         let any_or = |wanted: &str, is: &str| wanted.is_empty() || wanted == is;
         any_or(&self.effect, &taint.effect)
@@ -59,15 +61,15 @@ impl Toleration {
     }
 }
 
-/// The first taint that keeps a pod off a node. `PreferNoSchedule` keeps nobody off.
+/// Returns the first untolerated taint that prevents scheduling. `PreferNoSchedule` never does.
 pub fn first_untolerated<'a>(taints: &'a [Taint], tolerations: &[Toleration]) -> Option<&'a Taint> {
     let forbids = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
     taints.iter().filter(forbids).find(|taint| !tolerations.iter().any(|toleration| toleration.tolerates(taint)))
 }
 
-/// How long a pod may stay in spite of the `NoExecute` taints of its node: none is for ever.
+/// Returns how many seconds a pod may stay on a node with these `NoExecute` taints, or `None` for indefinitely.
 ///
-/// Every such taint must be tolerated, or the pod goes at once. Of the tolerations that are used, the shortest counts.
+/// The result is 0 if any such taint is not tolerated. Otherwise the shortest matching toleration applies.
 pub fn tolerated_seconds(taints: &[Taint], tolerations: &[Toleration]) -> Option<i64> {
     let mut shortest = None;
     for taint in taints.iter().filter(|taint| taint.effect == "NoExecute") {
@@ -81,12 +83,12 @@ pub fn tolerated_seconds(taints: &[Taint], tolerations: &[Toleration]) -> Option
     shortest.map(|seconds| seconds.max(0))
 }
 
-/// What a pod wants of its node.
+/// A pod's node selector and required node affinity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDemand {
     /// `nodeSelector`.
     pub node_selector: Labels,
-    /// Terms of the required node affinity, one of which must match; none if there is no such affinity.
+    /// Terms of the required node affinity, of which one must match, or `None` if there is no such affinity.
     pub required_terms: Option<Vec<NodeSelectorTerm>>,
 }
 
@@ -99,22 +101,22 @@ pub struct NodeSelectorTerm {
     pub fields: Vec<NodeSelectorRequirement>,
 }
 
-/// A requirement as written, not checked yet.
+/// A requirement as written, before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSelectorRequirement {
     /// `key`.
     pub key: String,
-    /// `operator`, as in `In` or `Gt`.
+    /// `operator`, such as `In` or `Gt`.
     pub operator: String,
     /// `values`.
     pub values: Vec<String>,
 }
 
 impl NodeDemand {
-    /// Does a node fit?
+    /// Returns true if the node matches.
     ///
     /// # Errors
-    /// If no term matches and one of them is malformed.
+    /// Fails if no term matches and one of them is malformed.
     pub fn matches(&self, node_name: &str, labels: &Labels) -> Result<bool, SelectorError> {
         if !Selector::of_labels(&self.node_selector).matches(labels) {
             return Ok(false);
@@ -138,7 +140,7 @@ impl NodeSelectorTerm {
             self.expressions.iter().map(NodeSelectorRequirement::on_labels).collect::<Result<_, _>>()?;
         let mut fields_match = true;
         for field in &self.fields {
-            // Fields of a node without a name are not looked at, as upstream has it.
+            // As upstream, fields are ignored for a node without a name.
             fields_match &= field.matches_name(node_name)? || node_name.is_empty();
         }
         let is_empty = self.expressions.is_empty() && self.fields.is_empty();
@@ -187,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taint_keeps_pods_off_that_do_not_tolerate_it() {
+    fn untolerated_taint_blocks_pod() {
         let taints = [taint("soft", "PreferNoSchedule"), taint("gpu", "NoSchedule"), taint("down", "NoExecute")];
         let exists =
             |key: &str| Toleration { key: key.into(), operator: TolerationOperator::Exists, ..Toleration::default() };
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn one_term_must_match_and_an_empty_one_never_does() {
+    fn any_term_may_match_but_not_an_empty_one() {
         let labels = Labels::from([("zone".to_string(), "a".to_string())]);
         let term = |value: &str| NodeSelectorTerm {
             expressions: vec![NodeSelectorRequirement {
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_a_node_that_has_one_must_match() {
+    fn match_fields_checks_node_name_if_set() {
         let field =
             NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values: vec!["n1".into()] };
         let term = NodeSelectorTerm { fields: vec![field], ..NodeSelectorTerm::default() };

@@ -14,10 +14,10 @@ use crate::names::{is_label_value, is_qualified_name};
 /// Labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
-/// Requirements that labels must meet, all of them. Without any it matches everything.
+/// A label selector: a list of requirements that must all be met. An empty selector matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
-    /// By key.
+    /// Sorted by key.
     requirements: Vec<Requirement>,
     nothing: bool,
 }
@@ -33,58 +33,59 @@ pub struct Requirement {
 /// How the value of a label is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operator {
-    /// Is one of the values.
+    /// The value is one of the listed values.
     In,
-    /// Is none of the values, or isn't there.
+    /// The value is none of the listed values, or the label is absent.
     NotIn,
     /// `=`
     Equals,
-    /// `==`: the same, and printed as it was written.
+    /// `==`: equivalent to `=`, but printed as written.
     DoubleEquals,
-    /// `!=`: is another one, or isn't there.
+    /// `!=`: the value differs, or the label is absent.
     NotEquals,
-    /// Is there.
+    /// The label is present.
     Exists,
-    /// Isn't there.
+    /// The label is absent.
     DoesNotExist,
-    /// Is a larger number.
+    /// The value is a larger integer.
     GreaterThan,
-    /// Is a smaller number.
+    /// The value is a smaller integer.
     LessThan,
 }
 
-/// Why something is no selector.
+/// The error for an invalid selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectorError(String);
 
 impl SelectorError {
-    /// With what is wrong.
+    /// Creates an error with the given message.
     pub const fn new(message: String) -> Self {
         Self(message)
     }
 }
 
 impl Selector {
-    /// Matches nothing: what an absent label selector does.
+    /// Returns a selector that matches nothing, as an absent label selector does.
     pub fn nothing() -> Self {
         Self { nothing: true, ..Self::default() }
     }
 
-    /// Of requirements, in any order.
+    /// Creates a selector from requirements in any order.
     pub fn new(mut requirements: Vec<Requirement>) -> Self {
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
         Self { requirements, nothing: false }
     }
 
-    /// Reads the form that is used in queries.
+    /// Parses the query-string form.
     ///
     /// # Errors
-    /// If it is malformed, or a key or value can't be one.
+    /// Fails if the text is malformed or contains an invalid key or value.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         parse::requirements(text).map(Self::new)
     }
 
-    /// Exactly these labels, unchecked: what `nodeSelector` and `matchLabels` of stored objects mean.
+    /// Creates a selector that requires these labels, without validation, as for `nodeSelector` and `matchLabels` of
+    /// stored objects.
     pub fn of_labels(labels: &Labels) -> Self {
         let exactly = |(key, value): (&String, &String)| Requirement {
             key: key.clone(),
@@ -94,17 +95,17 @@ impl Selector {
         Self::new(labels.iter().map(exactly).collect())
     }
 
-    /// Do labels meet all requirements?
+    /// Returns true if the labels meet all requirements.
     pub fn matches(&self, labels: &Labels) -> bool {
         !self.nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 }
 
 impl Requirement {
-    /// A checked requirement.
+    /// Creates a validated requirement.
     ///
     /// # Errors
-    /// If the key or a value can't be one, or there are too many or too few values for the operator.
+    /// Fails if the key or a value is invalid, or the number of values does not suit the operator.
     pub fn new(key: &str, operator: Operator, values: Vec<String>) -> Result<Self, SelectorError> {
         let wrong = |what: &str| Err(SelectorError::new(alloc::format!("key {key:?}: {what}")));
         if !is_qualified_name(key) {
@@ -129,7 +130,7 @@ impl Requirement {
         Ok(Self { key: key.into(), operator, values: values.into_iter().collect() })
     }
 
-    /// Do labels meet it?
+    /// Returns true if the labels meet this requirement.
     pub fn matches(&self, labels: &Labels) -> bool {
         let value = labels.get(&self.key);
         let listed = value.is_some_and(|value| self.values.contains(value));
@@ -204,19 +205,19 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_everything_are_not_the_same() {
+    fn empty_selector_differs_from_nothing() {
         assert!(Selector::parse("").unwrap().matches(&Labels::new()));
         assert!(!Selector::nothing().matches(&Labels::new()));
     }
 
     #[test]
-    fn it_is_printed_by_key_with_sorted_values() {
+    fn prints_sorted_by_key_and_value() {
         assert_eq!(Selector::parse("x notin (b, a),!n,a>5").unwrap().to_string(), "a>5,!n,x notin (a,b)");
         assert_eq!(Selector::parse("a in (b,,c)").unwrap().to_string(), "a in (,b,c)");
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn malformed_selectors_are_rejected() {
         for bad in ["a,,b", "a,", "=b", "a in b", "a in (b", "a>x", "bad key", "a=b c", "!a=b", "a in (b,,)"] {
             assert!(Selector::parse(bad).is_err(), "{bad}");
         }

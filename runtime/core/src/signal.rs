@@ -1,10 +1,10 @@
 //! Signals: names, numbers and default dispositions.
 
-/// KILL: can't be handled.
+/// The number of KILL, which cannot be handled.
 pub const KILL: i32 = 9;
 
-/// Names and numbers as on Linux (`signal(7)`, the numbers of x86 and Arm), and whether one ends a process that has no handler for
-/// it. Stopping a guest isn't supported, so a signal that stops a process doesn't end one either.
+/// Linux signal names and numbers (`signal(7)`, x86 and Arm), and whether the default action terminates the process.
+/// Stopping a guest is not supported, so stop signals have no effect.
 const SIGNALS: &[(&str, i32, bool)] = &[
     ("HUP", 1, true),
     ("INT", 2, true),
@@ -41,13 +41,13 @@ const SIGNALS: &[(&str, i32, bool)] = &[
     ("RTMAX", RTMAX, true),
 ];
 
-/// Other names of signals that are above.
+/// Alternative signal names.
 const ALIASES: &[(&str, &str)] = &[("IOT", "ABRT"), ("CLD", "CHLD"), ("POLL", "IO")];
 
 const RTMIN: i32 = 34;
 const RTMAX: i32 = 64;
 
-/// Number of a signal by its name: `SIGTERM`, `TERM`, `SIGRTMIN+3` or `15`.
+/// Returns the number of a signal given as `SIGTERM`, `TERM`, `SIGRTMIN+3` or `15`.
 pub fn number(name: &str) -> Option<i32> {
     let upper = name.trim().to_ascii_uppercase();
     let short = upper.strip_prefix("SIG").unwrap_or(&upper);
@@ -61,7 +61,7 @@ pub fn number(name: &str) -> Option<i32> {
         .filter(|number| (1..=RTMAX).contains(number))
 }
 
-/// Whether a guest without a handler ends by this signal.
+/// Returns true if this signal terminates a guest that has no handler for it.
 pub fn ends_by_default(signal: i32) -> bool {
     SIGNALS.iter().find(|(_, number, _)| *number == signal).is_none_or(|(.., ends)| *ends)
 }

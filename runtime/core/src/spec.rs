@@ -1,7 +1,7 @@
-//! What a pod is asked to be: the part of the Kubernetes `PodSpec` that decisions depend on.
+//! The desired state of a pod: the part of the Kubernetes `PodSpec` that decisions depend on.
 //!
-//! Commands, volumes and environment are not here: the engine reads those from the object by container name. A container's
-//! [`ContainerSpec::hash`] stands for them, so that the core sees that a definition changed.
+//! Commands, volumes and the environment are omitted, because the engine reads them from the pod object by container
+//! name. [`ContainerSpec::hash`] covers them, so that the core can detect a changed definition.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -16,10 +16,10 @@ use crate::selector::Labels;
 /// Resource name (`cpu`, `memory`, `ephemeral-storage`, `gpio.husk.dev/relay-1`, …) → amount.
 pub type ResourceList = BTreeMap<String, Quantity>;
 
-/// Priority of `system-cluster-critical`; nothing else has that much.
+/// Priority of `system-cluster-critical`. Only system priority classes reach this value.
 pub const SYSTEM_CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-/// Who a pod is: the part of `ObjectMeta` that decisions depend on.
+/// The identity of a pod: the part of `ObjectMeta` that decisions depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodMeta {
     /// `metadata.namespace`.
@@ -30,13 +30,13 @@ pub struct PodMeta {
     pub uid: String,
     /// `metadata.generation`; 0 means not set.
     pub generation: i64,
-    /// Comes from a file on the node, not from the API (META-12).
+    /// Whether this is a static pod, defined by a file on the node instead of through the API (META-12).
     pub is_static: bool,
     /// `metadata.labels`.
     pub labels: Labels,
 }
 
-/// What a pod is asked to be.
+/// The desired state of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PodSpec {
     /// `restartPolicy` of the pod.
@@ -63,7 +63,7 @@ pub struct PodSpec {
     pub host_network: bool,
     /// `os.name`, if given (POD-10).
     pub os: Option<String>,
-    /// What it wants of its place (META-10, META-11, DISR-05).
+    /// Scheduling constraints (META-10, META-11, DISR-05).
     pub placement: Placement,
 }
 
@@ -79,7 +79,7 @@ pub enum RestartPolicy {
     Never,
 }
 
-/// What a container is asked to be.
+/// The desired state of a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ContainerSpec {
     /// Name, unique in the pod.
@@ -88,7 +88,7 @@ pub struct ContainerSpec {
     pub image: String,
     /// `imagePullPolicy`.
     pub image_pull_policy: PullPolicy,
-    /// Hash of everything that makes a running instance out of date when it changes.
+    /// Hash of all fields whose change makes a running instance outdated.
     pub hash: u64,
     /// Container-level `restartPolicy` (RESTART-07); `Always` on an init container makes it a sidecar (SIDE-01).
     pub restart_policy: Option<RestartPolicy>,
@@ -104,23 +104,24 @@ pub struct ContainerSpec {
     pub post_start: Option<Handler>,
     /// `lifecycle.preStop`.
     pub pre_stop: Option<Handler>,
-    /// `lifecycle.stopSignal`, as in `SIGUSR1`; TERM if not given.
+    /// `lifecycle.stopSignal`, such as `SIGUSR1`; TERM if not given.
     pub stop_signal: Option<String>,
     /// `resources`.
     pub resources: Resources,
-    /// `resizePolicy`: resource name → must the container restart?
+    /// `resizePolicy`, by resource name.
     pub resize_policy: BTreeMap<String, ResizeRestartPolicy>,
     /// `targetContainerName` of an ephemeral container.
     pub target_container_name: Option<String>,
 }
 
 impl ContainerSpec {
-    /// An init container that runs as long as the pod does. Only meaningful for init containers.
+    /// Returns true for a sidecar: an init container that runs as long as the pod does. Only meaningful for init
+    /// containers.
     pub fn is_sidecar(&self) -> bool {
         self.restart_policy == Some(RestartPolicy::Always)
     }
 
-    /// The probe of a kind.
+    /// Returns the probe of the given kind.
     pub fn probe(&self, kind: ProbeKind) -> Option<&Probe> {
         match kind {
             ProbeKind::Liveness => self.liveness_probe.as_ref(),
@@ -133,7 +134,7 @@ impl ContainerSpec {
 /// `imagePullPolicy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PullPolicy {
-    /// Look for a newer image at each start.
+    /// Check for a newer image at each start.
     Always,
     /// Fetch only if the image is not on the node.
     #[default]
@@ -145,7 +146,7 @@ pub enum PullPolicy {
 /// One of `restartPolicyRules`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartRule {
-    /// What to do if the exit code matches.
+    /// The action to take if the exit code matches.
     pub action: RestartAction,
     /// `exitCodes.operator`.
     pub operator: ExitCodeOperator,
@@ -186,7 +187,7 @@ impl ProbeKind {
     /// All kinds, in a fixed order.
     pub const ALL: [Self; 3] = [Self::Liveness, Self::Readiness, Self::Startup];
 
-    /// As in the message of event `Unhealthy`: `Liveness`, `Readiness`, `Startup`.
+    /// Returns the name used in `Unhealthy` events: `Liveness`, `Readiness` or `Startup`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Liveness => "Liveness",
@@ -196,26 +197,26 @@ impl ProbeKind {
     }
 }
 
-/// The timing of a probe, with defaults applied (PROBE-02). How it is carried out is the shell's business.
+/// The timing of a probe, with defaults applied (PROBE-02). The driver runs the probe itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     /// Kind of handler, for messages.
     pub handler: Handler,
     /// Seconds from the container's start to the first probe.
     pub initial_delay_seconds: u32,
-    /// Seconds from probe to probe.
+    /// Seconds between probes.
     pub period_seconds: u32,
-    /// Seconds after which a probe has failed.
+    /// Seconds after which a probe run counts as failed.
     pub timeout_seconds: u32,
-    /// Successes in a row that make a success.
+    /// Consecutive successes needed for the probe to pass.
     pub success_threshold: u32,
-    /// Failures in a row that make a failure.
+    /// Consecutive failures needed for the probe to fail.
     pub failure_threshold: u32,
-    /// Overrides the pod's grace when this probe kills (PROBE-04), in seconds.
+    /// Grace period in seconds that replaces the pod's when this probe kills the container (PROBE-04).
     pub termination_grace_period_seconds: Option<i64>,
 }
 
-/// How a probe or hook acts.
+/// The mechanism of a probe or hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Handler {
     /// Runs a module in the container's context.
@@ -226,7 +227,7 @@ pub enum Handler {
     TcpSocket,
     /// gRPC health service.
     Grpc,
-    /// Waits so many seconds; hooks only. The core times it itself.
+    /// Sleeps for this many seconds; hooks only. The core times it itself.
     Sleep(u32),
 }
 
@@ -249,7 +250,7 @@ pub enum ResizeRestartPolicy {
     RestartContainer,
 }
 
-/// The three lists a container can stand in.
+/// The list of the pod spec that a container belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ContainerKind {
     /// `initContainers` (sidecars too).
@@ -261,7 +262,7 @@ pub enum ContainerKind {
 }
 
 impl PodSpec {
-    /// All containers with their kind: init, app, ephemeral, each in order.
+    /// Returns all containers with their kind: init, then app, then ephemeral, each in spec order.
     pub fn all_containers(&self) -> impl Iterator<Item = (ContainerKind, &ContainerSpec)> {
         let init = self.init_containers.iter().map(|c| (ContainerKind::Init, c));
         let app = self.containers.iter().map(|c| (ContainerKind::App, c));
@@ -269,22 +270,22 @@ impl PodSpec {
         init.chain(app).chain(ephemeral)
     }
 
-    /// A pod the node can't do without: from a file on it, or of a `system-` priority (RES-09).
+    /// Returns true for a critical pod: a static pod or one with a `system-` priority (RES-09).
     pub fn is_critical(&self, meta: &PodMeta) -> bool {
         meta.is_static || self.has_critical_priority()
     }
 
-    /// Its priority is one of the `system-` ones.
+    /// Returns true if the pod has a `system-` priority.
     pub fn has_critical_priority(&self) -> bool {
         self.priority() >= SYSTEM_CRITICAL_PRIORITY
     }
 
-    /// `priority`, 0 if none.
+    /// Returns `priority`, or 0 if it is not set.
     pub fn priority(&self) -> i32 {
         self.priority.unwrap_or(0)
     }
 
-    /// The container of that name.
+    /// Returns the container with the given name, and its kind.
     pub fn container(&self, name: &str) -> Option<(ContainerKind, &ContainerSpec)> {
         self.all_containers().find(|(_, c)| c.name == name)
     }

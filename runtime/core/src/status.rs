@@ -1,4 +1,4 @@
-//! What a pod is: the part of the Kubernetes `PodStatus` that the core owns (STATE-01, COND-01).
+//! The observed state of a pod: the part of the Kubernetes `PodStatus` that the core owns (STATE-01, COND-01).
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -10,7 +10,7 @@ use crate::qos::QosClass;
 use crate::spec::{ResourceList, Resources};
 use crate::time::Instant;
 
-/// A reason, condition type or other CamelCase word: mostly constants.
+/// A short identifier that is usually a constant, such as a reason or a condition type.
 pub type Word = Cow<'static, str>;
 
 /// `status` of a pod.
@@ -24,11 +24,11 @@ pub struct PodStatus {
     pub conditions: Vec<Condition>,
     /// `message`.
     pub message: String,
-    /// `reason`, as in `Evicted` or `DeadlineExceeded`.
+    /// `reason`, such as `Evicted` or `DeadlineExceeded`.
     pub reason: Word,
     /// `podIPs`; the first is `podIP`.
     pub pod_ips: Vec<String>,
-    /// `startTime`: when the node took the pod.
+    /// `startTime`: when the node admitted the pod.
     pub start_time: Option<Instant>,
     /// `initContainerStatuses`, in spec order (INIT-05).
     pub init_container_statuses: Vec<ContainerStatus>,
@@ -43,26 +43,26 @@ pub struct PodStatus {
 /// `phase` (PHASE-01).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Phase {
-    /// Accepted, not everything is created.
+    /// The pod is accepted, but not all containers have been created.
     #[default]
     Pending,
-    /// Everything is created, something runs or will run again.
+    /// All containers have been created, and at least one is running or will restart.
     Running,
-    /// All app containers ended with 0, none will restart.
+    /// All app containers exited with code 0 and none will restart.
     Succeeded,
-    /// All app containers ended, at least one failed, none will restart.
+    /// All app containers exited, at least one failed, and none will restart.
     Failed,
-    /// The node can't tell.
+    /// The state of the pod cannot be determined.
     Unknown,
 }
 
 impl Phase {
-    /// Succeeded or Failed: never left again (PHASE-08).
+    /// Returns true for Succeeded and Failed, which are final (PHASE-08).
     pub const fn is_terminal(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed)
     }
 
-    /// As written in the API.
+    /// Returns the phase as written in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -77,7 +77,7 @@ impl Phase {
 /// One of `status.conditions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// `type`, as in `Ready`.
+    /// `type`, such as `Ready`.
     pub kind: Word,
     /// `status`.
     pub status: ConditionStatus,
@@ -129,7 +129,7 @@ pub struct ContainerStatus {
     pub image_id: String,
     /// `containerID`.
     pub container_id: String,
-    /// `resources`: what the running container really has (RES-11).
+    /// `resources`: the resources applied to the running container (RES-11).
     pub resources: Option<Resources>,
     /// `allocatedResources`: the requests that the node has granted.
     pub allocated_resources: ResourceList,
@@ -138,11 +138,11 @@ pub struct ContainerStatus {
 /// `state` of a container: exactly one of three (STATE-01).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContainerState {
-    /// Not running yet, or not running again yet.
+    /// Waiting to be started or restarted.
     Waiting {
-        /// As in `CrashLoopBackOff` (STATE-02).
+        /// Reason, such as `CrashLoopBackOff` (STATE-02).
         reason: Word,
-        /// For people.
+        /// Human-readable message.
         message: String,
     },
     /// Running.
@@ -150,7 +150,7 @@ pub enum ContainerState {
         /// When it started.
         started_at: Instant,
     },
-    /// Ended.
+    /// Terminated.
     Terminated(Terminated),
 }
 
@@ -160,20 +160,20 @@ impl Default for ContainerState {
     }
 }
 
-/// How a container ended.
+/// The details of a container's termination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terminated {
     /// `exitCode` (STATE-07).
     pub exit_code: i32,
     /// `signal`, 0 if none.
     pub signal: i32,
-    /// As in `Completed`, `Error`, `OOMKilled` (STATE-03).
+    /// Reason, such as `Completed`, `Error` or `OOMKilled` (STATE-03).
     pub reason: Word,
     /// Termination message.
     pub message: String,
     /// When it started.
     pub started_at: Option<Instant>,
-    /// When it ended.
+    /// When it exited.
     pub finished_at: Option<Instant>,
     /// `containerID`.
     pub container_id: String,

@@ -1,4 +1,4 @@
-//! What a new status may change of the published one, and how a status ends (PHASE-08, COND-02).
+//! Merges a new status into the published one, and finalizes the status of a terminated pod (PHASE-08, COND-02).
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -13,12 +13,12 @@ use crate::spec::{ContainerSpec, PodMeta, PodSpec, RestartPolicy};
 use crate::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated};
 use crate::time::Instant;
 
-/// The status to publish: `new` over `old`.
+/// Merges `new` over `old` and returns the status to publish.
 ///
-/// * Conditions of others are kept as they are in `old`; those of the node come from `new`.
-/// * A terminal phase is held back, with its reason and message, while containers could still run (PHASE-08).
-/// * DisruptionTarget is published together with the terminal phase.
-/// * `lastTransitionTime` moves only when a condition's status changes (COND-02).
+/// * Conditions that the node owns come from `new`. All others are kept from `old`.
+/// * A terminal phase is withheld, with its reason and message, while containers could still run (PHASE-08).
+/// * `DisruptionTarget` is published together with the terminal phase.
+/// * `lastTransitionTime` changes only when a condition's status changes (COND-02).
 pub fn merge(old: &PodStatus, mut new: PodStatus, could_have_running_containers: bool, now: Instant) -> PodStatus {
     let ends = !old.phase.is_terminal() && new.phase.is_terminal();
     let mut published = Vec::with_capacity(old.conditions.len().max(new.conditions.len()) + 1);
@@ -42,16 +42,16 @@ pub fn merge(old: &PodStatus, mut new: PodStatus, could_have_running_containers:
     new
 }
 
-/// Gives a status its end: nothing of the pod runs any more, and nothing will.
+/// Finalizes the status of a pod in which no container runs or will run again.
 ///
-/// Containers that are not known to have ended are said to have been lost. Not those that have never been started: app
-/// containers of a pod that never got that far, and the init containers that were still to come.
+/// Containers that are not known to have terminated are reported as lost. This excludes those that were never started:
+/// the app containers of a pod that did not finish initializing, and init containers that were not reached.
 pub fn terminate(meta: &PodMeta, spec: &PodSpec, status: &mut PodStatus) {
     if has_been_initialized(spec, status) {
         status.container_statuses.iter_mut().for_each(fill_in_end);
     }
     let last_reached = status.init_container_statuses.iter().rposition(has_left_waiting);
-    // The first one had its turn in any case.
+    // The first init container always counts as reached.
     let reached = last_reached.map_or(1, |last| last + 1);
     status.init_container_statuses.iter_mut().take(reached).for_each(fill_in_end);
 
@@ -60,10 +60,10 @@ pub fn terminate(meta: &PodMeta, spec: &PodSpec, status: &mut PodStatus) {
     }
 }
 
-/// May container statuses change from `old` to `new`? A container that has ended for good stays so.
+/// Checks that no permanently terminated container becomes non-terminated between `old` and `new`.
 ///
 /// # Errors
-/// The container that would live again against its policy.
+/// Returns the container that would run again in violation of its restart policy.
 pub fn check_transition(spec: &PodSpec, old: &PodStatus, new: &PodStatus) -> Result<(), IllegalTransition> {
     if spec.restart_policy == RestartPolicy::Always || conditions::has_restart_all_rule(spec) {
         return Ok(());
@@ -83,12 +83,12 @@ pub fn check_transition(spec: &PodSpec, old: &PodStatus, new: &PodStatus) -> Res
     Ok(())
 }
 
-/// A container that had ended for good is said to live.
+/// The error for a permanently terminated container that is reported as non-terminated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IllegalTransition {
-    /// Which.
+    /// Name of the container.
     pub container: String,
-    /// It is an init container.
+    /// Whether it is an init container.
     pub init: bool,
 }
 
@@ -108,7 +108,7 @@ fn replace_or_append(conditions: &mut Vec<Condition>, condition: Condition) {
     }
 }
 
-/// A pod in a terminal phase isn't ready, even if its probes have not been told yet.
+/// Clears the readiness of a pod in a terminal phase, even if its probes still report success.
 fn withdraw_readiness(status: &mut PodStatus) {
     let Some(reason) = conditions::terminal_reason(status.phase) else { return };
     let claims_ready =
@@ -139,7 +139,7 @@ fn set_transition_times(old: &[Condition], new: &mut [Condition], now: Instant) 
     }
 }
 
-/// Has any app container ever been started, or could it have been?
+/// Returns true if any app container has been started or could have been.
 fn has_been_initialized(spec: &PodSpec, status: &PodStatus) -> bool {
     if spec.init_containers.is_empty() || status.container_statuses.iter().any(has_left_waiting) {
         return true;
@@ -165,7 +165,7 @@ fn fill_in_end(status: &mut ContainerStatus) {
 }
 
 fn is_final(spec: &PodSpec, specs: &[ContainerSpec], status: &ContainerStatus, end: &Terminated) -> bool {
-    // Under OnFailure a failed container may come back whatever its own policy says, as upstream has it.
+    // As upstream, under pod policy `OnFailure` a failed container may restart regardless of its own policy.
     if spec.restart_policy == RestartPolicy::OnFailure && end.exit_code != 0 {
         return false;
     }

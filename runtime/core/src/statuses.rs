@@ -2,17 +2,17 @@
 
 use crate::status::{ContainerStatus, PodStatus};
 
-/// Statuses of a pod's init and app containers, to be found by name.
+/// The statuses of a pod's init and app containers, for lookup by name.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Statuses<'a> {
-    /// Of init containers.
+    /// Statuses of the init containers.
     pub init: &'a [ContainerStatus],
-    /// Of app containers.
+    /// Statuses of the app containers.
     pub app: &'a [ContainerStatus],
 }
 
 impl<'a> Statuses<'a> {
-    /// The status of the container of that name.
+    /// Returns the status of the container with the given name.
     pub fn find(&self, name: &str) -> Option<&'a ContainerStatus> {
         self.init.iter().chain(self.app).find(|status| status.name == name)
     }

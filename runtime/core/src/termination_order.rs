@@ -1,14 +1,15 @@
-//! Who waits for whom when a pod stops (SIDE-04, TERM-02).
+//! The order in which a pod's containers are stopped (SIDE-04, TERM-02).
 //!
-//! Sidecars get their stop signal when all app containers ended, in reverse order of the spec. Each waits for its next
-//! neighbour only: if a sidecar in the middle doesn't run, those around it stop at the same time. App containers and plain
-//! init containers wait for nobody.
+//! Sidecars are sent their stop signal after all app containers have exited, in reverse spec order. Each waits only for
+//! the next sidecar, so if a sidecar in the middle is not running, those on either side stop at the same time. App
+//! containers and regular init containers do not wait.
 
 use alloc::vec::Vec;
 
 use crate::spec::PodSpec;
 
-/// The containers that must have ended before this one gets its stop signal, in spec order: apps, then the next sidecar.
+/// Returns the containers that must exit before this one is sent its stop signal: the app containers, then the next
+/// sidecar.
 pub fn waits_for<'a>(spec: &'a PodSpec, name: &str, is_running: impl Fn(&str) -> bool) -> Vec<&'a str> {
     let sidecars = || spec.init_containers.iter().filter(|container| container.is_sidecar());
     let Some(position) = sidecars().position(|sidecar| sidecar.name == name) else { return Vec::new() };
@@ -46,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_run_is_not_waited_for() {
+    fn stopped_containers_are_not_waited_for() {
         let spec = spec();
         assert_eq!(waits_for(&spec, "s0", |name| name == "s2" || name == "a1"), ["a1"]);
     }

@@ -1,4 +1,4 @@
-//! Monotonic time. The core never reads a clock; every instant is handed in.
+//! Monotonic time. The core never reads a clock; the driver supplies every instant.
 
 use core::fmt;
 use core::ops::{Add, Sub};
@@ -6,10 +6,10 @@ pub use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point in monotonic time, in nanoseconds since an epoch that the shell chooses.
+/// A point in monotonic time, in nanoseconds since an epoch that the driver chooses.
 ///
-/// It never runs backwards and knows nothing of the wall clock: a shell that shows it to people adds the wall-clock time
-/// of the epoch (spec: RESTART-12).
+/// It never decreases and is independent of the wall clock. To display it, a driver adds the wall-clock time of the
+/// epoch (spec: RESTART-12).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Instant(u64);
 
@@ -17,32 +17,32 @@ impl Instant {
     /// The epoch itself.
     pub const ZERO: Self = Self(0);
 
-    /// The instant `nanos` nanoseconds after the epoch.
+    /// Returns the instant `nanos` nanoseconds after the epoch.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// The instant `millis` milliseconds after the epoch.
+    /// Returns the instant `millis` milliseconds after the epoch.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// The instant `secs` seconds after the epoch.
+    /// Returns the instant `secs` seconds after the epoch.
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs.saturating_mul(1_000_000_000))
     }
 
-    /// Nanoseconds since the epoch.
+    /// Returns the nanoseconds since the epoch.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// Time since the epoch.
+    /// Returns the time since the epoch.
     pub const fn since_epoch(self) -> Duration {
         Duration::from_nanos(self.0)
     }
 
-    /// Time from `earlier` to here; zero if `earlier` is later, so that no age is ever negative.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     pub const fn saturating_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

@@ -1,4 +1,4 @@
-//! Shares and limits of processors, with processors that are only thought of.
+//! CPU shares and limits, on simulated CPUs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -22,7 +22,7 @@ fn limit(limit: u64) -> CpuShare {
     CpuShare { request: limit, limit: Some(limit) }
 }
 
-/// What a program does: it computes for so long and sleeps for so long, again and again.
+/// A workload that alternates between computing and sleeping for fixed durations.
 #[derive(Clone, Copy)]
 struct Program {
     computes: Duration,
@@ -31,21 +31,21 @@ struct Program {
 
 const BUSY: Program = Program { computes: Duration::MAX, sleeps: Duration::ZERO };
 
-/// A program at work.
+/// The state of a started program.
 struct Running {
     program: Program,
     member: Member,
     left: Duration,
-    /// It wants to compute since then.
+    /// Time since which the program has been runnable.
     wants: Instant,
     longest_wait: Duration,
 }
 
-/// What comes next: a program wakes up, or a processor is done with a slice of one.
+/// A simulation event: a program wakes up, a CPU finishes a slice, or a quota is refilled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Next {
     Wakes(usize),
-    /// How much of the turn is used, with this slice.
+    /// The program, the length of the slice, and the time used in this turn including the slice.
     Done(usize, Duration, Duration),
     Refill,
 }
@@ -73,9 +73,9 @@ impl Machine {
         self.queue.add_pod(self.now, share)
     }
 
-    /// A container, with a program that begins now.
+    /// Adds a container and starts a program in it.
     fn run(&mut self, pod: Pod, share: CpuShare, program: Program) -> Member {
-        let member = self.queue.add(self.now, pod, share).expect("the pod is there");
+        let member = self.queue.add(self.now, pod, share).expect("the pod exists");
         self.begin(member, program);
         member
     }
@@ -86,7 +86,7 @@ impl Machine {
         self.next.push(Reverse((self.now, Next::Wakes(self.programs.len() - 1))));
     }
 
-    /// A pod with one container and the same for both.
+    /// Adds a pod with one container, both with the same share.
     fn single(&mut self, share: CpuShare, program: Program) -> Member {
         let pod = self.pod(share);
         self.run(pod, share, program)
@@ -152,16 +152,16 @@ impl Machine {
     }
 
     fn usage(&self, member: Member) -> Usage {
-        self.queue.usage(member).expect("it is there")
+        self.queue.usage(member).expect("the container exists")
     }
 
-    /// Percent of one processor that each has used in the time that follows.
+    /// Runs for `time` and returns each member's usage during it, in percent of one CPU.
     fn shares<const N: usize>(&mut self, members: [Member; N], time: Duration) -> [f64; N] {
         let before = members.map(|member| self.usage(member).cpu);
         self.run_for(time);
         let mut before = before.into_iter();
         members.map(|member| {
-            let used = self.usage(member).cpu - before.next().expect("as many");
+            let used = self.usage(member).cpu - before.next().expect("same length");
             used.as_secs_f64() / time.as_secs_f64() * 100.0
         })
     }
@@ -175,7 +175,7 @@ fn near(shares: &[f64], wanted: &[f64], points: f64) {
 }
 
 #[test]
-fn weights_and_quotas_are_those_of_a_cgroup() {
+fn weights_and_quotas_match_cgroups() {
     let weights = [(0, 2), (1, 2), (100, 102), (1000, 1024), (4000, 4096), (u64::MAX, 262_144)];
     for (millis, weight) in weights {
         assert_eq!(request(millis).weight(), weight, "{millis}m");
@@ -188,7 +188,7 @@ fn weights_and_quotas_are_those_of_a_cgroup() {
 }
 
 #[test]
-fn who_competes_has_the_processors_in_proportion_to_his_requests() {
+fn cpu_is_shared_in_proportion_to_requests() {
     for processors in [1, 2] {
         let mut machine = Machine::new(processors);
         let members = [100, 200, 400, 300].map(|millis| machine.single(request(millis), BUSY));
@@ -198,21 +198,21 @@ fn who_competes_has_the_processors_in_proportion_to_his_requests() {
 }
 
 #[test]
-fn within_a_pod_containers_share_what_the_pod_has() {
+fn containers_divide_their_pods_share() {
     let mut machine = Machine::new(1);
     let pod = machine.pod(request(200));
     let other = machine.single(request(200), BUSY);
     let first = machine.run(pod, request(50), BUSY);
     let second = machine.run(pod, request(150), Program { computes: ms(3), sleeps: ms(9_000) });
     machine.run_for(ms(1000));
-    // What one leaves is first of all its pod's.
+    // CPU time that a container leaves unused goes to its own pod first.
     near(&machine.shares([other, first, second], ms(5000)), &[50.0, 50.0, 0.0], 0.5);
     machine.begin(second, BUSY);
     near(&machine.shares([other, first, second], ms(10_000)), &[50.0, 12.5, 37.5], 0.5);
 }
 
 #[test]
-fn who_requests_nothing_has_what_is_left_and_a_little_always() {
+fn zero_request_gets_leftovers_and_never_starves() {
     let mut machine = Machine::new(1);
     let least = machine.single(request(0), BUSY);
     near(&machine.shares([least], ms(1000)), &[100.0], 0.1);
@@ -223,18 +223,18 @@ fn who_requests_nothing_has_what_is_left_and_a_little_always() {
 }
 
 #[test]
-fn a_limit_holds_whoever_else_computes() {
+fn limit_holds_under_any_load() {
     for millis in [10, 50, 100, 250, 500, 900, 1000] {
         for busy in [0, 1, 3] {
             for processors in [1, 2] {
                 let mut machine = Machine::new(processors);
-                // Enough for the limited one to come to its limit.
+                // Low requests, so that the limited container can reach its limit.
                 let others: Vec<_> = (0..busy).map(|_| machine.single(request(10), BUSY)).collect();
                 let member = machine.single(CpuShare { request: 100_000, limit: Some(millis) }, BUSY);
                 let wanted = millis as f64 / 10.0;
-                // Who needs all of a processor and has to leave it for a moment has it again after a quantum.
+                // A container that needs a whole CPU and yields briefly gets it back after one quantum.
                 near(&machine.shares([member], ms(10_000)), &[wanted], 1.0);
-                // What it may not use is the others'.
+                // The others get the CPU time above the limit.
                 let of_others: Duration = others.iter().map(|other| machine.usage(*other).cpu).sum();
                 let rest = (100.0 * processors.min(busy + 1) as f64 - wanted).min(100.0 * busy as f64);
                 near(&[of_others.as_secs_f64() * 10.0], &[rest], 1.0);
@@ -244,7 +244,7 @@ fn a_limit_holds_whoever_else_computes() {
 }
 
 #[test]
-fn who_used_up_his_limit_is_seen_to_wait() {
+fn throttling_is_reported_in_stats() {
     let mut machine = Machine::new(1);
     let limited = machine.single(limit(250), BUSY);
     let modest = machine.single(limit(500), Program { computes: ms(2), sleeps: ms(48) });
@@ -260,7 +260,7 @@ fn who_used_up_his_limit_is_seen_to_wait() {
 }
 
 #[test]
-fn a_pods_limit_bounds_all_its_containers_together() {
+fn pod_limit_caps_all_containers_together() {
     let mut machine = Machine::new(2);
     let pod = machine.pod(limit(600));
     let members = [machine.run(pod, request(100), BUSY), machine.run(pod, request(200), BUSY)];
@@ -268,14 +268,14 @@ fn a_pods_limit_bounds_all_its_containers_together() {
     let [first, second, other] = machine.shares([members[0], members[1], other], ms(10_000));
     near(&[first + second], &[60.0], 0.5);
     assert!(first > 15.0 && second > 15.0, "{first} {second}");
-    // For as long as both compute it has to wait, and has all of a processor then.
+    // The other pod waits while both containers run, and has a whole CPU otherwise.
     near(&[other], &[70.0], 1.0);
-    let usage = machine.queue.usage_of_pod(pod).expect("it is there");
+    let usage = machine.queue.usage_of_pod(pod).expect("the pod exists");
     assert!(usage.quota.throttled_periods >= 99, "{usage:?}");
 }
 
 #[test]
-fn a_change_holds_from_then_on() {
+fn share_change_takes_effect_immediately() {
     let mut machine = Machine::new(1);
     let pod = machine.pod(limit(100));
     let member = machine.run(pod, limit(100), BUSY);
@@ -296,14 +296,14 @@ fn a_change_holds_from_then_on() {
 }
 
 #[test]
-fn who_wakes_up_does_not_wait_behind_those_who_compute() {
+fn waking_task_does_not_wait_behind_busy_ones() {
     let mut machine = Machine::new(1);
     for _ in 0..10 {
         machine.single(request(100), BUSY);
     }
     machine.single(request(100), Program { computes: Duration::from_micros(200), sleeps: ms(20) });
     let web = machine.programs.len() - 1;
-    // In the beginning all are equal.
+    // All start with the same virtual time, so skip the first second.
     machine.run_for(ms(1000));
     machine.programs[web].longest_wait = Duration::ZERO;
     machine.run_for(ms(20_000));
@@ -312,7 +312,7 @@ fn who_wakes_up_does_not_wait_behind_those_who_compute() {
 }
 
 #[test]
-fn who_is_away_for_moments_has_his_share_all_the_same() {
+fn briefly_sleeping_task_keeps_its_share() {
     let micros = Duration::from_micros;
     for (computes, sleeps) in
         [(ms(1), micros(10)), (micros(200), micros(50)), (micros(50), micros(10)), (ms(5), micros(1))]
@@ -322,7 +322,7 @@ fn who_is_away_for_moments_has_his_share_all_the_same() {
             let busy = machine.single(request(others), BUSY);
             let blocks = machine.single(request(400), Program { computes, sleeps });
             machine.run_for(ms(1000));
-            // What the other began meanwhile it finishes.
+            // The other program finishes any slice that it started in the meantime.
             let could = computes.as_secs_f64() / (computes + sleeps.max(SLICE)).as_secs_f64() * 100.0;
             let wanted = (400.0 / (400.0 + others as f64) * 100.0_f64).min(could);
             let [blocks, busy] = machine.shares([blocks, busy], ms(10_000));
@@ -330,19 +330,19 @@ fn who_is_away_for_moments_has_his_share_all_the_same() {
                 blocks > wanted * 0.9 && blocks < wanted * 1.05,
                 "{computes:?} {sleeps:?} {others}m: {blocks} {busy}"
             );
-            // Whoever has something to do keeps the processor at work.
+            // The CPU never idles while a program is runnable.
             near(&[blocks + busy], &[100.0], 0.2);
         }
     }
 }
 
 #[test]
-fn nobody_saves_up_what_he_could_not_use() {
-    // Each computes one thing, so the first can use half of the processors at most, though he could have more.
+fn unused_share_does_not_accumulate() {
+    // Each program is single-threaded, so the first can use at most one of the two CPUs, although its share is larger.
     let mut machine = Machine::new(2);
     let members = [4000, 200, 100].map(|millis| machine.single(request(millis), BUSY));
     near(&machine.shares(members, ms(60_000)), &[100.0, 66.7, 33.3], 0.5);
-    // Who sleeps saves nothing up either.
+    // A sleeping program does not accumulate credit either.
     let sleeper = machine.single(request(100), Program { computes: ms(1), sleeps: ms(100_000) });
     machine.run_for(ms(90_000));
     let late = machine.single(request(100), BUSY);
@@ -352,7 +352,7 @@ fn nobody_saves_up_what_he_could_not_use() {
 }
 
 #[test]
-fn several_of_one_container_take_turns_in_its_share() {
+fn tasks_of_one_container_divide_its_share() {
     let mut machine = Machine::new(1);
     let member = machine.single(request(100), BUSY);
     machine.begin(member, BUSY);
@@ -363,7 +363,7 @@ fn several_of_one_container_take_turns_in_its_share() {
     assert!(longest.is_some_and(|longest| longest < ms(20)), "{longest:?}");
 }
 
-/// What somebody does with a queue.
+/// An operation on a run queue.
 #[derive(Clone, Debug)]
 enum Step {
     AddPod(CpuShare),
@@ -401,7 +401,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn who_waits_has_a_turn_once(steps in proptest::collection::vec(step(), 1..120)) {
+    fn every_waiting_task_is_scheduled_exactly_once(steps in proptest::collection::vec(step(), 1..120)) {
         let mut queue = RunQueue::default();
         let (mut now, mut tasks) = (Instant::ZERO, 0_u64);
         let (mut pods, mut members) = (Vec::new(), Vec::<(Pod, Member)>::new());
@@ -411,7 +411,7 @@ proptest! {
                 Step::AddPod(share) => pods.push(queue.add_pod(now, share)),
                 Step::Add(pod, share) if !pods.is_empty() => {
                     let pod = pods[pod % pods.len()];
-                    members.push((pod, queue.add(now, pod, share).expect("it is there")));
+                    members.push((pod, queue.add(now, pod, share).expect("the pod exists")));
                 }
                 Step::Remove(which) if !members.is_empty() => {
                     let (_, member) = members.swap_remove(which % members.len());
@@ -445,7 +445,8 @@ proptest! {
                 _ => {}
             }
         }
-        // Time goes on, and all have their turns. Who is deep in debt waits for longer than this, but for no more than he owes.
+        // As time passes, every task is scheduled. A container with a large quota debt waits longer, but only until the
+        // debt is repaid.
         for _ in 0..200_000 {
             while let Some(turn) = queue.next(now) {
                 prop_assert_eq!(waiting.remove(&turn.task), Some(turn.member));

@@ -1,4 +1,4 @@
-//! A pod that goes on from its record after its instances were lost (TERM-07, TERM-11, INIT-06).
+//! Resumes a pod from its record after its instances were lost (TERM-07, TERM-11, INIT-06).
 
 use alloc::string::String;
 
@@ -18,19 +18,19 @@ use crate::status::Word;
 use crate::time::Instant;
 
 impl Pod {
-    /// Can a pod be like that? Says what of it can't.
+    /// Checks the invariants of a decoded pod. The error describes the violated one.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         if *self.uid.0 != *self.meta.uid {
-            return Err("its uid is not the uid of its metadata");
+            return Err("uid does not match the metadata");
         }
         if self.slots.len() != self.spec.all_containers().count() {
-            return Err("its containers are not those of its spec");
+            return Err("containers do not match the spec");
         }
         let mut place = [0; 3];
         for (slot, (kind, container)) in self.slots.iter().zip(self.spec.all_containers()) {
             let place = &mut place[kind as usize];
             if (slot.kind, slot.index, &*slot.name) != (kind, *place, &*container.name) {
-                return Err("its containers are not those of its spec");
+                return Err("containers do not match the spec");
             }
             *place += 1;
             let waits_for = slot.live().and_then(|live| live.stop.as_ref()).map(|stop| &*stop.waits_for);
@@ -40,7 +40,7 @@ impl Pod {
         }
         let names = || self.slots.iter().map(|slot| &*slot.name);
         if names().enumerate().any(|(index, name)| names().take(index).any(|other| other == name)) {
-            return Err("two of its containers have the same name");
+            return Err("duplicate container name");
         }
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Pod {
             let message = "Pod sandbox changed, it will be killed and re-created.";
             self.event(out, None, EventKind::Normal, "SandboxChanged", message);
         }
-        // How its containers ended has to be seen before they are forgotten.
+        // Publish how the containers exited before their instances are dropped.
         self.report(out);
         if fails {
             self.end(Cause::Finished, out);
@@ -69,7 +69,7 @@ impl Pod {
             self.forget_init_containers();
         }
         if self.gone {
-            // Nobody knows whether that was carried out.
+            // The driver may not have performed the earlier action.
             out.order(Action::Gone { pod: self.uid.clone() });
         }
     }
@@ -82,9 +82,9 @@ impl Pod {
         })
     }
 
-    /// Returns true if a reboot fails the pod: as with the kubelet, a started pod with restart policy Never gets no second sandbox.
-    /// The exceptions are a rule that restarts all containers, and an app container whose own policy or rules restart it, provided
-    /// that the init containers may run again (INIT-06).
+    /// Returns true if a reboot fails the pod: as with the kubelet, a started pod with restart policy Never gets no
+    /// second sandbox. The exceptions are a rule that restarts all containers, and an app container whose own policy or
+    /// rules restart it, provided that the init containers may run again (INIT-06).
     fn fails_with_lost_sandbox(&self) -> bool {
         let policy = self.spec.restart_policy;
         if self.restart_all || policy != RestartPolicy::Never || self.runtime.instances.is_empty() {
@@ -106,7 +106,7 @@ impl Pod {
             && (self.phase_is_final() || self.slots.iter().any(init_failed))
     }
 
-    /// Returns the newest instance of a container if it ended with the agent or the node.
+    /// Returns the newest instance of a container if it was interrupted by an agent restart or a reboot.
     pub(super) fn interrupted(&self, slot: &Slot) -> Option<&Instance> {
         self.runtime.newest(&slot.name).filter(|newest| newest.stopped_for == Some(StopReason::Interrupted))
     }
@@ -122,7 +122,7 @@ impl Pod {
         matches!(self.sandbox, SandboxState::Ready { .. } | SandboxState::TearingDown { .. })
     }
 
-    /// No instant that has passed is later than now, and nothing waits longer than it ever would.
+    /// Clamps restored times: past events to now, and retry times to the maximum back-off.
     fn distrust_the_future(&mut self, out: &Out<'_>) {
         let now = out.now;
         let latest = now + out.config.crash_loop.max.max(out.config.image_pull.max);
@@ -136,7 +136,7 @@ impl Pod {
         }
     }
 
-    /// A container has no order and no instance any more.
+    /// Drops a container's pending action and marks its running instance as exited.
     fn lose_instance(&mut self, index: usize, after: Interruption, fails: bool, out: &mut Out<'_>) {
         let slot = &mut self.slots[index];
         let SlotState::Live(live) = core::mem::take(&mut slot.state) else { return };
@@ -146,7 +146,7 @@ impl Pod {
             None => StopReason::Interrupted,
         };
         slot.hold = None;
-        // That it ended with the agent is no failure of its own.
+        // An interruption is not a failure of the container, so it does not count for the back-off.
         let counts = !matches!(stopped_for, StopReason::Interrupted | StopReason::RestartAllContainers);
         slot.last_exit = counts.then_some(out.now);
         let (reason, message) = match (stopped_for, after) {
@@ -172,26 +172,27 @@ impl Pod {
 
     fn lose_sandbox(&mut self, after: Interruption, fails: bool, now: Instant) {
         if self.ending.is_some() || fails {
-            // It is removed, perhaps once more.
+            // Tear the sandbox down, even if that repeats an earlier teardown.
             if let SandboxState::SettingUp { attempt } | SandboxState::TearingDown { attempt } = self.sandbox {
                 self.sandbox = SandboxState::Ready { attempt };
             }
             return;
         }
         if self.sandbox != SandboxState::TornDown {
-            // `retry_at` makes sure that its volumes are torn down if the pod ends before the next set-up.
+            // `retry_at` ensures that the volumes are torn down if the pod terminates before the next setup.
             self.sandbox = SandboxState::None { retry_at: (self.is_seated() && !self.blocked).then_some(now) };
         }
         if after == Interruption::Reboot && self.spec.restart_policy != RestartPolicy::Never {
             self.runtime.sandboxes.iter_mut().for_each(|sandbox| sandbox.ready = false);
         } else {
-            // The same sandbox is set up again: under Never there is no second one.
+            // Set up the same sandbox again, because a pod with policy Never gets no second one.
             self.runtime.sandboxes.clear();
         }
     }
 
-    /// Sidecars that were lost come back before what they serve, as at the first start (SIDE-01). One that fails on its way doesn't
-    /// hold up the others for ever: then it is as with any other crash.
+    /// Returns true if the container must wait for interrupted sidecars, which restart before the containers they
+    /// serve, as at the first start (SIDE-01). A sidecar that fails while restarting stops blocking the others and is
+    /// handled like any other crash.
     pub(super) fn waits_for_lost_sidecars(&self, index: usize) -> bool {
         let own = &self.slots[index];
         let comes_back = |slot: &Slot| {
@@ -216,12 +217,13 @@ impl Pod {
         before.filter(|slot| self.container_of(slot).is_sidecar()).any(comes_back)
     }
 
-    /// A board that starts anew has lost what init containers did, unless it was on disk: they run again (INIT-06).
+    /// Drops the instances of init containers so that they run again, because a reboot loses their effects unless those
+    /// were on disk (INIT-06).
     fn forget_init_containers(&mut self) {
         for slot in self.slots.iter_mut().filter(|slot| slot.kind == ContainerKind::Init) {
             let newest = self.runtime.newest(&slot.name);
             if newest.is_some_and(|i| i.state == InstanceState::Exited && i.exit_code == 0 && i.stopped_for.is_none()) {
-                // It completed: to run again is no crash.
+                // Rerunning a completed container is not a crash, so no back-off applies.
                 (slot.hold, slot.last_exit) = (None, None);
             }
         }

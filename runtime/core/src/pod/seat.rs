@@ -1,4 +1,4 @@
-//! Whether a pod has its place on the node, and what it says as long as it hasn't (RES-08, META-10).
+//! A pod's admission state, and its status before admission (RES-08, META-10).
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -14,19 +14,19 @@ use crate::placement::Peer;
 use crate::reasons;
 use crate::status::{Condition, ConditionStatus, Phase, PodStatus, Word};
 
-/// Does a pod have its place?
+/// The admission state of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Seat {
-    /// Not yet; reason and message of PodScheduled.
+    /// Pending, with the reason and message of `PodScheduled`.
     Waiting { reason: Word, message: String },
-    /// Yes: it counts, and its containers may run.
+    /// Admitted: the pod's resources are allocated and its containers may run.
     Taken,
-    /// The node refused it for good.
+    /// Rejected permanently.
     Refused,
 }
 
 impl Pod {
-    /// It has its place from now on.
+    /// Marks the pod as admitted.
     pub(crate) fn take_seat(&mut self, out: &mut Out<'_>) {
         self.seat = Seat::Taken;
         self.nomination = None;
@@ -36,7 +36,7 @@ impl Pod {
         self.event(out, None, EventKind::Normal, "Scheduled", message);
     }
 
-    /// It has to wait, and says why. People are told when the reason changes.
+    /// Keeps the pod pending. Records an event when the reason or message changes.
     pub(crate) fn wait_for_seat(&mut self, reason: &'static str, message: String, out: &mut Out<'_>) {
         let seat = Seat::Waiting { reason: Word::Borrowed(reason), message };
         if self.seat == seat {
@@ -50,7 +50,7 @@ impl Pod {
         self.seat = seat;
     }
 
-    /// The node refuses it: phase Failed, nothing of it ever runs.
+    /// Rejects the pod: it enters phase Failed and never runs.
     pub(crate) fn refuse(&mut self, reason: impl Into<Word>, message: String, out: &mut Out<'_>) {
         let reason = reason.into();
         self.seat = Seat::Refused;
@@ -70,17 +70,17 @@ impl Pod {
         self.seat == Seat::Taken
     }
 
-    /// Something of the node is still in its hands.
+    /// Returns true if the pod is admitted and has not been torn down.
     pub(crate) fn holds_resources(&self) -> bool {
         self.is_seated() && !self.is_torn_down()
     }
 
-    /// How other pods see it.
+    /// Returns the attributes that affect the scheduling of other pods.
     pub(crate) fn as_peer(&self) -> Peer<'_> {
         Peer { namespace: &self.meta.namespace, labels: &self.meta.labels, placement: &self.spec.placement }
     }
 
-    /// Status of a pod that never had a place.
+    /// Generates the status of a pod that was never admitted.
     pub(super) fn unseated_status(&self) -> PodStatus {
         let (status, reason, message) = match &self.seat {
             Seat::Waiting { reason, message } => (ConditionStatus::False, reason.clone(), message.clone()),

@@ -1,4 +1,4 @@
-//! One container of a pod: which instance it has, what it waits for, what it is held back by.
+//! The state of one container of a pod: its current instance, pending action and back-off.
 
 use alloc::format;
 use alloc::string::String;
@@ -18,17 +18,17 @@ use crate::time::Instant;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Slot {
     pub(super) kind: ContainerKind,
-    /// Place in the list of its kind.
+    /// Index in the spec's list for this kind of container.
     pub(super) index: usize,
     pub(super) name: Arc<str>,
     pub(super) state: SlotState,
-    /// Why it isn't started (again), and when it may be.
+    /// Why the container is not being started, and when it is retried.
     pub(super) hold: Option<Hold>,
     /// Restart count of the next instance.
     pub(super) restarts: u32,
-    /// Definition that the newest instance was started with.
+    /// Hash of the definition that the newest instance was started with.
     pub(super) started_hash: Option<u64>,
-    /// When the newest instance ended, if its end counts for the back-off.
+    /// When the newest instance exited, if the exit counts for the back-off.
     pub(super) last_exit: Option<Instant>,
     pub(super) backoff: Backoff,
     pub(super) image_backoff: Backoff,
@@ -38,29 +38,31 @@ pub(super) struct Slot {
     next_attempt: u32,
 }
 
-/// What a container's current order or instance is.
+/// The pending action or running instance of a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) enum SlotState {
-    /// Nothing is ordered, nothing runs.
+    /// No action is pending and nothing is running.
     #[default]
     Idle,
-    /// Its image is being looked for, since then.
+    /// The image was requested at `since`.
     Pulling { attempt: u32, since: Instant },
-    /// It is being started, by the definition of that hash; `unwanted` once it was ordered to be killed before it had started.
+    /// Being started from the definition with this hash. `unwanted` is set if a kill was requested before the start
+    /// completed.
     Starting { attempt: u32, image_id: String, hash: u64, unwanted: Option<StopReason> },
-    /// It runs.
+    /// An instance is running.
     Live(Live),
-    /// Its image is not there and is being fetched, since later than it was looked for. The last one: records know the others by number.
+    /// The image is absent and has been downloading since `fetched_since`. This variant must stay last, because records
+    /// encode variants by index.
     Fetching { attempt: u32, since: Instant, fetched_since: Instant },
 }
 
-/// An order to make sure of an image.
+/// A pending image request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pulling {
     pub(super) attempt: u32,
-    /// When it was given.
+    /// When the image was requested.
     pub(super) since: Instant,
-    /// When it was known that the image has to be fetched, and that began.
+    /// When the download started, if one was needed.
     pub(super) fetched_since: Option<Instant>,
 }
 
@@ -72,14 +74,14 @@ pub(super) struct Live {
     pub(super) stop: Option<Stop>,
 }
 
-/// How far a hook is.
+/// The progress of a lifecycle hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum HookRun {
-    /// There is none, or it is over.
+    /// The hook has finished, or there is none.
     Over,
     /// A `sleep`, which the core times itself.
     Sleeping { until: Instant },
-    /// The shell runs it.
+    /// The driver is running the hook.
     Running,
 }
 
@@ -90,32 +92,32 @@ pub(super) struct Stop {
     /// End of its grace period.
     pub(super) deadline: Instant,
     pub(super) pre_stop: HookRun,
-    /// Slots that have to be down before it gets its signal.
+    /// Slots that must be down before this instance is sent its stop signal.
     pub(super) waits_for: Vec<usize>,
     pub(super) step: StopStep,
 }
 
-/// How far a stop is.
+/// The progress of a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum StopStep {
-    /// preStop is under way.
+    /// The `preStop` hook is running.
     PreStop,
-    /// It waits for others to end.
+    /// Waiting for other containers to exit.
     Turn,
-    /// It has its stop signal; KILL follows.
+    /// The stop signal was sent, and KILL follows at `kill_at`.
     Signalled { kill_at: Instant },
-    /// KILL is ordered.
+    /// KILL was requested.
     Killed,
 }
 
-/// Why a container isn't started (again).
+/// The reason why a container is not being started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hold {
     pub(super) reason: Word,
     pub(super) message: String,
-    /// When it is tried again.
+    /// When the start is retried.
     pub(super) retry_at: Option<Instant>,
-    /// What the reason turns into, and when.
+    /// The time at which the reason changes, with the new reason and message.
     pub(super) then: Option<(Instant, Word, String)>,
 }
 
@@ -166,12 +168,12 @@ impl Slot {
         self.live().is_some()
     }
 
-    /// The running instance of that attempt; none if the attempt is stale.
+    /// Returns the running instance of `attempt`, or `None` if the attempt is stale.
     pub(super) fn current(&mut self, attempt: u32) -> Option<&mut Live> {
         self.live_mut().filter(|live| live.attempt == attempt)
     }
 
-    /// What is known of the order to make sure of its image, if there is one.
+    /// Returns the pending image request, if any.
     pub(super) fn pulling(&self) -> Option<Pulling> {
         match self.state {
             SlotState::Pulling { attempt, since } => Some(Pulling { attempt, since, fetched_since: None }),
@@ -182,17 +184,17 @@ impl Slot {
         }
     }
 
-    /// Whether the attempt is not stale: it runs, or its image is looked for.
+    /// Returns true if `attempt` is current: it is running or waiting for its image.
     pub(super) fn is_at(&self, attempt: u32) -> bool {
         self.awaits_image(attempt) || self.live().is_some_and(|live| live.attempt == attempt)
     }
 
-    /// Whether that attempt is the one whose image is looked for.
+    /// Returns true if `attempt` is waiting for its image.
     pub(super) fn awaits_image(&self, attempt: u32) -> bool {
         self.pulling().is_some_and(|pulling| pulling.attempt == attempt)
     }
 
-    /// A new definition starts with a clean slate: its back-off is another one.
+    /// Resets the back-offs. Called when the container's definition changes.
     pub(super) fn forget_failures(&mut self) {
         self.hold = None;
         self.last_exit = None;
@@ -200,7 +202,7 @@ impl Slot {
         self.image_backoff.reset();
     }
 
-    /// As in `spec.containers{app}`.
+    /// Returns the field path for events, such as `spec.containers{app}`.
     pub(super) fn field_path(&self) -> String {
         let list = match self.kind {
             ContainerKind::Init => "initContainers",
@@ -212,7 +214,8 @@ impl Slot {
 }
 
 impl Live {
-    /// When something of it is due. One that `waits` for others to end can't go on before they have, or its grace is spent.
+    /// Returns the next deadline of this instance. If it `waits` for other containers, only the end of its grace period
+    /// applies.
     pub(super) fn next_wake(&self, waits: bool) -> Option<Instant> {
         let hook = self.post_start.wake();
         let stop = self.stop.as_ref().and_then(|stop| match stop.step {
@@ -231,7 +234,7 @@ impl Live {
 }
 
 impl Stop {
-    /// A stop without any grace whose KILL is ordered.
+    /// Creates a stop without a grace period, for which KILL has been requested.
     pub(super) fn killed(reason: StopReason, now: Instant) -> Self {
         Self { reason, deadline: now, pre_stop: HookRun::Over, waits_for: Vec::new(), step: StopStep::Killed }
     }

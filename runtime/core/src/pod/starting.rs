@@ -13,14 +13,14 @@ use crate::spec::{ContainerSpec, PullPolicy};
 use crate::status::Word;
 use crate::time::Duration;
 
-/// Time between two tries to make a container whose configuration or creation failed: upstream's pod back-off.
+/// Delay before retrying a container whose configuration or creation failed: upstream's pod back-off.
 const CREATE_RETRY: Duration = Duration::from_secs(10);
 
-/// How long a failed pull is shown as such before it is shown as backing off: upstream's sync period.
+/// How long a failed pull is reported as `ErrImagePull` before it becomes `ImagePullBackOff`: upstream's sync period.
 const SETTLE: Duration = Duration::from_secs(1);
 
 impl Pod {
-    /// Starts a container unless it has an order or an instance already, or is held back.
+    /// Starts a container, unless it has a pending action or an instance or is waiting for a retry.
     pub(super) fn try_start(&mut self, index: usize, out: &mut Out<'_>) {
         let slot = &mut self.slots[index];
         if !matches!(slot.state, SlotState::Idle) {
@@ -47,12 +47,12 @@ impl Pod {
         self.event(out, Some(index), EventKind::Normal, "Pulling", message);
     }
 
-    /// Holds a crashing container back. Returns true if it has to wait.
+    /// Applies the crash-loop back-off. Returns true if the container must wait.
     fn crash_loop(&mut self, index: usize, out: &mut Out<'_>) -> bool {
         let slot = &mut self.slots[index];
         let Some(finished_at) = slot.last_exit else { return false };
         let Some(release_at) = slot.backoff.release_at(finished_at).filter(|release| *release > out.now) else {
-            // Let go; the delay for the next time moves on.
+            // The container may restart, so advance the delay.
             slot.backoff.next(finished_at, out.now, &out.config.crash_loop);
             slot.last_exit = None;
             return false;
@@ -67,7 +67,8 @@ impl Pod {
         true
     }
 
-    /// The image is being fetched: that it has to be was not known before, unless it always is.
+    /// Handles the start of a download. The `Pulling` event is recorded here unless the policy is Always, which already
+    /// recorded it.
     pub(super) fn image_pulling(&mut self, at: &InstanceRef, out: &mut Out<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let slot = &mut self.slots[index];
@@ -90,7 +91,7 @@ impl Pod {
         }
         let policy = self.container(index).image_pull_policy;
         if policy == PullPolicy::IfNotPresent && pulled.is_some() && fetched_since.is_none() {
-            // Only now is it known that it had to be fetched.
+            // The driver did not report the download earlier, so record the `Pulling` event now.
             self.pulling(index, out);
         }
         let ContainerSpec { image, hash, .. } = self.container(index);
@@ -123,7 +124,7 @@ impl Pod {
         if reason == reasons::ERR_IMAGE_PULL && !is_told {
             self.pulling(index, out);
         }
-        // What a pull comes to is shown as it is; of the others upstream shows the words of the event.
+        // As upstream, a pull error is shown verbatim, and other failures show the event message.
         let (event, text, message) = match &*reason {
             reasons::ERR_IMAGE_NEVER_PULL => {
                 let text = format!("Container image \"{image}\" is not present with pull policy of Never");
@@ -145,7 +146,7 @@ impl Pod {
         slot.state = SlotState::Idle;
         slot.image_backoff.next(out.now, out.now, &out.config.image_pull);
         let delay = slot.image_backoff.delay().unwrap_or_default();
-        // What can't become better by itself keeps its reason; a failed pull turns into a back-off.
+        // Permanent errors keep their reason. A failed pull turns into a back-off.
         let then = (reason == reasons::ERR_IMAGE_PULL).then(|| {
             let message = format!("Back-off pulling image \"{image}\": {reason}: {message}");
             (out.now + SETTLE, Word::Borrowed(reasons::IMAGE_PULL_BACK_OFF), message)
@@ -153,13 +154,13 @@ impl Pod {
         slot.hold = Some(Hold { reason, message, retry_at: Some(out.now + delay), then });
     }
 
-    /// A container could not be made or started: it is tried again.
+    /// Schedules a retry for a container that could not be created or started.
     pub(super) fn hold_back(&mut self, index: usize, reason: Word, message: String, out: &Out<'_>) {
         let retry_at = Some(out.now + CREATE_RETRY);
         self.slots[index].hold = Some(Hold { reason, message, retry_at, then: None });
     }
 
-    /// A failed pull that was shown as such turns into a back-off.
+    /// Changes `ErrImagePull` to `ImagePullBackOff` once its time has passed.
     pub(super) fn settle_hold(&mut self, index: usize, out: &mut Out<'_>) {
         let Some(hold) = &mut self.slots[index].hold else { return };
         if hold.then.as_ref().is_none_or(|(at, ..)| *at > out.now) {
@@ -173,7 +174,7 @@ impl Pod {
         self.event(out, Some(index), EventKind::Warning, "Failed", error);
     }
 
-    /// `name_namespace(uid)`, as upstream's messages have it.
+    /// Returns `name_namespace(uid)`, as used in upstream's messages.
     fn full_name(&self) -> String {
         format!("{}_{}({})", self.meta.name, self.meta.namespace, self.uid)
     }

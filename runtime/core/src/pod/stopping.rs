@@ -1,4 +1,4 @@
-//! Stopping one container: preStop, its turn, stop signal, KILL (HOOK-02, TERM-02).
+//! Stops one container: `preStop` hook, wait for other containers, stop signal, KILL (HOOK-02, TERM-02).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,11 +12,11 @@ use crate::spec::Handler;
 use crate::status::Word;
 use crate::time::{Duration, Instant};
 
-/// What a container gets between its stop signal and KILL, however little of its grace is left.
+/// Minimum time between the stop signal and KILL, regardless of the remaining grace period.
 const MINIMUM_GRACE: Duration = Duration::from_secs(2);
 
 impl Pod {
-    /// Begins to stop what a container runs or is about to run. Nothing happens if it is being stopped already.
+    /// Starts to stop a container that is running or starting. Does nothing if it is already being stopped.
     pub(super) fn begin_stop(
         &mut self,
         index: usize,
@@ -54,7 +54,7 @@ impl Pod {
         self.drive_stop(index, out);
     }
 
-    /// Ends what a container runs or is about to run, without any grace.
+    /// Kills a container that is running or starting, without a grace period.
     pub(super) fn kill_now(&mut self, index: usize, reason: StopReason, message: String, out: &mut Out<'_>) {
         if self.slots[index].live().is_some_and(|live| live.stop.is_none()) {
             self.event(out, Some(index), EventKind::Normal, "Killing", message);
@@ -63,7 +63,7 @@ impl Pod {
         let attempt = match &mut self.slots[index].state {
             SlotState::Idle => return,
             state @ (SlotState::Pulling { .. } | SlotState::Fetching { .. }) => {
-                // The answer will be stale; nothing of it runs.
+                // Nothing is running yet, and the result of the pull will be stale.
                 *state = SlotState::Idle;
                 return;
             }
@@ -86,7 +86,7 @@ impl Pod {
         out.order(Action::Kill { instance });
     }
 
-    /// Nobody waits any more for what its postStart hook has to say: it runs, and is being stopped.
+    /// Cancels the `postStart` hook of an instance that is being stopped, and marks the instance as running.
     fn abandon_post_start(&mut self, index: usize, out: &mut Out<'_>) {
         let Some(live) = self.slots[index].live_mut() else { return };
         let (attempt, was) = (live.attempt, core::mem::replace(&mut live.post_start, HookRun::Over));
@@ -102,14 +102,14 @@ impl Pod {
         }
     }
 
-    /// Its postStart hook failed: it is stopped and its policy applies (HOOK-01).
+    /// Stops a container whose `postStart` hook failed. Its restart policy then applies (HOOK-01).
     pub(super) fn stop_failed_hook(&mut self, index: usize, out: &mut Out<'_>) {
         let grace = self.kill_grace(index, StopReason::PostStartHook);
         let message = String::from("FailedPostStartHook");
         self.begin_stop(index, StopReason::PostStartHook, message, grace, Vec::new(), out);
     }
 
-    /// Grace only ever shrinks (TERM-05).
+    /// Moves the stop deadline forward to `deadline`, if that is earlier (TERM-05).
     pub(super) fn shrink_stop(&mut self, index: usize, deadline: Instant, out: &mut Out<'_>) {
         let Some(stop) = self.slots[index].live_mut().and_then(|live| live.stop.as_mut()) else { return };
         stop.deadline = stop.deadline.min(deadline);
@@ -118,7 +118,7 @@ impl Pod {
         }
     }
 
-    /// Goes on with a stop as far as time and the others allow.
+    /// Advances a stop as far as the time and the other containers allow.
     pub(super) fn drive_stop(&mut self, index: usize, out: &mut Out<'_>) {
         let waits = self.waits(index);
         let Some(live) = self.slots[index].live_mut() else { return };
@@ -150,7 +150,7 @@ impl Pod {
         }
     }
 
-    /// Does this container wait for others to end before it gets its signal (SIDE-04)?
+    /// Returns true if the container must wait for others to exit before it is sent its stop signal (SIDE-04).
     pub(super) fn waits(&self, index: usize) -> bool {
         let stop = self.slots[index].live().and_then(|live| live.stop.as_ref());
         stop.is_some_and(|stop| stop.waits_for.iter().any(|&other| !matches!(self.slots[other].state, SlotState::Idle)))

@@ -1,4 +1,4 @@
-//! One look at a pod: decide anew from the whole state, and carry out what that says.
+//! The pod sync: computes actions from the whole state and emits them.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use crate::spec::{ContainerKind, ContainerSpec};
 use crate::time::Instant;
 
 impl Pod {
-    /// Brings everything up to date. Does nothing that isn't due, so it can be called any time.
+    /// Syncs the pod. It does only what is due, so it can be called at any time.
     pub(crate) fn sync(&mut self, out: &mut Out<'_>) {
         if self.is_waiting() && self.ending.is_none() {
             return self.report(out);
@@ -25,7 +25,7 @@ impl Pod {
             self.end(Cause::DeadlineExceeded, out);
         }
         if self.ending.is_none() && self.phase_is_final() {
-            // Sidecars don't keep it, whatever state they are in (SIDE-06).
+            // Sidecars do not keep the pod alive, whatever their state (SIDE-06).
             self.end(Cause::Finished, out);
         }
         if self.may_start_containers() && !self.blocked {
@@ -46,17 +46,17 @@ impl Pod {
         self.vanish_if_over(out);
     }
 
-    /// When this pod has to be looked at, if nothing happens before.
+    /// Returns when the pod next needs a sync if no input arrives first.
     pub(crate) fn next_wake(&self, now: Instant) -> Option<Instant> {
         self.next_wake_but_probes(now).into_iter().chain(self.next_probe()).min()
     }
 
-    /// The same without probes; what was due until `now` has had its time.
+    /// Returns the next deadline other than a probe's. Retries that were due by `now` count as handled.
     pub(super) fn next_wake_but_probes(&self, now: Instant) -> Option<Instant> {
         let tried_again = self.tried_again(now);
         let slots = self.slots.iter().enumerate().filter_map(|(index, slot)| slot.live()?.next_wake(self.waits(index)));
         let shown = self.slots.iter().filter_map(|slot| slot.hold.as_ref()?.then.as_ref().map(|(at, ..)| *at));
-        // A pod that ends starts nothing any more.
+        // A terminating pod starts no containers.
         let shown = shown.filter(|_| self.ending.is_none());
         let sandbox = match self.sandbox {
             SandboxState::None { retry_at } if self.may_start_containers() => retry_at,
@@ -67,8 +67,8 @@ impl Pod {
         slots.chain(shown).chain(tried_again).chain(sandbox).chain(deadline).min()
     }
 
-    /// When the next container is tried again that waits for that and for nothing else. One whose time has come and who still isn't
-    /// started doesn't want to be: its policy says no, or it isn't its turn.
+    /// Returns the next retry time of a container that waits only for its retry. A container that is past its retry
+    /// time and has not started is blocked by its policy or by the start order.
     fn tried_again(&self, now: Instant) -> Option<Instant> {
         let retry_at = |slot: &Slot| slot.hold.as_ref()?.retry_at.filter(|at| *at > now && slot.is_idle());
         if !self.may_start_containers() || self.blocked || self.slots.iter().all(|slot| retry_at(slot).is_none()) {
@@ -81,7 +81,7 @@ impl Pod {
         self.to_start(&actions).filter_map(|index| retry_at(&self.slots[index])).min()
     }
 
-    /// All app containers ended, and none will run again.
+    /// Returns true if all app containers have exited and none will restart.
     pub(super) fn phase_is_final(&self) -> bool {
         let policy = self.spec.restart_policy;
         let ended_for_good = |container: &ContainerSpec| {
@@ -96,7 +96,8 @@ impl Pod {
     fn decide(&mut self, out: &mut Out<'_>) {
         if !self.restart_all && actions::restart_all_wanted(&self.spec, &self.runtime, &self.status) {
             self.restart_all = true;
-            // How the containers were, before they are removed: a restart that nobody saw would look like a loss.
+            // Publish the container states before removing the instances. Otherwise the restart would look like lost
+            // containers.
             self.report(out);
         }
         let actions = actions::compute(self.view());
@@ -124,7 +125,8 @@ impl Pod {
         }
     }
 
-    /// Is somebody being stopped whose exit code may match a rule? Then that decides whether the pod is over (RESTART-08).
+    /// Returns true if a container that is being stopped has restart rules. Its exit code then decides whether the pod
+    /// is finished (RESTART-08).
     fn waits_for_exit_codes(&self, actions: &PodActions) -> bool {
         actions.containers_to_kill.iter().any(|kill| {
             let container = self.spec.containers.get(kill.index).filter(|_| kill.kind == ContainerKind::App);
@@ -163,7 +165,7 @@ impl Pod {
         }
     }
 
-    /// Who is to be started, if nothing holds him back.
+    /// Returns the slots to start, without those that must wait for a sidecar or a hook.
     fn to_start(&self, actions: &PodActions) -> impl Iterator<Item = usize> {
         let lists = [
             (ContainerKind::Ephemeral, &actions.ephemeral_containers_to_start),
@@ -175,7 +177,8 @@ impl Pod {
         slots.filter(|&index| !self.waits_for_lost_sidecars(index) && !self.waits_for_post_start(index))
     }
 
-    /// RestartAllContainers: everything is killed and removed, then the pod begins anew in its sandbox (RESTART-09).
+    /// Performs `RestartAllContainers`: kills and removes all instances, then restarts the pod in its sandbox
+    /// (RESTART-09).
     fn reset(&mut self, out: &mut Out<'_>) {
         for index in 0..self.slots.len() {
             if self.slots[index].kind != ContainerKind::Ephemeral {
@@ -191,7 +194,7 @@ impl Pod {
         self.decide(out);
     }
 
-    /// Nothing of them runs: instances of all but ephemeral containers are removed, so that the pod begins anew.
+    /// Removes the stopped instances of all but ephemeral containers, so that the pod starts from the beginning.
     fn forget_for_restart(&mut self, out: &mut Out<'_>) {
         for index in 0..self.slots.len() {
             let waits = self.asked_to_restart_all(index) || self.waits_since_it_asked(index);
@@ -205,8 +208,8 @@ impl Pod {
         self.report(out);
     }
 
-    /// Did the end of this container ask for the restart of all? Then it has to wait before it runs again, so that this can't go
-    /// on without a pause.
+    /// Returns true if this container's exit triggered the restart of all containers. It then keeps its back-off, so
+    /// that restarts cannot loop without a delay.
     fn asked_to_restart_all(&self, index: usize) -> bool {
         let newest = self.runtime.newest(&self.slots[index].name);
         newest.is_some_and(|instance| {
@@ -218,15 +221,16 @@ impl Pod {
         })
     }
 
-    /// Did it ask for an earlier restart of all, and is still held back for that? Others who ask meanwhile don't let it go: two that do so
-    /// in turns would go on without a pause.
+    /// Returns true if the container triggered an earlier restart of all containers and is still in back-off for it. A
+    /// later trigger by another container does not clear the back-off, or two containers could alternate without a
+    /// delay.
     fn waits_since_it_asked(&self, index: usize) -> bool {
-        // Of everybody else who ended there is an instance.
+        // Any other exited container still has an instance.
         let slot = &self.slots[index];
         slot.last_exit.is_some() && self.runtime.newest(&slot.name).is_none()
     }
 
-    /// Hooks that the core times itself.
+    /// Completes `sleep` hooks, which the core times itself.
     fn drive_hooks(&mut self, out: &mut Out<'_>) {
         for index in 0..self.slots.len() {
             let Some(live) = self.slots[index].live_mut() else { continue };

@@ -1,4 +1,4 @@
-//! Reading label selectors.
+//! The parser for label selectors.
 
 use alloc::format;
 use alloc::string::String;
@@ -51,7 +51,7 @@ fn requirement(tokens: &mut Tokens<'_>) -> Result<Requirement, SelectorError> {
     Requirement::new(key, operator, values)
 }
 
-/// Values in brackets; one that isn't there is the empty one.
+/// Parses a list of values in parentheses. An omitted value is the empty string.
 fn list(tokens: &mut Tokens<'_>) -> Result<Vec<String>, SelectorError> {
     if !tokens.take("(") {
         return Err(unexpected(tokens.next(), "`(`"));
@@ -66,7 +66,7 @@ fn list(tokens: &mut Tokens<'_>) -> Result<Vec<String>, SelectorError> {
             _ => String::new(),
         });
         match tokens.next() {
-            // As upstream has it, a second comma in a row is no end of a list.
+            // As upstream, a list cannot end with two consecutive commas.
             Token::Symbol(",") if tokens.take(",") => {
                 values.push(String::new());
                 if tokens.peek() == Token::Symbol(")") {
@@ -110,7 +110,7 @@ struct Tokens<'a> {
 }
 
 impl<'a> Tokens<'a> {
-    /// Longer ones first.
+    /// Longer symbols come first.
     const SYMBOLS: [&'static str; 9] = ["==", "!=", "=", "!", "(", ")", ",", "<", ">"];
 
     const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
@@ -133,7 +133,7 @@ impl<'a> Tokens<'a> {
         if symbol.is_some() { Token::Symbol(token) } else { Token::Word(token) }
     }
 
-    /// Takes a symbol if it comes next.
+    /// Consumes `symbol` if it is the next token.
     fn take(&mut self, symbol: &str) -> bool {
         let comes_next = self.peek() == Token::Symbol(symbol);
         if comes_next {

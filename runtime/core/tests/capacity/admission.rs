@@ -1,4 +1,4 @@
-//! Is there room? (RES-05, RES-07, RES-08, RES-12, RES-14, INIT-07, POD-10, POD-05)
+//! Admission by resources (RES-05, RES-07, RES-08, RES-12, RES-14, INIT-07, POD-10, POD-05).
 
 use husk_core::io::{Input, Outcome, PodUid, Trap};
 use husk_core::qos::QosClass;
@@ -18,7 +18,7 @@ fn unschedulable(what: &str) -> Option<(String, String)> {
 
 // spec: RES-08
 #[test]
-fn a_pod_that_does_not_fit_waits_and_begins_when_there_is_room() {
+fn pending_pod_starts_when_resources_are_freed() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
     world.apply("p", "u1", asking_pod(&[("cpu", "800m"), ("memory", "512Mi")]));
     world.apply("q", "u2", asking_pod(&[("cpu", "300m"), ("memory", "768Mi")]));
@@ -39,7 +39,7 @@ fn a_pod_that_does_not_fit_waits_and_begins_when_there_is_room() {
 
 // spec: RES-08
 #[test]
-fn a_pod_that_has_ended_takes_no_room() {
+fn terminated_pod_releases_its_resources() {
     let mut world = world_with(&[("cpu", "1")]);
     let spec = PodSpec { restart_policy: Never, ..asking_pod(&[("cpu", "1")]) };
     world.script("a0", exits(5, 0));
@@ -53,7 +53,7 @@ fn a_pod_that_has_ended_takes_no_room() {
 
 // spec: RES-08
 #[test]
-fn a_static_pod_that_does_not_fit_has_failed() {
+fn static_pod_that_does_not_fit_is_rejected() {
     for (what, resource, message) in [
         (("cpu", "2"), "cpu", "requested: 2000, used: 400, capacity: 1000"),
         (("memory", "2Gi"), "memory", "requested: 2147483648, used: 1024, capacity: 1073741824"),
@@ -67,13 +67,13 @@ fn a_static_pod_that_does_not_fit_has_failed() {
         let message = format!("Node didn't have enough resource: {resource}, {message}");
         assert_eq!(status.message, format!("Pod was rejected: {message}"));
         assert_eq!(world.events(&format!("OutOf{resource}")), [message]);
-        assert!(status.container_statuses.is_empty(), "nothing of it ever was");
+        assert!(status.container_statuses.is_empty(), "no container was created");
     }
 }
 
 // spec: RES-08
 #[test]
-fn less_important_pods_make_room_as_few_as_possible() {
+fn preemption_picks_fewest_lower_priority_pods() {
     let mut world = world_with(&[("cpu", "1")]);
     world.script("a0", Script { on_signal: OnSignal::Ends(secs(3), Outcome::Code(0)), ..Script::default() });
     world.apply("p", "u1", important(10, asking_pod(&[("cpu", "500m")])));
@@ -83,21 +83,21 @@ fn less_important_pods_make_room_as_few_as_possible() {
     world.apply("s", "u4", important(100, asking_pod(&[("cpu", "300m")])));
     world.apply("t", "u5", important(1, asking_pod(&[("cpu", "300m")])));
     world.run_until(11.0);
-    let target = world.condition_of("u3", "DisruptionTarget").expect("it has to go");
+    let target = world.condition_of("u3", "DisruptionTarget").expect("the pod is preempted");
     assert_eq!(&*target.reason, "PreemptionByScheduler");
     assert_eq!(target.message, "default-scheduler: preempting to accommodate a higher priority pod");
     assert!(["u1", "u2"].iter().all(|uid| world.condition_of(uid, "DisruptionTarget").is_none()));
     assert_eq!(world.events("Preempted"), ["Preempted by pod u4 on node husk"]);
-    assert_eq!(waits(&world, "u4"), unschedulable("1 Insufficient cpu"), "it ends with its own grace");
+    assert_eq!(waits(&world, "u4"), unschedulable("1 Insufficient cpu"), "the victim gets its grace period");
     world.run_until(20.0);
     assert_eq!(waits(&world, "u4"), None);
-    assert!(waits(&world, "u5").is_some(), "the room was kept for the one it was made for");
+    assert!(waits(&world, "u5").is_some(), "the freed CPU is reserved for the preemptor");
     assert!(world.gone.contains(&"u3".into()));
 }
 
 // spec: RES-08
 #[test]
-fn nobody_goes_where_that_does_not_help_or_is_not_wanted() {
+fn no_preemption_if_useless_or_disabled() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", important(10, asking_pod(&[("cpu", "500m")])));
     world.apply("q", "u2", important(100, asking_pod(&[("cpu", "2")])));
@@ -114,7 +114,7 @@ fn nobody_goes_where_that_does_not_help_or_is_not_wanted() {
 
 // spec: RES-08
 #[test]
-fn a_waiting_pod_that_is_deleted_is_gone_at_once() {
+fn deleted_pending_pod_is_removed_immediately() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", asking_pod(&[("cpu", "2")]));
     world.delete(None);
@@ -124,21 +124,17 @@ fn a_waiting_pod_that_is_deleted_is_gone_at_once() {
 
 // spec: INIT-07
 #[test]
-fn room_is_needed_for_init_at_its_worst_or_for_work_whichever_is_more() {
+fn effective_request_is_max_of_init_and_running() {
     let init = vec![asking("i0", &[("cpu", "900m")]), sidecar_asking("s0", "200m")];
     let apps = vec![asking("a0", &[("cpu", "300m")]), asking("a1", &[("cpu", "300m")])];
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", pod(Always, init.clone(), apps.clone()));
-    assert_eq!(world.node.used()["cpu"].to_string(), "900m", "init: 900m, work: 800m");
+    assert_eq!(world.node.used()["cpu"].to_string(), "900m", "init: 900m, running: 800m");
     let init = init.into_iter().rev().collect();
     world.apply("q", "u2", pod(Always, init, apps));
     assert!(why(&world, "u2").contains("Insufficient cpu"));
     change(&mut world, node(&[("cpu", "2")]));
-    assert_eq!(
-        world.node.used()["cpu"].to_string(),
-        "2",
-        "beside the sidecar that is there before it, init needs 1100m"
-    );
+    assert_eq!(world.node.used()["cpu"].to_string(), "2", "init needs 1100m together with the earlier sidecar");
 }
 
 fn sidecar_asking(name: &str, cpu: &str) -> husk_core::spec::ContainerSpec {
@@ -147,7 +143,7 @@ fn sidecar_asking(name: &str, cpu: &str) -> husk_core::spec::ContainerSpec {
 
 // spec: RES-12
 #[test]
-fn what_the_pod_asks_for_as_a_whole_counts() {
+fn pod_level_requests_are_used_for_admission() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
     let whole = Resources { requests: amounts(&[("cpu", "700m"), ("memory", "64Mi")]), ..Resources::default() };
     let spec = PodSpec { resources: Some(whole), ..asking_pod(&[("cpu", "100m")]) };
@@ -160,7 +156,7 @@ fn what_the_pod_asks_for_as_a_whole_counts() {
 
 // spec: RES-07
 #[test]
-fn the_class_is_fixed_when_the_pod_is_created() {
+fn qos_class_is_fixed_at_creation() {
     let mut world = world_with(&[]);
     let both = [("cpu", "100m"), ("memory", "64Mi")];
     world.apply("p", "u1", limited(asking_pod(&both)));
@@ -178,7 +174,7 @@ fn the_class_is_fixed_when_the_pod_is_created() {
 
 // spec: RES-14
 #[test]
-fn a_device_belongs_to_one_pod_until_that_has_ended_and_is_cleaned_up() {
+fn peripheral_is_exclusive_until_teardown() {
     const PIN: &str = "gpio.husk.dev/relay-1";
     let mut world = world_with(&[("cpu", "4"), (PIN, "1")]);
     world.teardown_delay = secs(2);
@@ -190,14 +186,14 @@ fn a_device_belongs_to_one_pod_until_that_has_ended_and_is_cleaned_up() {
     assert_eq!(waits(&world, "u3"), unschedulable("1 Insufficient spi.husk.dev/bus-0"), "the node has none");
     world.delete(None);
     world.run_until(11.0);
-    assert!(waits(&world, "u2").is_some(), "what the pod had is not cleaned up yet");
+    assert!(waits(&world, "u2").is_some(), "the teardown has not finished");
     world.run_until(12.0);
     assert_eq!(waits(&world, "u2"), None);
 }
 
 // spec: RES-05
 #[test]
-fn a_container_that_burnt_all_its_fuel_ends_with_152() {
+fn exhausted_fuel_exits_with_152() {
     let spec = PodSpec { restart_policy: Never, ..asking_pod(&[("husk.dev/fuel", "1M")]) };
     let mut world = world_with(&[("cpu", "1")]);
     world
@@ -205,14 +201,14 @@ fn a_container_that_burnt_all_its_fuel_ends_with_152() {
     world.apply("p", "u1", spec.clone());
     world.apply("q", "u2", spec);
     world.run_until(10.0);
-    assert_eq!(waits(&world, "u2"), None, "a budget is nobody else's");
+    assert_eq!(waits(&world, "u2"), None, "fuel is not shared between pods");
     assert_eq!(world.terminated("a0").exit_code, 152);
     assert_eq!(world.phase(), Phase::Failed);
 }
 
 // spec: POD-10
 #[test]
-fn a_pod_for_another_operating_system_is_refused() {
+fn pod_for_other_os_is_rejected() {
     let mut world = world_with(&[]);
     let for_os = |os: &str| PodSpec { os: Some(os.into()), ..asking_pod(&[]) };
     world.apply("p", "u1", for_os("windows"));
@@ -229,7 +225,7 @@ fn a_pod_for_another_operating_system_is_refused() {
 
 // spec: POD-05
 #[test]
-fn what_takes_effect_at_once_is_observed_at_once() {
+fn generation_is_observed_when_change_takes_effect() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[("a0", stubborn())]);
     world.run_until(5.0);
@@ -237,7 +233,7 @@ fn what_takes_effect_at_once_is_observed_at_once() {
     world.apply_as(at(2), PodSpec { active_deadline_seconds: Some(1000), ..spec.clone() });
     assert_eq!(world.status().observed_generation, 2);
 
-    // An image takes effect once the container that has the old one is gone.
+    // An image change is observed once the container with the old image has exited.
     let mut other = PodSpec { active_deadline_seconds: Some(1000), ..spec };
     other.containers[0].hash += 1;
     world.apply_as(at(3), other.clone());
@@ -251,11 +247,11 @@ fn what_takes_effect_at_once_is_observed_at_once() {
 
 // spec: POD-05
 #[test]
-fn a_pod_without_a_generation_is_counted_by_the_node() {
+fn node_maintains_missing_generation() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let unnumbered = || PodMeta { generation: 0, ..static_meta("p", "u1") };
     let mut world = world_with(&[]);
-    let generation = |world: &World| world.node.meta(&"u1".into()).expect("it is there").generation;
+    let generation = |world: &World| world.node.meta(&"u1".into()).expect("the pod exists").generation;
     world.apply_as(unnumbered(), spec.clone());
     assert_eq!(generation(&world), 1);
     world.apply_as(unnumbered(), spec.clone());
@@ -274,32 +270,32 @@ fn stubborn() -> Script {
 
 // spec: RES-10
 #[test]
-fn growth_above_the_request_is_slowed_by_the_factor() {
+fn throttling_threshold_follows_factor() {
     const MIB: u64 = 1 << 20;
     let throttle = |class, request, limit, factor| memory::throttle(class, request, limit, 1000 * MIB, factor, 4096);
     let above = |class, request, limit, factor| throttle(class, request, limit, factor).map(|throttle| throttle.above);
     let burstable = |request, limit| above(QosClass::Burstable, request, limit, memory::DEFAULT_THROTTLING_FACTOR);
     assert_eq!(burstable(100 * MIB, Some(200 * MIB)), Some(190 * MIB), "request + 0.9 x (limit - request)");
     assert_eq!(burstable(0, Some(100 * MIB)), Some(90 * MIB));
-    assert_eq!(burstable(100 * MIB, None), Some(910 * MIB), "without a limit the node's is taken");
+    assert_eq!(burstable(100 * MIB, None), Some(910 * MIB), "allocatable memory is the default limit");
     assert_eq!(burstable(100 * MIB, Some(100 * MIB)), None);
     assert_eq!(above(QosClass::Burstable, MIB, Some(MIB + 5000), 0.9), Some(MIB + 4096), "whole pages");
     assert_eq!(above(QosClass::Burstable, MIB, Some(2 * MIB), 0.0), None);
     assert_eq!(above(QosClass::Guaranteed, MIB, Some(2 * MIB), 0.9), None);
-    assert_eq!(above(QosClass::BestEffort, 0, None, 0.9), Some(900 * MIB), "of all that the node has");
+    assert_eq!(above(QosClass::BestEffort, 0, None, 0.9), Some(900 * MIB), "90% of allocatable memory");
 }
 
 // spec: RES-10
 #[test]
-fn who_grows_waits_the_longer_the_nearer_his_limit_is() {
+fn growth_delay_increases_towards_limit() {
     const MIB: u64 = 1 << 20;
     let throttle = memory::Throttle { above: 60 * MIB, limit: 100 * MIB };
     let millis = |used, grown| throttle.delay(used * MIB, grown).as_millis();
     assert_eq!(millis(60, 50 * MIB), 0);
     assert_eq!(millis(61, MIB), 1);
-    assert_eq!(millis(80, MIB), 500, "half way, a quarter of the longest");
+    assert_eq!(millis(80, MIB), 500, "a quarter of the maximum at half way");
     assert_eq!((millis(100, MIB), millis(100, 40 * MIB), millis(500, MIB)), (2000, 2000, 2000));
-    assert_eq!(millis(100, MIB / 16), 124, "small growths wait for less");
+    assert_eq!(millis(100, MIB / 16), 124, "small growths get shorter delays");
 }
 
 // spec: RES-10
@@ -317,7 +313,7 @@ fn tiered_reservation_keeps_requests_by_class() {
 }
 
 #[test]
-fn without_limits_of_the_node_everything_fits() {
+fn every_pod_fits_without_allocatable() {
     let mut world = World::with(asking_pod(&[("cpu", "1000"), ("gpio.husk.dev/any", "7"), ("memory", "9Pi")]), &[]);
     world.run_until(1.0);
     assert_eq!(world.phase(), Phase::Running);
@@ -328,7 +324,7 @@ fn without_limits_of_the_node_everything_fits() {
 
 // spec: RES-08
 #[test]
-fn who_makes_room_without_any_grace_is_gone_and_not_shown_again() {
+fn victim_without_grace_period_is_removed() {
     let mut world = world_with(&[("cpu", "1")]);
     let brief = |spec: PodSpec| PodSpec { termination_grace_period_seconds: Some(0), ..spec };
     world.apply("p", "u1", brief(asking_pod(&[("cpu", "800m")])));

@@ -1,4 +1,4 @@
-//! Ends that others bring about (COND-06, DISR-04, DISR-05, TERM-10).
+//! Involuntary termination: eviction, taints and shutdown (COND-06, DISR-04, DISR-05, TERM-10).
 
 use husk_core::Input;
 use husk_core::admission::NodeState;
@@ -21,7 +21,7 @@ fn evict(disruption: Disruption, grace_seconds: Option<i64>) -> Input {
 
 // spec: DISR-04
 #[test]
-fn an_evicted_pod_ends_with_its_own_grace() {
+fn evicted_pod_gets_its_grace_period() {
     for (asked, killed) in [(None, 35.0), (Some(3), 8.0)] {
         let mut world = world_with(&[]);
         world.script("a0", stubborn());
@@ -41,7 +41,7 @@ fn an_evicted_pod_ends_with_its_own_grace() {
 
 // spec: COND-06
 #[test]
-fn the_condition_says_who_ended_it() {
+fn disruption_target_reports_the_cause() {
     for (disruption, reason) in [
         (Disruption::PreemptionByScheduler, "PreemptionByScheduler"),
         (Disruption::DeletionByTaintManager, "DeletionByTaintManager"),
@@ -66,7 +66,7 @@ fn the_condition_says_who_ended_it() {
 
 // spec: COND-06
 #[test]
-fn a_pod_that_ends_by_itself_is_no_target() {
+fn self_terminated_pod_is_not_a_disruption_target() {
     let mut world = world_with(&[]);
     world.script("a0", exits(1, 1));
     world.apply("p", "u1", PodSpec { restart_policy: Never, ..asking_pod(&[]) });
@@ -92,14 +92,14 @@ fn tolerating(effect: &str, seconds: Option<i64>) -> PodSpec {
 
 // spec: DISR-05
 #[test]
-fn no_schedule_keeps_new_pods_off() {
+fn no_schedule_blocks_new_pods() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", asking_pod(&[]));
     change(&mut world, tainted("NoSchedule"));
     world.apply("q", "u2", asking_pod(&[]));
     world.apply("r", "u3", tolerating("NoSchedule", None));
     world.run_until(10.0);
-    assert_eq!(world.status_of("u1").phase, Phase::Running, "who is there stays");
+    assert_eq!(world.status_of("u1").phase, Phase::Running, "admitted pods keep running");
     assert_eq!(why(&world, "u2"), "0/1 nodes are available: 1 node(s) had untolerated taint {gas: leak}.");
     assert_eq!(world.status_of("u3").phase, Phase::Running);
     change(&mut world, tainted("PreferNoSchedule"));
@@ -108,7 +108,7 @@ fn no_schedule_keeps_new_pods_off() {
 
 // spec: DISR-05
 #[test]
-fn no_execute_ends_pods_when_their_toleration_is_over() {
+fn no_execute_evicts_when_toleration_expires() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", asking_pod(&[]));
     world.apply("q", "u2", tolerating("NoExecute", Some(60)));
@@ -121,17 +121,17 @@ fn no_execute_ends_pods_when_their_toleration_is_over() {
     assert_eq!(gone(&world), ["u1"]);
     assert_eq!(world.events("TaintManagerEviction"), ["Marking for deletion Pod d/p"]);
     let target = world.statuses.iter().flat_map(|(_, s)| &s.conditions).find(|c| c.kind == "DisruptionTarget");
-    let target = target.expect("it said why");
+    let target = target.expect("DisruptionTarget is set");
     assert_eq!(&*target.reason, "DeletionByTaintManager");
     assert_eq!(target.message, "Taint manager: deleting due to NoExecute taint");
     world.run_until(1000.0);
-    assert_eq!(gone(&world), ["u1", "u2"], "60 s after the taint came");
+    assert_eq!(gone(&world), ["u1", "u2"], "60 s after the taint was added");
     assert!(["u3", "u4"].iter().all(|uid| world.status_of(uid).phase == Phase::Running));
 }
 
 // spec: DISR-05
 #[test]
-fn a_taint_that_goes_in_time_is_forgotten() {
+fn removing_taint_cancels_eviction() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", tolerating("NoExecute", Some(60)));
     change(&mut world, tainted("NoExecute"));
@@ -148,7 +148,7 @@ fn a_taint_that_goes_in_time_is_forgotten() {
 
 // spec: TERM-10
 #[test]
-fn a_node_that_shuts_down_ends_critical_pods_last() {
+fn shutdown_terminates_critical_pods_last() {
     let mut world = world_with(&[]);
     world.script("a0", stubborn());
     world.apply("p", "u1", asking_pod(&[]));
@@ -159,16 +159,16 @@ fn a_node_that_shuts_down_ends_critical_pods_last() {
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
     world.apply("s", "u4", asking_pod(&[]));
     world.apply_as(static_meta("t", "u5"), asking_pod(&[]));
-    assert!(waits(&world, "u4").is_some(), "nobody begins any more");
+    assert!(waits(&world, "u4").is_some(), "no new pod is admitted");
     let refused = world.status_of("u5");
     assert_eq!((refused.phase, &*refused.reason), (Phase::Failed, "NodeShutdown"));
     assert_eq!(refused.message, "Pod was rejected: Pod was rejected as the node is shutting down.");
     world.run_until(29.0);
-    assert_eq!(world.status_of("u3").phase, Phase::Failed, "with its own grace, which is less");
+    assert_eq!(world.status_of("u3").phase, Phase::Failed, "its own grace period is shorter");
     assert_eq!((world.status_of("u1").phase, world.status_of("u2").phase), (Phase::Running, Phase::Running));
     assert_eq!(world.signals("a0"), [10.0, 10.0]);
     world.run_until(60.0);
-    assert_eq!(world.signals("a0"), [10.0, 10.0, 30.0], "the critical one, once the others have ended");
+    assert_eq!(world.signals("a0"), [10.0, 10.0, 30.0], "the critical pod is signalled last");
     assert_eq!(world.kills("a0"), [13.0, 30.0, 40.0]);
     assert!(world.node.is_shut_down());
     for uid in ["u1", "u2", "u3"] {
@@ -182,7 +182,7 @@ fn a_node_that_shuts_down_ends_critical_pods_last() {
 
 // spec: TERM-10
 #[test]
-fn a_shutdown_waits_for_nobody_that_has_ended() {
+fn shutdown_does_not_wait_for_stopped_pods() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", asking_pod(&[]));
     world.apply("q", "u2", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
@@ -190,30 +190,30 @@ fn a_shutdown_waits_for_nobody_that_has_ended() {
     world.without_heir();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
     world.run_until(2.0);
-    assert!(world.node.is_shut_down(), "they end by the signal at once");
+    assert!(world.node.is_shut_down(), "the pods exit immediately on the signal");
     assert_eq!(world.node.next_wake(), None);
 }
 
 // spec: TERM-10
 #[test]
-fn a_shutdown_goes_on_once_the_last_pod_of_a_step_has_disappeared() {
+fn shutdown_advances_when_last_pod_is_removed() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", asking_pod(&[]));
     world.apply("q", "u2", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
     world.run_until(1.0);
     world.without_heir();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
-    // Its object goes with the last that is left of it.
+    // The pod object is removed in the same step in which its teardown finishes.
     world.input(Input::DeleteRequested { pod: "u1".into(), grace_seconds: None });
     world.run_until(2.0);
     assert!(world.gone.contains(&"u1".into()));
-    assert_eq!(world.status_of("u2").phase, Phase::Failed, "the critical one had its turn");
+    assert_eq!(world.status_of("u2").phase, Phase::Failed, "the critical pod was terminated");
     assert!(world.node.is_shut_down());
 }
 
 // spec: TERM-10
 #[test]
-fn a_shutdown_is_not_woken_for_a_step_that_ends_nobody() {
+fn shutdown_sets_no_timer_for_empty_step() {
     let mut world = world_with(&[]);
     world.teardown_delay = secs(20);
     world.apply("p", "u1", asking_pod(&[]));
@@ -222,16 +222,16 @@ fn a_shutdown_is_not_woken_for_a_step_that_ends_nobody() {
     let begun = world.now;
     world.input(Input::Shutdown { grace: secs(5), critical: secs(2) });
     world.run_until(1.5);
-    assert_eq!(world.node.next_wake(), Some(begun + secs(5)), "no critical pod waits for its turn after 3 s");
+    assert_eq!(world.node.next_wake(), Some(begun + secs(5)), "no wake-up for the empty step at 3 s");
     world.run_until(5.9);
     assert!(!world.node.is_shut_down());
     world.run_until(6.0);
-    assert!(world.node.is_shut_down(), "all the time that there was is over");
+    assert!(world.node.is_shut_down(), "the grace period has expired");
 }
 
 // spec: TERM-10
 #[test]
-fn a_shutdown_is_not_woken_for_a_step_of_pods_that_end_anyway() {
+fn shutdown_sets_no_timer_for_terminating_pods() {
     let mut world = world_with(&[]);
     world.teardown_delay = secs(20);
     world.apply("p", "u1", asking_pod(&[]));
@@ -243,7 +243,7 @@ fn a_shutdown_is_not_woken_for_a_step_of_pods_that_end_anyway() {
     let begun = world.now;
     world.input(Input::Shutdown { grace: secs(5), critical: secs(2) });
     world.run_until(2.5);
-    assert_eq!(world.node.next_wake(), Some(begun + secs(5)), "the critical one ends already");
+    assert_eq!(world.node.next_wake(), Some(begun + secs(5)), "the critical pod is already terminating");
     world.run_until(7.0);
     assert!(world.node.is_shut_down());
 }

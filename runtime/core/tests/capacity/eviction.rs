@@ -1,4 +1,4 @@
-//! The node runs short (RES-09), pods that used too much, terminal pods in great number (TERM-09).
+//! Node-pressure eviction (RES-09), eviction for exceeded limits, and garbage collection of terminal pods (TERM-09).
 
 use husk_core::Input;
 use husk_core::eviction::{PodUsage, Pressure, Shortage};
@@ -18,7 +18,7 @@ fn amount(text: &str) -> Quantity {
     Quantity::parse(text).expect("an amount")
 }
 
-/// Each pod has one container, `a0`, that uses so much.
+/// Reports pressure with the given usage per pod. Each pod has one container, `a0`.
 fn press(world: &mut World, pressure: Pressure, usage: &[(&str, &str)], grace_seconds: i64) {
     let shortage = short_of(usage, Some(grace_seconds), world.now);
     world.input(Input::Pressure { resource: pressure, shortage: Some(Box::new(shortage)) });
@@ -41,7 +41,7 @@ fn over(pressure: Pressure) -> Input {
     Input::Pressure { resource: pressure, shortage: None }
 }
 
-/// Uids of those that were evicted.
+/// Returns the uids of the evicted pods.
 fn evicted(world: &World) -> Vec<String> {
     let mut uids: Vec<String> = world.node.pods().map(ToString::to_string).collect();
     uids.retain(|uid| world.status_of(uid).reason == "Evicted");
@@ -50,7 +50,7 @@ fn evicted(world: &World) -> Vec<String> {
 
 // spec: RES-09
 #[test]
-fn one_after_the_other_goes_best_effort_first() {
+fn evicts_one_at_a_time_best_effort_first() {
     let mut world = world_with(&[]);
     let both = [("cpu", "100m"), ("memory", "64Mi")];
     world.apply("guaranteed", "u1", limited(asking_pod(&both)));
@@ -65,21 +65,21 @@ fn one_after_the_other_goes_best_effort_first() {
         world.run_for(10.0);
         let mut expected = order[..count].to_vec();
         expected.sort_unstable();
-        assert_eq!(evicted(&world), expected, "one for each look");
+        assert_eq!(evicted(&world), expected, "one eviction per report");
     }
 }
 
 // spec: RES-09
 #[test]
-fn an_evicted_pod_has_failed_and_says_why_with_figures() {
+fn evicted_pod_fails_with_usage_in_message() {
     let mut world = world_with(&[]);
     world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
     world.apply("p", "u1", asking_pod(&[("memory", "10Mi")]));
     world.run_until(5.0);
     press(&mut world, Pressure::Memory, &[("u1", "80Mi")], 0);
-    assert_eq!(world.phase(), Phase::Running, "not as long as something of it runs");
+    assert_eq!(world.phase(), Phase::Running, "a container is still running");
     world.run_until(30.0);
-    assert_eq!(world.kills("a0"), [7.0], "it has no time");
+    assert_eq!(world.kills("a0"), [7.0], "no grace period");
     let status = world.status();
     assert_eq!((status.phase, &*status.reason), (Phase::Failed, "Evicted"));
     let message = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. Container a0 was using \
@@ -90,12 +90,12 @@ fn an_evicted_pod_has_failed_and_says_why_with_figures() {
     assert_eq!(world.events("Evicted"), [message]);
     assert!(!world.is_gone(), "the object stays");
     world.run_until(1000.0);
-    assert_eq!(world.starts("a0"), [0.0], "whatever its policy");
+    assert_eq!(world.starts("a0"), [0.0], "no restart, regardless of policy");
 }
 
 // spec: RES-09
 #[test]
-fn with_a_soft_threshold_there_is_time_but_never_more_than_the_pods_own() {
+fn soft_eviction_grace_is_capped_by_pods_own() {
     for (offered, ends) in [(10, 15.0), (60, 35.0)] {
         let mut world = world_with(&[]);
         world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
@@ -109,7 +109,7 @@ fn with_a_soft_threshold_there_is_time_but_never_more_than_the_pods_own() {
 
 // spec: RES-09
 #[test]
-fn edge_30_a_critical_or_static_pod_is_never_evicted() {
+fn edge_30_critical_and_static_pods_are_never_evicted() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
     world.apply_as(static_meta("q", "u2"), asking_pod(&[]));
@@ -123,7 +123,7 @@ fn edge_30_a_critical_or_static_pod_is_never_evicted() {
 
 // spec: RES-09
 #[test]
-fn under_pressure_few_are_taken() {
+fn pressure_restricts_admission() {
     let mut world = world_with(&[]);
     let patient = {
         let mut spec = asking_pod(&[]);
@@ -146,12 +146,12 @@ fn under_pressure_few_are_taken() {
     world.apply("s", "u4", asking_pod(&[("memory", "1Mi")]));
     world.apply("t", "u5", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
     assert!(why(&world, "u4").contains("disk-pressure"));
-    assert_eq!(waits(&world, "u5"), None, "critical ones are taken whatever is short");
+    assert_eq!(waits(&world, "u5"), None, "critical pods are admitted under any pressure");
 }
 
 // spec: RES-09
 #[test]
-fn edge_19_an_eviction_cuts_a_long_grace() {
+fn edge_19_eviction_shortens_long_grace_period() {
     let mut world = world_with(&[]);
     world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
     world.apply("p", "u1", PodSpec { termination_grace_period_seconds: Some(3600), ..asking_pod(&[]) });
@@ -165,7 +165,7 @@ fn edge_19_an_eviction_cuts_a_long_grace() {
 }
 
 #[test]
-fn a_pod_that_used_too_much_itself_is_evicted_but_no_disruption() {
+fn limit_eviction_is_not_a_disruption() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", asking_pod(&[]));
     world.run_until(1.0);
@@ -179,7 +179,7 @@ fn a_pod_that_used_too_much_itself_is_evicted_but_no_disruption() {
 }
 
 #[test]
-fn a_pod_that_used_too_much_has_no_time_for_hooks() {
+fn limit_eviction_skips_pre_stop_hook() {
     let mut world = world_with(&[]);
     let a0 = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
     world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
@@ -193,7 +193,7 @@ fn a_pod_that_used_too_much_has_no_time_for_hooks() {
 
 // spec: TERM-09
 #[test]
-fn of_too_many_terminal_pods_evicted_ones_go_first_and_then_the_oldest() {
+fn gc_removes_evicted_pods_first_then_oldest() {
     let config = NodeConfig { terminated_pod_gc_threshold: 2, ..NodeConfig::default() };
     let mut world = World::empty(config, &[]);
     world.script("a0", exits(1, 0));
@@ -201,7 +201,7 @@ fn of_too_many_terminal_pods_evicted_ones_go_first_and_then_the_oldest() {
     world.apply("p", "u1", once.clone());
     world.apply("q", "u2", once.clone());
     world.run_until(10.0);
-    assert!(world.gone.is_empty(), "as many as may be");
+    assert!(world.gone.is_empty(), "exactly at the threshold");
     world.script("a0", Script { on_signal: OnSignal::Ends(secs(0), Outcome::Code(0)), ..Script::default() });
     world.apply("r", "u3", once.clone());
     world.run_until(11.0);

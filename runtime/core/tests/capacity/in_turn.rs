@@ -1,4 +1,4 @@
-//! The node runs short and pods go one after the other: when the next one may (RES-09).
+//! Sequencing of node-pressure evictions: when the next pod may be evicted (RES-09).
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn amount(text: &str) -> Quantity {
     Quantity::parse(text).expect("an amount")
 }
 
-/// What was measured then: that pods use so much.
+/// Returns a shortage with the given usage per pod, measured at `as_of`.
 fn shortage(usage: &[(&str, &str)], grace_seconds: Option<i64>, as_of: Instant) -> Shortage {
     let used = |(uid, used): &(&str, &str)| PodUsage {
         pod: (*uid).into(),
@@ -28,20 +28,20 @@ fn shortage(usage: &[(&str, &str)], grace_seconds: Option<i64>, as_of: Instant) 
     Shortage { threshold: amount("100"), available: amount("50"), grace_seconds, as_of, usage }
 }
 
-/// It is measured now, and somebody has to go.
+/// Reports a shortage that is measured now and requires an eviction.
 fn press(world: &mut World, pressure: Pressure, usage: &[(&str, &str)], grace_seconds: i64) {
     let shortage = shortage(usage, Some(grace_seconds), world.now);
     world.input(Input::Pressure { resource: pressure, shortage: Some(Box::new(shortage)) });
 }
 
-/// Who had to go, in this order.
+/// Returns the uids of the evicted pods, in order.
 fn went(world: &World) -> Vec<String> {
     world.events.iter().filter(|event| event.reason == "Evicted").map(|event| event.pod.to_string()).collect()
 }
 
 const BOTH: [(&str, &str); 2] = [("u1", "80Mi"), ("u2", "70Mi")];
 
-/// Two pods that run, whose containers do that when they are told to stop.
+/// Returns a world with two running pods whose containers react to the stop signal with `on_signal`.
 fn two(on_signal: OnSignal) -> World {
     let mut world = world_with(&[]);
     world.script("a0", Script { on_signal, ..Script::default() });
@@ -54,10 +54,10 @@ fn two(on_signal: OnSignal) -> World {
 
 // spec: RES-09
 #[test]
-fn nobody_goes_before_the_one_before_is_gone() {
+fn next_eviction_waits_for_previous_teardown() {
     let mut world = two(OnSignal::Ignores);
     world.teardown_delay = secs(10);
-    // Its containers end after 5 s, and what they leave is removed 10 s later.
+    // The containers are killed after 5 s, and the teardown finishes 10 s later.
     press(&mut world, Pressure::Memory, &BOTH, 5);
     for second in 2..16 {
         world.run_until(f64::from(second));
@@ -74,12 +74,12 @@ fn nobody_goes_before_the_one_before_is_gone() {
 
 // spec: RES-09
 #[test]
-fn what_was_measured_before_somebody_was_gone_says_nothing_of_the_next() {
+fn stale_measurement_evicts_no_further_pod() {
     let mut world = two(OnSignal::Ignores);
-    // There is no record of when something was set free.
+    // The time of the last reclaim is not persisted.
     world.without_heir();
     press(&mut world, Pressure::Disk, &BOTH, 0);
-    // A walk over a disk takes long.
+    // Measuring disk usage takes a long time.
     world.run_until(2.5);
     let early = shortage(&BOTH, Some(0), world.now);
     world.run_until(3.0);
@@ -92,37 +92,37 @@ fn what_was_measured_before_somebody_was_gone_says_nothing_of_the_next() {
 
 // spec: RES-09
 #[test]
-fn a_hard_threshold_cuts_the_grace_of_who_goes_for_a_soft_one() {
+fn hard_threshold_shortens_soft_eviction_grace() {
     let mut world = two(OnSignal::Ignores);
     press(&mut world, Pressure::Memory, &BOTH, 40);
     world.run_until(10.0);
     press(&mut world, Pressure::Memory, &BOTH, 40);
-    assert_eq!(world.kills("a0"), [0.0; 0], "a soft one gives it no less than before");
+    assert_eq!(world.kills("a0"), [0.0; 0], "a soft threshold does not shorten the grace period");
     press(&mut world, Pressure::Memory, &BOTH, 0);
     world.run_until(12.0);
-    assert_eq!(world.kills("a0"), [12.0], "as long as a container has in any case");
+    assert_eq!(world.kills("a0"), [12.0], "the minimum grace period");
     assert_eq!(went(&world), ["u1"]);
 }
 
 // spec: RES-09
 #[test]
-fn who_is_deleted_anyway_goes_first_and_at_once() {
+fn deleted_pod_is_killed_before_any_eviction() {
     let mut world = two(OnSignal::Ignores);
     world.input(Input::DeleteRequested { pod: "u1".into(), grace_seconds: Some(60) });
     world.run_until(2.0);
     press(&mut world, Pressure::Memory, &BOTH, 0);
     world.run_until(2.5);
     press(&mut world, Pressure::Memory, &BOTH, 0);
-    assert_eq!(went(&world), [""; 0], "what it holds is about to be free");
+    assert_eq!(went(&world), [""; 0], "its resources are about to be freed");
     world.run_until(5.0);
-    assert_eq!(world.kills("a0"), [4.0], "as long as a container has in any case");
+    assert_eq!(world.kills("a0"), [4.0], "the minimum grace period");
     press(&mut world, Pressure::Memory, &BOTH[1..], 0);
     assert_eq!(went(&world), ["u2"]);
 }
 
 // spec: RES-09
 #[test]
-fn what_hangs_while_it_is_removed_is_not_waited_for_with_memory() {
+fn hung_teardown_does_not_block_memory_eviction() {
     for (pressure, next) in [(Pressure::Memory, true), (Pressure::Disk, false)] {
         let mut world = two(OnSignal::Ignores);
         world.teardown_delay = Duration::from_secs(100_000);
@@ -132,14 +132,14 @@ fn what_hangs_while_it_is_removed_is_not_waited_for_with_memory() {
         assert_eq!(went(&world), ["u1"]);
         world.run_until(33.0);
         press(&mut world, pressure, &BOTH, 0);
-        // From a disk that hangs nobody else could be removed either.
+        // No other pod could be removed from a hung disk either.
         assert_eq!(went(&world).len(), if next { 2 } else { 1 }, "{pressure:?}");
     }
 }
 
 // spec: RES-09
 #[test]
-fn a_threshold_in_its_grace_period_makes_the_node_short_and_nobody_go() {
+fn soft_threshold_in_grace_blocks_admission_without_evicting() {
     let mut world = two(OnSignal::Ignores);
     let shortage = shortage(&BOTH, None, world.now);
     world.input(Input::Pressure { resource: Pressure::Memory, shortage: Some(Box::new(shortage)) });
@@ -151,8 +151,8 @@ fn a_threshold_in_its_grace_period_makes_the_node_short_and_nobody_go() {
 
 // spec: RES-09
 #[test]
-fn nobody_goes_before_those_of_before_the_start_run_again() {
-    // The greedy one takes longer to come back, and uses nothing meanwhile.
+fn eviction_waits_for_interrupted_pods_to_restart() {
+    // The pod with the higher usage restarts slowly and uses nothing in the meantime.
     for delay in [5, 100] {
         let mut world = two(OnSignal::Ignores);
         world.script("a0", Script { start_delay: secs(delay), ..Script::default() });
@@ -169,7 +169,7 @@ fn nobody_goes_before_those_of_before_the_start_run_again() {
             world.run_until(61.9);
             press(&mut world, Pressure::Memory, &BOTH, 0);
             assert_eq!(went(&world), [""; 0]);
-            // Who doesn't come back keeps the others for a minute and not for ever.
+            // A pod that does not restart delays eviction for only one minute.
             world.run_until(62.0);
             press(&mut world, Pressure::Memory, &[("u1", "0"), ("u2", "70Mi")], 0);
             assert_eq!(went(&world), ["u2"]);
@@ -179,17 +179,17 @@ fn nobody_goes_before_those_of_before_the_start_run_again() {
 
 // spec: RES-09
 #[test]
-fn who_holds_nothing_of_what_is_short_stays() {
+fn pod_with_zero_usage_is_not_evicted() {
     let mut world = two(OnSignal::Ignores);
     press(&mut world, Pressure::Disk, &[("u1", "0"), ("u2", "0")], 0);
-    assert_eq!(went(&world), [""; 0], "it would set nothing free");
+    assert_eq!(went(&world), [""; 0], "an eviction would reclaim nothing");
     press(&mut world, Pressure::Disk, &[("u1", "0"), ("u2", "1")], 0);
     assert_eq!(went(&world), ["u2"]);
 }
 
 // spec: RES-09
 #[test]
-fn a_disk_without_room_for_files_is_short_of_files() {
+fn inode_pressure_evicts_by_inode_usage() {
     let mut world = two(OnSignal::Ignores);
     press(&mut world, Pressure::Inodes, &[("u1", "3"), ("u2", "9000")], 0);
     world.run_until(10.0);

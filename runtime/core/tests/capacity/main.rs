@@ -1,4 +1,4 @@
-//! What the node decides about pods beside their own life: who has a place, who has to go, who gets how much.
+//! Tests of node-level decisions: admission, eviction and resource allocation.
 
 mod admission;
 mod disruption;

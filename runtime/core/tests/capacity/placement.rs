@@ -1,4 +1,4 @@
-//! Does the node suit, and do the pods on it? (META-10, META-11, COND-04)
+//! Scheduling constraints: node affinity, pod affinity and groups (META-10, META-11, COND-04).
 
 use husk_core::Input;
 use husk_core::admission::NodeState;
@@ -33,7 +33,7 @@ fn suits(world: &World, uid: &str) -> bool {
 
 // spec: META-10
 #[test]
-fn node_selector_and_node_affinity_are_asked() {
+fn node_selector_and_affinity_are_enforced() {
     let mut world = world_with(&[]);
     let selecting = |value: &str| placed(|p| p.demand.node_selector = [("zone".into(), value.into())].into());
     let requiring = |operator: &str, value: &str| {
@@ -59,19 +59,19 @@ fn node_selector_and_node_affinity_are_asked() {
     let mut moved = node(&[]);
     moved.labels.insert("zone".into(), "b".into());
     change(&mut world, moved);
-    assert!(suits(&world, "u2") && suits(&world, "u4"), "as soon as the node's labels suit");
-    assert!(suits(&world, "u1"), "who is there stays");
+    assert!(suits(&world, "u2") && suits(&world, "u4"), "as soon as the node's labels match");
+    assert!(suits(&world, "u1"), "admitted pods stay");
 }
 
 // spec: META-10
 #[test]
-fn a_gated_pod_waits_until_its_last_gate_is_removed() {
+fn gated_pod_waits_for_last_gate() {
     let mut world = world_with(&[]);
     let gated = |gates: &[&str]| placed(|p| p.gates = gates.iter().map(|gate| (*gate).into()).collect());
     world.apply("p", "u1", gated(&["example.com/a", "example.com/b"]));
     let reason = ("SchedulingGated".into(), "Scheduling is blocked due to non-empty scheduling gates".into());
     assert_eq!(waits(&world, "u1"), Some(reason.clone()));
-    assert!(world.events.is_empty(), "that is no failure");
+    assert!(world.events.is_empty(), "a gate is not a scheduling failure");
     world.apply("p", "u1", gated(&["example.com/b"]));
     assert_eq!(waits(&world, "u1"), Some(reason));
     world.apply("p", "u1", gated(&[]));
@@ -81,24 +81,24 @@ fn a_gated_pod_waits_until_its_last_gate_is_removed() {
 
 // spec: META-10
 #[test]
-fn a_pod_that_wants_company_waits_for_it() {
+fn pod_affinity_waits_for_matching_pod() {
     let mut world = world_with(&[]);
     let wants = placed(|p| p.affinity = vec![near("db")]);
     world.apply_as(labelled("p", "u1", "web"), wants.clone());
     assert_eq!(why(&world, "u1"), "0/1 nodes are available: 1 node(s) didn't match pod affinity rules.");
     world.apply_as(PodMeta { namespace: "other".into(), ..labelled("x", "u9", "db") }, asking_pod(&[]));
-    assert!(!suits(&world, "u1"), "that is one of another namespace");
+    assert!(!suits(&world, "u1"), "the match is in another namespace");
     world.apply_as(labelled("q", "u2", "db"), asking_pod(&[]));
     assert!(suits(&world, "u1"));
     world.apply_as(labelled("r", "u3", "web"), placed(|p| p.affinity = vec![near("web")]));
     assert!(suits(&world, "u3"));
     world.apply_as(labelled("s", "u4", "lone"), placed(|p| p.affinity = vec![near("lone")]));
-    assert!(suits(&world, "u4"), "the first of those that want to be together");
+    assert!(suits(&world, "u4"), "the first pod with affinity to itself");
 }
 
 // spec: META-10
 #[test]
-fn pods_that_mind_each_other_do_not_meet() {
+fn anti_affinity_applies_in_both_directions() {
     let mut world = world_with(&[]);
     let shy = || placed(|p| p.anti_affinity = vec![near("web")]);
     world.apply_as(labelled("p", "u1", "web"), shy());
@@ -111,13 +111,13 @@ fn pods_that_mind_each_other_do_not_meet() {
     assert_eq!(why(&world, "u3"), own);
     world.delete(Some(1));
     world.run_until(5.0);
-    assert!(suits(&world, "u2"), "it is gone");
-    assert!(!suits(&world, "u3"), "the next one is there");
+    assert!(suits(&world, "u2"), "the conflicting pod is gone");
+    assert!(!suits(&world, "u3"), "another conflicting pod was admitted");
 }
 
 // spec: META-10
 #[test]
-fn one_node_is_one_domain_to_spread_over() {
+fn single_node_is_one_spread_domain() {
     let mut world = world_with(&[]);
     let spread = |topology_key: &str, max_skew, min_domains| {
         let selector = Selector::parse("app=web").expect("a selector");
@@ -126,18 +126,18 @@ fn one_node_is_one_domain_to_spread_over() {
     };
     for (number, uid) in ["u1", "u2", "u3"].into_iter().enumerate() {
         world.apply_as(labelled(&format!("p{number}"), uid, "web"), spread("zone", 1, 1));
-        assert!(suits(&world, uid), "nowhere else has more");
+        assert!(suits(&world, uid), "a single domain has no skew");
     }
     world.apply_as(labelled("q", "u4", "web"), spread("zone", 3, 2));
     let unmet = "0/1 nodes are available: 1 node(s) didn't match pod topology spread constraints";
-    assert_eq!(why(&world, "u4"), format!("{unmet}."), "a second domain would have to be there");
+    assert_eq!(why(&world, "u4"), format!("{unmet}."), "a second domain is required");
     world.apply_as(labelled("r", "u5", "web"), spread("rack", 1, 1));
     assert_eq!(why(&world, "u5"), format!("{unmet} (missing required label)."));
 }
 
 // spec: META-10
 #[test]
-fn a_cordoned_node_takes_nobody() {
+fn cordoned_node_admits_no_pods() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", asking_pod(&[]));
     change(&mut world, NodeState { cordoned: true, ..node(&[]) });
@@ -161,26 +161,26 @@ fn member(of: &str, cpu: &str) -> PodSpec {
 
 // spec: META-11
 #[test]
-fn a_gang_is_placed_together_or_not_at_all() {
+fn gang_is_admitted_all_or_nothing() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p0", "u1", member("g", "400m"));
     assert_eq!(why(&world, "u1"), "waiting for PodGroup \"g\" to be created");
     world.input(group(GroupKind::Pods, "g", Some(3), None));
     world.apply("p1", "u2", member("g", "400m"));
-    assert!(["u1", "u2"].iter().all(|uid| !suits(&world, uid)), "two of three are there");
+    assert!(["u1", "u2"].iter().all(|uid| !suits(&world, uid)), "only two of three exist");
     world.apply("p2", "u3", member("g", "400m"));
     assert!(["u1", "u2", "u3"].iter().all(|uid| !suits(&world, uid)), "two of three would fit");
     assert_eq!(why(&world, "u3"), "0/1 nodes are available: 1 Insufficient cpu.");
-    assert!(world.node.used().is_empty(), "nobody holds what the others need");
+    assert!(world.node.used().is_empty(), "a partial gang holds no resources");
     change(&mut world, node(&[("cpu", "2")]));
     assert!(["u1", "u2", "u3"].iter().all(|uid| suits(&world, uid)));
     world.apply("p3", "u4", member("g", "400m"));
-    assert!(suits(&world, "u4"), "enough of its group are there");
+    assert!(suits(&world, "u4"), "its group has reached the minimum");
 }
 
 // spec: META-11
 #[test]
-fn pods_of_a_basic_group_are_placed_one_by_one() {
+fn basic_group_pods_are_admitted_individually() {
     let mut world = world_with(&[("cpu", "1")]);
     world.input(group(GroupKind::Pods, "g", None, None));
     world.apply("p0", "u1", member("g", "700m"));
@@ -190,14 +190,14 @@ fn pods_of_a_basic_group_are_placed_one_by_one() {
 
 // spec: META-11
 #[test]
-fn the_groups_above_have_to_exist_and_to_agree() {
+fn parent_groups_must_exist_and_be_satisfied() {
     let mut world = world_with(&[("cpu", "1")]);
     world.input(group(GroupKind::Pods, "g", Some(1), Some("c")));
     world.input(group(GroupKind::Pods, "h", Some(2), Some("c")));
     world.apply("p0", "u1", member("g", "300m"));
     assert_eq!(why(&world, "u1"), "waiting for CompositePodGroup \"c\" to be created");
     world.input(group(GroupKind::Groups, "c", Some(2), None));
-    assert!(!suits(&world, "u1"), "its own group could begin, the other one not");
+    assert!(!suits(&world, "u1"), "its group is complete, but the sibling group is not");
     world.apply("p1", "u2", member("h", "300m"));
     assert!(!suits(&world, "u1") && !suits(&world, "u2"));
     world.apply("p2", "u3", member("h", "300m"));

@@ -1,5 +1,5 @@
-//! Random operations on a node with little room: what is given away never exceeds what there is, nobody waits who would fit,
-//! everything is given back, and a node that took over from the records does the same.
+//! Random operations on a small node. Allocations never exceed the capacity, no pod that fits stays pending, all
+//! resources are released, and a node restored from the records behaves identically.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,7 +47,7 @@ enum Operation {
     Pressure {
         on: bool,
     },
-    /// Answers all that was ordered, resizes badly if so drawn.
+    /// Responds to all pending actions. Resizes fail unless the flag is set.
     Answer {
         well: bool,
     },
@@ -76,7 +76,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 struct World {
     node: Node,
     now: Instant,
-    /// What an heir hears of the node before it takes the pods.
+    /// Node-level inputs, which a restored node receives before its pods.
     about_node: Vec<Input>,
     priorities: [Option<i32>; PODS],
     names: [u32; PODS],
@@ -159,7 +159,7 @@ impl World {
             Operation::Wait { seconds } => {
                 let end = self.now + Duration::from_secs(seconds);
                 while let Some(wake) = self.node.next_wake().filter(|wake| *wake <= end) {
-                    assert!(wake > self.now, "what was due is done");
+                    assert!(wake > self.now, "no timer is overdue");
                     self.now = Instant::from_nanos(wake.as_nanos() - 1);
                     assert!(!self.step(None), "something was due before {wake:?}");
                     self.now = wake;
@@ -170,7 +170,8 @@ impl World {
         }
     }
 
-    /// One step, also by a node that takes over before it and has to order the same. Returns true if anything was ordered.
+    /// Performs one step on the node and on a freshly restored copy, which must emit the same actions. Returns true if
+    /// there were any.
     fn step(&mut self, input: Option<Input>) -> bool {
         let mut heir = self.heir();
         for node in [&mut self.node, &mut heir] {
@@ -183,7 +184,7 @@ impl World {
         let mut any = false;
         loop {
             let action = self.node.poll_action();
-            assert_eq!(heir.poll_action(), action, "a node that took over does something else");
+            assert_eq!(heir.poll_action(), action, "the restored node diverged");
             any |= action.is_some();
             match action {
                 None => break,
@@ -242,25 +243,26 @@ impl World {
 
     fn check(&self) {
         let used = self.node.used().get("cpu").map_or(0, Quantity::milli_value);
-        assert!(used <= CAPACITY_MILLI, "{used} of {CAPACITY_MILLI} are given away");
-        // Of those that wait for CPU alone the most important one, for which room may be kept, does not fit.
+        assert!(used <= CAPACITY_MILLI, "{used} of {CAPACITY_MILLI} are allocated");
+        // The highest-priority pod that waits only for CPU must not fit. Resources may be reserved for it, so the
+        // others are not checked.
         let waits = |pod: &&PodUid| {
-            let conditions = &self.node.status(pod).expect("it is there").conditions;
-            let scheduled = conditions.iter().find(|c| c.kind == "PodScheduled").expect("always there");
+            let conditions = &self.node.status(pod).expect("the pod exists").conditions;
+            let scheduled = conditions.iter().find(|c| c.kind == "PodScheduled").expect("PodScheduled is set");
             scheduled.status == ConditionStatus::False
                 && scheduled.message == "0/1 nodes are available: 1 Insufficient cpu."
         };
-        let spec = |pod: &PodUid| self.node.spec(pod).expect("it is there");
+        let spec = |pod: &PodUid| self.node.spec(pod).expect("the pod exists");
         let most = self.node.pods().filter(waits).map(|pod| spec(pod).priority()).max();
         let first: Vec<&PodUid> =
             self.node.pods().filter(waits).filter(|pod| Some(spec(pod).priority()) == most).collect();
         if let [pod] = first[..] {
             let wants = spec(pod).containers[0].resources.requests["cpu"].milli_value();
-            assert!(used + wants > CAPACITY_MILLI, "{pod} waits for {wants} although only {used} are given away");
+            assert!(used + wants > CAPACITY_MILLI, "{pod} waits for {wants} although only {used} are allocated");
         }
     }
 
-    /// Everything ends; nothing of it is left.
+    /// Deletes all pods and checks that nothing remains.
     fn end(mut self) {
         for pod in 0..PODS {
             self.play(Operation::Delete { pod });
@@ -270,7 +272,7 @@ impl World {
             self.play(Operation::Wait { seconds: 5 });
         }
         assert_eq!(self.node.pods().count(), 0);
-        assert!(self.node.used().is_empty(), "{:?} is not given back", self.node.used());
+        assert!(self.node.used().is_empty(), "{:?} was not released", self.node.used());
         assert_eq!(self.node.next_wake(), None);
     }
 }
@@ -280,7 +282,7 @@ proptest! {
 
     // spec: RES-08
     #[test]
-    fn nothing_is_given_away_twice(operations in proptest::collection::vec(operation(), 1..60)) {
+    fn resources_are_never_overcommitted(operations in proptest::collection::vec(operation(), 1..60)) {
         let mut world = World::new();
         for operation in operations {
             world.play(operation);

@@ -1,4 +1,4 @@
-//! Resources of a running pod change (RES-11, COND-07).
+//! In-place resize of a running pod (RES-11, COND-07).
 
 use husk_core::Action;
 use husk_core::actions::{PodView, compute};
@@ -27,7 +27,7 @@ fn asks(amount: &str) -> PodSpec {
 }
 
 fn resize(world: &mut World, uid: &str, generation: i64, spec: PodSpec) {
-    let name = world.node.meta(&uid.into()).expect("it is there").name.clone();
+    let name = world.node.meta(&uid.into()).expect("the pod exists").name.clone();
     world.apply_as(PodMeta { generation, ..meta(&name, uid) }, spec);
 }
 
@@ -41,7 +41,7 @@ fn in_progress(world: &World) -> Option<(String, String)> {
 
 // spec: RES-11, COND-07
 #[test]
-fn a_running_container_gets_other_resources_without_a_restart() {
+fn running_container_is_resized_without_restart() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", asks("200m"));
     world.run_until(10.0);
@@ -50,7 +50,7 @@ fn a_running_container_gets_other_resources_without_a_restart() {
     assert_eq!(in_progress(&world), Some((String::new(), String::new())));
     let status = world.container("a0");
     assert_eq!(status.allocated_resources, amounts(&[("cpu", "500m")]));
-    assert_eq!(status.resources.as_ref().map(cpu).as_deref(), Some("200m"), "what it still has");
+    assert_eq!(status.resources.as_ref().map(cpu).as_deref(), Some("200m"), "not applied yet");
     assert_eq!(world.status().observed_generation, 1, "not acted on yet");
     world.run_until(11.0);
     assert_eq!(updates(&world).iter().map(cpu).collect::<Vec<_>>(), ["500m"]);
@@ -63,7 +63,7 @@ fn a_running_container_gets_other_resources_without_a_restart() {
 
 // spec: RES-11
 #[test]
-fn a_container_that_wants_to_be_restarted_for_it_is() {
+fn restart_container_policy_restarts_on_resize() {
     let mut spec = asks("200m");
     spec.containers[0].resize_policy.insert("cpu".into(), ResizeRestartPolicy::RestartContainer);
     let mut world = world_with(&[("cpu", "1")]);
@@ -81,7 +81,7 @@ fn a_container_that_wants_to_be_restarted_for_it_is() {
 
 // spec: COND-07
 #[test]
-fn what_the_node_will_never_have_is_infeasible() {
+fn resize_above_capacity_is_infeasible() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
     world.apply("p", "u1", asks("200m"));
     world.apply_as(static_meta("q", "u2"), asks("100m"));
@@ -97,12 +97,12 @@ fn what_the_node_will_never_have_is_infeasible() {
     world.run_until(100.0);
     assert!(pending(&world, "u1").is_some() && updates(&world).is_empty(), "it isn't tried again");
     resize(&mut world, "u1", 3, asks("200m"));
-    assert_eq!(pending(&world, "u1"), None, "taken back");
+    assert_eq!(pending(&world, "u1"), None, "the resize was reverted");
 }
 
 // spec: COND-07, RES-11
 #[test]
-fn what_does_not_fit_now_is_tried_again_when_there_is_room() {
+fn deferred_resize_is_retried_when_resources_are_freed() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", asks("200m"));
     world.apply("q", "u2", asks("700m"));
@@ -115,14 +115,14 @@ fn what_does_not_fit_now_is_tried_again_when_there_is_room() {
     world.run_until(100.0);
     assert!(updates(&world).is_empty());
     resize(&mut world, "u2", 2, asks("600m"));
-    assert_eq!(pending(&world, "u1"), None, "the other one left as much as it needs");
+    assert_eq!(pending(&world, "u1"), None, "the other pod freed enough CPU");
     world.run_until(101.0);
     assert_eq!(updates(&world).iter().map(cpu).collect::<Vec<_>>(), ["600m", "400m"]);
 }
 
 // spec: RES-11
 #[test]
-fn deferred_ones_are_tried_by_shrinking_priority_class_and_age() {
+fn deferred_resizes_are_ordered_by_priority_class_and_age() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
     let both = |cpu: &str| asking_pod(&[("cpu", cpu), ("memory", "1Mi")]);
     world.apply("old", "u1", both("100m"));
@@ -155,7 +155,7 @@ fn deferred_ones_are_tried_by_shrinking_priority_class_and_age() {
 
 // spec: RES-11
 #[test]
-fn edge_28_an_infeasible_resize_is_not_carried_out_at_a_restart() {
+fn edge_28_infeasible_resize_is_not_applied_at_restart() {
     let mut world = world_with(&[("cpu", "1")]);
     world.script("a0", exits(20, 1));
     world.apply("p", "u1", asks("200m"));
@@ -170,7 +170,7 @@ fn edge_28_an_infeasible_resize_is_not_carried_out_at_a_restart() {
 
 // spec: COND-07
 #[test]
-fn edge_29_a_resize_does_not_hang_when_its_container_ends_or_can_not_have_it() {
+fn edge_29_resize_does_not_hang_on_exit_or_error() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", asks("200m"));
     world.run_until(10.0);
@@ -184,14 +184,14 @@ fn edge_29_a_resize_does_not_hang_when_its_container_ends_or_can_not_have_it() {
     world.run_until(35.0);
     assert_eq!((in_progress(&world), updates(&world).len()), (None, 3));
 
-    // Asked for twice in a row: the first answer isn't taken for the second.
+    // With two resizes in a row, the first response must not be taken for the second.
     resize(&mut world, "u1", 3, asks("400m"));
     resize(&mut world, "u1", 4, asks("100m"));
     world.run_until(36.0);
     assert_eq!(world.container("a0").resources.as_ref().map(cpu).as_deref(), Some("100m"));
     assert_eq!(in_progress(&world), None);
 
-    // Its end answers an order, too.
+    // A container's exit also resolves its pending update.
     world.resize_failures.insert("a0".into(), "no".into());
     resize(&mut world, "u1", 5, asks("150m"));
     world.run_until(37.0);
@@ -202,7 +202,7 @@ fn edge_29_a_resize_does_not_hang_when_its_container_ends_or_can_not_have_it() {
 
 // spec: RES-11
 #[test]
-fn a_waiting_pod_is_just_another_pod_after_the_change() {
+fn pending_pod_takes_new_resources_without_resize() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", asks("2"));
     assert!(waits(&world, "u1").is_some());
@@ -212,9 +212,9 @@ fn a_waiting_pod_is_just_another_pod_after_the_change() {
     assert!(updates(&world).is_empty() && pending(&world, "u1").is_none());
 }
 
-/// CPU is had in thousandths, memory in whole bytes.
+/// CPU is compared in millicores, and memory in whole bytes.
 #[test]
-fn a_fraction_of_a_byte_is_no_resize() {
+fn fraction_of_a_byte_is_not_a_resize() {
     let spec = asking_pod(&[("cpu", "2"), ("memory", "2")]);
     let requests = amounts(&[("cpu", "1500m"), ("memory", "1500m")]);
     let actuated = [("a0".to_owned(), Resources { requests, ..Resources::default() })].into();

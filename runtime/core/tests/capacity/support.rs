@@ -1,4 +1,4 @@
-//! Short hands for nodes with little room and pods that need some.
+//! Helpers for nodes with limited resources and pods with requests.
 
 use husk_core::Input;
 use husk_core::admission::NodeState;
@@ -18,7 +18,7 @@ pub(crate) fn asking(name: &str, requests: &[(&str, &str)]) -> ContainerSpec {
     ContainerSpec { resources, ..container(name) }
 }
 
-/// A pod with one container, `a0`.
+/// Returns a pod with one container, `a0`, that has these requests.
 pub(crate) fn asking_pod(requests: &[(&str, &str)]) -> PodSpec {
     pod(Always, vec![], vec![asking("a0", requests)])
 }
@@ -27,7 +27,7 @@ pub(crate) fn important(priority: i32, spec: PodSpec) -> PodSpec {
     PodSpec { priority: Some(priority), ..spec }
 }
 
-/// The pod may use as much as it asks for, and no more: Guaranteed, if it asks for CPU and memory.
+/// Sets the limits equal to the requests, which makes a pod with CPU and memory requests `Guaranteed`.
 pub(crate) fn limited(mut spec: PodSpec) -> PodSpec {
     for container in &mut spec.containers {
         container.resources.limits = container.resources.requests.clone();
@@ -44,7 +44,7 @@ pub(crate) fn change(world: &mut World, state: NodeState) {
     world.input(Input::NodeChanged { state: Box::new(state) });
 }
 
-/// A world without pods on a node with that much.
+/// Returns a world without pods whose node has these allocatable resources.
 pub(crate) fn world_with(allocatable: &[(&str, &str)]) -> World {
     let mut world = World::empty(NodeConfig::default(), &[]);
     change(&mut world, node(allocatable));
@@ -55,13 +55,13 @@ pub(crate) fn static_meta(name: &str, uid: &str) -> PodMeta {
     PodMeta { is_static: true, ..meta(name, uid) }
 }
 
-/// Reason and message of PodScheduled, if it is False.
+/// Returns the reason and message of `PodScheduled` if it is False.
 pub(crate) fn waits(world: &World, uid: &str) -> Option<(String, String)> {
-    let scheduled = world.condition_of(uid, "PodScheduled").expect("every pod says whether it has a place");
+    let scheduled = world.condition_of(uid, "PodScheduled").expect("every pod has PodScheduled");
     let waits = scheduled.status == husk_core::status::ConditionStatus::False;
     waits.then(|| (scheduled.reason.to_string(), scheduled.message))
 }
 
 pub(crate) fn why(world: &World, uid: &str) -> String {
-    waits(world, uid).unwrap_or_else(|| panic!("{uid} has its place")).1
+    waits(world, uid).unwrap_or_else(|| panic!("{uid} is scheduled")).1
 }

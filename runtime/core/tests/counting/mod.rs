@@ -1,4 +1,4 @@
-//! An allocator that counts: for each thread, so that tests that run side by side don't disturb each other.
+//! A counting allocator. Counts are per thread, so that parallel tests do not interfere.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -22,11 +22,11 @@ fn size(bytes: usize) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-// SAFETY: everything is handed on to the system's allocator; counting neither allocates nor has a destructor.
+// SAFETY: every call is forwarded to the system allocator; the counters neither allocate nor have destructors.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(1, size(layout.size()));
-        // SAFETY: the caller keeps to the contract of `GlobalAlloc`.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { System.alloc(layout) }
     }
 
@@ -43,15 +43,15 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// How often memory was asked for while that was done.
+/// Runs a closure and returns the number of allocations it made, and its result.
 pub(crate) fn allocations<T>(what: impl FnOnce() -> T) -> (u64, T) {
     let before = ALLOCATIONS.get();
     let result = what();
     (ALLOCATIONS.get() - before, result)
 }
 
-#[allow(dead_code, reason = "each user takes its part")]
-/// Bytes that are in use.
+#[allow(dead_code, reason = "each target uses only part of this module")]
+/// Returns the number of bytes currently allocated.
 pub(crate) fn live_bytes() -> i64 {
     LIVE_BYTES.get()
 }

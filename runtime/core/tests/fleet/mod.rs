@@ -1,7 +1,7 @@
-//! A node with many pods for which nothing is due, and one that something happens to: the cost of an event must be that of the
-//! pod it is about, however many others there are.
+//! A node with many idle pods and one busy pod. The cost of an event must depend only on the pod it is about, not on
+//! the number of other pods.
 
-#![allow(dead_code, reason = "each user takes its part")]
+#![allow(dead_code, reason = "each target uses only part of this module")]
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use husk_core::spec::{ContainerSpec, Handler, PodMeta, PodSpec, Probe, ResourceL
 use husk_core::status::{Condition, ConditionStatus};
 use husk_core::{Instant, Node, NodeConfig};
 
-/// The pod that something happens to.
+/// Name of the pod that the events are about.
 const BUSY: &str = "busy";
 
-/// Longer than any back-off is remembered.
+/// Longer than the back-off reset time.
 const LONG: Duration = Duration::from_secs(700);
 
 /// A node whose pods all run.
@@ -24,21 +24,21 @@ pub(crate) struct Fleet {
     busy: PodUid,
     app: InstanceRef,
     ready: bool,
-    /// Probes that were ordered so far.
+    /// Number of probes requested so far.
     pub(crate) probes: u64,
-    /// Of every container.
+    /// The resources of every container.
     resources: Resources,
-    /// Orders are taken out before they are answered, as a shell does it.
+    /// Buffer for actions. As in a real driver, they are drained before they are answered.
     orders: Vec<Action>,
 }
 
-/// Something that happens to the busy pod.
+/// An event for the busy pod.
 pub(crate) struct Event {
     pub(crate) name: &'static str,
     pub(crate) happen: fn(&mut Fleet),
 }
 
-/// Each leaves the node as it was, so that it can happen again and again.
+/// The events to measure. Each leaves the node in its previous state, so that it can be repeated.
 pub(crate) const EVENTS: [Event; 6] = [
     Event { name: "wake-up, probe, success", happen: Fleet::probe },
     Event { name: "probe fails once, then succeeds", happen: Fleet::probe_fails_once },
@@ -49,7 +49,7 @@ pub(crate) const EVENTS: [Event; 6] = [
 ];
 
 impl Fleet {
-    /// So many pods that idle, and the busy one.
+    /// Creates a fleet with `idle` idle pods and the busy pod.
     pub(crate) fn new(idle: usize) -> Self {
         let mut fleet = Self::empty();
         for n in 0..idle {
@@ -59,7 +59,7 @@ impl Fleet {
         fleet
     }
 
-    /// So many pods that are all probed every ten seconds.
+    /// Creates a fleet of pods that are all probed every ten seconds.
     pub(crate) fn probed(pods: usize) -> Self {
         let mut fleet = Self::empty();
         for n in 0..pods {
@@ -68,7 +68,7 @@ impl Fleet {
         fleet
     }
 
-    /// So many that idle and have requests and limits of CPU and memory.
+    /// Creates a fleet of idle pods with CPU and memory requests and limits.
     pub(crate) fn sized(pods: usize) -> Self {
         let mut fleet = Self::empty();
         let amounts = |cpu, memory| -> ResourceList {
@@ -96,12 +96,12 @@ impl Fleet {
         }
     }
 
-    /// One more that idles: its probes are due in more than a hundred years, so it has a timer and nothing to do.
+    /// Adds an idle pod. Its next probes are due in over a hundred years, so it has a timer but no work.
     pub(crate) fn idle_pod(&mut self, n: usize) {
         self.apply(&format!("pod-{n:05}"), u32::MAX);
     }
 
-    /// A pod with an app that is probed that often; returns once it runs and is ready.
+    /// Adds a pod with one app container that is probed every `period_seconds`. Returns once it is running and ready.
     fn apply(&mut self, name: &str, period_seconds: u32) {
         let probe = Probe {
             handler: Handler::HttpGet,
@@ -134,7 +134,7 @@ impl Fleet {
         self.obey();
     }
 
-    /// Answers every order until there is none.
+    /// Responds to actions until none is left.
     fn obey(&mut self) {
         loop {
             self.orders.extend(std::iter::from_fn(|| self.node.poll_action()));
@@ -156,13 +156,13 @@ impl Fleet {
         }
     }
 
-    /// Whatever is due next, which is probes, and it goes well.
+    /// Runs the next due probes, which succeed.
     pub(crate) fn probe(&mut self) {
         self.wake();
         self.obey();
     }
 
-    /// Time passes until something is due.
+    /// Advances time to the next timer.
     fn wake(&mut self) {
         self.now = self.node.next_wake().unwrap_or(self.now);
         self.node.advance(self.now);
@@ -179,7 +179,7 @@ impl Fleet {
         self.probe();
     }
 
-    /// It ran for long, so there is no back-off.
+    /// Restarts the app container after a run that is long enough to avoid back-off.
     fn restart(&mut self) {
         self.now = self.now + LONG;
         let (instance, outcome) = (self.app.clone(), Outcome::Code(1));
@@ -217,7 +217,7 @@ fn instance(pod: &PodUid, attempt: u32) -> InstanceRef {
     InstanceRef { pod: pod.clone(), container: "app".into(), attempt }
 }
 
-/// All goes well.
+/// Returns the successful response to an action, if it has one.
 fn answer(order: Action) -> Option<Input> {
     Some(match order {
         Action::SetUp { pod, attempt } => Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] },

@@ -196,7 +196,7 @@ fn check_end_events(world: &World, name: &str, end: End) {
         .collect();
     let completed = format!("Container {name} completed");
     let failed = format!("Container {name} failed with exit code 1 (Error)");
-    let out_of_memory = format!("Container {name} crossed its memory limit and was ended");
+    let out_of_memory = format!("Container {name} exceeded its memory limit and was killed");
     let killed = format!("Container {name} failed with exit code 137 (OOMKilled)");
     let expected = match end {
         End::Well => vec![(EventKind::Normal, "Completed", &*completed)],

@@ -101,7 +101,7 @@ fn version_1_is_read_and_one_that_nobody_knows_is_refused_and_says_what_to_do() 
         let error = PodRecord::from_bytes(&unknown).expect_err("nobody knows that version");
         assert_eq!(error, RecordError::Version(200));
         let message = error.to_string();
-        for says in ["format version 200", "reads version 1", "delete it and the pod is started anew from its object"] {
+        for says in ["format version 200", "reads version 1", "delete it to restart the pod from its object"] {
             assert!(message.contains(says), "{message}");
         }
     }
