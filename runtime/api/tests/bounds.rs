@@ -1,10 +1,10 @@
-//! Manifests that ask for more than there is: what is made of them stays small.
+//! Tests that memory use stays limited for hostile manifests.
 
 use husk_api::k8s::{self, EnvVar};
 use husk_api::{container_env, validate_pod};
 use serde_json::json;
 
-/// The environment of a container with these variables.
+/// Builds the environment of a container with the given variables.
 fn env(variables: impl Iterator<Item = (String, String)>) -> Result<Vec<(String, String)>, String> {
     let env = variables.map(|(name, value)| EnvVar { name, value: Some(value), ..EnvVar::default() }).collect();
     let container = k8s::Container { env: Some(env), ..k8s::Container::default() };
@@ -12,7 +12,7 @@ fn env(variables: impl Iterator<Item = (String, String)>) -> Result<Vec<(String,
 }
 
 #[test]
-fn variables_that_double_each_other_are_refused() {
+fn exponential_expansion_is_rejected() {
     let doubling = |count: u32| {
         env((0..count).map(|n| match n {
             0 => ("V0".into(), "x".into()),
@@ -25,14 +25,14 @@ fn variables_that_double_each_other_are_refused() {
 }
 
 #[test]
-fn variables_that_stand_for_one_another_are_all_there_however_many() {
+fn long_reference_chain_is_expanded() {
     let chain = env((0..20_000).map(|n| (format!("V{n}"), format!("$(V{})", n - 1)))).expect("short enough");
     assert_eq!(chain.len(), 20_000);
     assert_eq!(chain[19_999].1, "$(V-1)");
 }
 
 #[test]
-fn not_every_message_has_all_names_in_it() {
+fn claim_errors_list_limited_names() {
     let names = |letter: char| (0..3000).map(move |n| format!("{letter}{n}"));
     let claims: Vec<_> = names('c').map(|name| json!({"name": name})).collect();
     let of_pod: Vec<_> = names('p').map(|name| json!({"name": name, "resourceClaimName": "x"})).collect();
@@ -42,6 +42,6 @@ fn not_every_message_has_all_names_in_it() {
     });
     let pod = husk_api::pod_from_json(&pod).expect("a pod");
     let errors = validate_pod(&pod);
-    assert!(errors.len() >= 3000, "each of them is named");
+    assert!(errors.len() >= 3000, "each unknown claim is reported");
     assert!(errors.iter().map(|error| error.detail.len()).max() < Some(2000));
 }

@@ -1,4 +1,4 @@
-//! What a manifest says about room, place and class, and what of it comes back in the status.
+//! Resources, placement and QoS classes, from the manifest to the status.
 
 use husk_api::{Gates, Subresource, Wall, core_meta, core_spec, default_pod, k8s, pod_from_json, status_object};
 use husk_api::{validate_pod, validate_pod_update};
@@ -22,7 +22,7 @@ fn container(resources: Value) -> Value {
     json!({"name": "a0", "image": "i", "resources": resources})
 }
 
-/// Status of the pod on a node that has only one CPU and a relay.
+/// Returns the status of the pod on a node with one CPU and one relay.
 fn on_a_small_node(pod: &k8s::Pod) -> k8s::PodStatus {
     let amount = |text| Quantity::parse(text).expect("an amount");
     let allocatable = [("cpu".to_owned(), amount("1")), ("gpio.husk.dev/relay-1".to_owned(), amount("1"))];
@@ -34,7 +34,7 @@ fn on_a_small_node(pod: &k8s::Pod) -> k8s::PodStatus {
     let mut node = Node::new(NodeConfig::default());
     node.handle(Instant::ZERO, Input::NodeChanged { state: Box::new(state) });
     node.handle(Instant::ZERO, Input::Applied { meta: core_meta(pod), spec: Box::new(core_spec(pod)) });
-    let status = node.status(&PodUid::from("u")).expect("it is there");
+    let status = node.status(&PodUid::from("u")).expect("the pod exists");
     status_object(status, &Wall(Timestamp::UNIX_EPOCH))
 }
 
@@ -46,7 +46,7 @@ fn waits_for(spec: Value) -> Option<String> {
 
 // spec: RES-07
 #[test]
-fn the_class_is_in_the_status() {
+fn status_reports_qos_class() {
     let all = json!({"cpu": "100m", "memory": "64Mi"});
     for (resources, class) in
         [(json!({"limits": all}), "Guaranteed"), (json!({"requests": all}), "Burstable"), (json!({}), "BestEffort")]
@@ -55,22 +55,22 @@ fn the_class_is_in_the_status() {
         assert_eq!(status.qos_class.as_deref(), Some(class));
     }
     let whole = json!({"resources": {"limits": all}, "containers": [container(json!({}))]});
-    assert_eq!(on_a_small_node(&pod(whole)).qos_class.as_deref(), Some("Guaranteed"), "as the pod says as a whole");
+    assert_eq!(on_a_small_node(&pod(whole)).qos_class.as_deref(), Some("Guaranteed"), "from pod-level resources");
 }
 
 #[test]
 fn granted_resources_are_in_the_status() {
     let spec = json!({"containers": [container(json!({"limits": {"cpu": "200m"}}))]});
     let status = on_a_small_node(&pod(spec)).container_statuses.expect("a status").remove(0);
-    let granted = status.allocated_resources.expect("what is granted");
+    let granted = status.allocated_resources.expect("allocated resources");
     assert_eq!(granted["cpu"].0, "200m", "requests follow from limits");
-    let resources = status.resources.expect("what it has");
+    let resources = status.resources.expect("actual resources");
     assert_eq!(resources.limits.expect("limits")["cpu"].0, "200m");
 }
 
 // spec: RES-14
 #[test]
-fn a_device_is_asked_for_in_limits() {
+fn peripheral_is_requested_in_limits() {
     let claims = |device: &str| json!({"containers": [container(json!({"limits": {device: 1}}))]});
     assert_eq!(waits_for(claims("gpio.husk.dev/relay-1")), None);
     let reason = "0/1 nodes are available: 1 Insufficient gpio.husk.dev/relay-2.";
@@ -82,7 +82,7 @@ fn a_device_is_asked_for_in_limits() {
 
 // spec: META-10
 #[test]
-fn wishes_of_place_come_over() {
+fn placement_constraints_reach_the_core() {
     let with = |field: &str, value: Value| {
         let mut spec = json!({"containers": [container(json!({}))]});
         spec[field] = value;
@@ -95,14 +95,14 @@ fn wishes_of_place_come_over() {
         let selector = json!({"matchLabels": {"app": app}});
         json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone", "labelSelector": selector}]})
     };
-    assert_eq!(with("affinity", json!({"podAffinity": term("web")})), None, "it is one itself");
+    assert_eq!(with("affinity", json!({"podAffinity": term("web")})), None, "the pod matches its own term");
     assert!(with("affinity", json!({"podAffinity": term("db")})).is_some());
-    assert_eq!(with("affinity", json!({"podAntiAffinity": term("web")})), None, "there is no other one");
+    assert_eq!(with("affinity", json!({"podAntiAffinity": term("web")})), None, "no other pod matches");
     let spread = |min_domains: i32, action: &str| {
         json!([{"maxSkew": 1, "minDomains": min_domains, "topologyKey": "zone", "whenUnsatisfiable": action,
                 "labelSelector": {"matchLabels": {"app": "web"}}}])
     };
-    assert_eq!(with("topologySpreadConstraints", spread(2, "DoNotSchedule")), None, "the first one");
+    assert_eq!(with("topologySpreadConstraints", spread(2, "DoNotSchedule")), None, "the first pod always fits");
     let nowhere = json!([{"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"}]);
     assert!(with("topologySpreadConstraints", nowhere).is_some());
     assert!(with("schedulingGroup", json!({"podGroupName": "g"})).is_some(), "there is no such group");
@@ -118,7 +118,7 @@ fn resized(resources: Value) -> Vec<String> {
 
 // spec: RES-11
 #[test]
-fn a_resize_may_not_change_the_class() {
+fn resize_may_not_change_qos_class() {
     let fine = json!({"requests": {"cpu": "150m", "memory": "64Mi"}, "limits": {"cpu": "200m", "memory": "64Mi"}});
     assert_eq!(resized(fine), [""; 0]);
     let guaranteed = json!({"limits": {"cpu": "200m", "memory": "64Mi"}});

@@ -1,4 +1,4 @@
-//! Bad input of every sort is named with its field and a remedy.
+//! Tests that invalid input is reported with its field and a remedy.
 
 use husk_api::{Problem, check, default_pod, pod_of, validate_pod};
 
@@ -6,7 +6,7 @@ fn errors(text: &str) -> Vec<String> {
     check(text, "pod.yaml").errors.iter().map(Problem::to_string).collect()
 }
 
-/// A pod with one container, whose fields and whose pod's fields are given in flow style.
+/// Returns a pod with one container, with extra container fields in flow style and extra spec lines.
 fn pod(container: &str, spec: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: p}}\nspec:\n  containers:\n  - {{name: c, image: i{container}}}\n{spec}"
@@ -23,7 +23,7 @@ fn seed_manifests_are_valid() {
 
 // spec: POD-03
 #[test]
-fn all_violations_of_an_object_are_reported_at_once() {
+fn all_violations_are_reported_at_once() {
     let long = "a".repeat(300);
     let text = format!(
         "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a/b\nspec:\n  initContainers:\n  - name: same\n    image: i\n    \
@@ -33,7 +33,7 @@ fn all_violations_of_an_object_are_reported_at_once() {
     let errors = errors(&text);
     let expected = [
         "pod.yaml, document 1, line 4: metadata.name: Invalid value \"a/b\": a lowercase RFC 1123 subdomain must",
-        "pod.yaml, document 1, line 7: spec.initContainers[0].name: Duplicate value \"same\": it stands there already; use another",
+        "pod.yaml, document 1, line 7: spec.initContainers[0].name: Duplicate value \"same\": the value is already in use; choose another",
         "pod.yaml, document 1, line 9: spec.initContainers[0].livenessProbe: Forbidden: may not be set for init containers",
         "pod.yaml, document 1, line 13: spec.containers[1].name: Invalid value \"a b\": a lowercase RFC 1123 label must",
         "pod.yaml, document 1, line 15: spec.containers[2].name: Invalid value \"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa…\": \
@@ -74,7 +74,7 @@ fn bad_input_names_field_and_rule() {
         ),
         (
             pod(", volumeMounts: [{name: v, mountPath: /v}]", ""),
-            "spec.containers[0].volumeMounts[0].name: Not found \"v\": the pod defines nothing of that name",
+            "spec.containers[0].volumeMounts[0].name: Not found \"v\": the name is not defined in the pod",
         ),
         (
             pod("", "  restartPolicy: Sometimes\n"),
@@ -82,11 +82,11 @@ fn bad_input_names_field_and_rule() {
         ),
         (
             "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\n".into(),
-            "spec.containers: Required value: it must be given",
+            "spec.containers: Required value: the field must be set",
         ),
         (
             format!("{}---\n{}", pod("", ""), pod("", "")),
-            "document 2, line 10: metadata.name: Pod \"p\" is in the file already, at line 1; rename one of them",
+            "document 2, line 10: metadata.name: Pod \"p\" is already defined at line 1; rename one of them",
         ),
     ];
     for (text, part) in table {
@@ -112,7 +112,7 @@ fn templates_are_checked_under_their_own_paths() {
 }
 
 #[test]
-fn a_name_may_be_generated() {
+fn generate_name_is_accepted() {
     let with = |metadata: &str| pod("", "").replace("{name: p}", metadata);
     assert_eq!(check(&with("{generateName: p-}"), "f").errors, []);
     assert!(
@@ -123,7 +123,7 @@ fn a_name_may_be_generated() {
 }
 
 #[test]
-fn a_defaulted_pod_of_a_seed_is_valid_again() {
+fn defaulting_is_idempotent_and_valid() {
     let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds/sidecar-job.yaml")).unwrap();
     let mut pod = pod_of(&check(&text, "seed").documents[0].object).unwrap();
     default_pod(&mut pod);

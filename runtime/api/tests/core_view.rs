@@ -1,4 +1,4 @@
-//! What the core sees of a pod, and how its status comes back.
+//! Conversion of a pod for the core, and of the core's status to the API.
 
 use husk_api::{Wall, core_meta, core_spec, k8s, pod_from_json, status_object};
 use husk_core::Instant;
@@ -13,7 +13,7 @@ fn pod(spec: Value) -> k8s::Pod {
 }
 
 #[test]
-fn a_full_container_comes_over() {
+fn converts_all_container_fields() {
     let spec = core_spec(&pod(json!({
         "restartPolicy": "OnFailure",
         "terminationGracePeriodSeconds": 5,
@@ -48,7 +48,7 @@ fn a_full_container_comes_over() {
 }
 
 #[test]
-fn a_cut_down_pod_comes_over_too() {
+fn converts_incomplete_pod_with_defaults() {
     let spec = core_spec(&pod(json!({"containers": [{"name": "c", "livenessProbe": {}}]})));
     assert_eq!(spec.restart_policy, RestartPolicy::Always);
     assert_eq!(spec.containers[0].liveness_probe.as_ref().unwrap().failure_threshold, 3);
@@ -58,7 +58,7 @@ fn a_cut_down_pod_comes_over_too() {
 }
 
 #[test]
-fn the_hash_changes_with_the_definition_but_not_with_resources() {
+fn hash_covers_definition_but_not_resources() {
     let hash = |container: Value| core_spec(&pod(json!({"containers": [container]}))).containers[0].hash;
     let base = hash(json!({"name": "c", "image": "i"}));
     assert_eq!(base, hash(json!({"image": "i", "name": "c"})), "the order of keys does not matter");
@@ -74,7 +74,7 @@ fn the_hash_changes_with_the_definition_but_not_with_resources() {
 }
 
 #[test]
-fn a_status_comes_back_with_wall_clock_seconds() {
+fn status_uses_wall_clock_seconds() {
     let wall = Wall("2026-03-01T12:00:00.9Z".parse::<Timestamp>().unwrap());
     let at = |seconds| Instant::from_secs(seconds);
     let status = PodStatus {

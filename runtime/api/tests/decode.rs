@@ -1,4 +1,4 @@
-//! Manifests in, objects or helpful problems out.
+//! Decoding of manifests and its error messages.
 
 use husk_api::{Decoded, Object, Problem, decode, pod_of};
 
@@ -34,7 +34,7 @@ fn seed_manifests_decode_without_a_problem() {
 }
 
 #[test]
-fn the_earlier_spelling_of_restart_rules_is_taken_with_a_warning() {
+fn draft_restart_rule_is_accepted_with_warning() {
     let decoded =
         read(&std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seeds/ml-worker.yaml")).unwrap());
     let Object::Pod(pod) = &decoded.documents[0].object else { panic!("not a pod") };
@@ -46,7 +46,7 @@ fn the_earlier_spelling_of_restart_rules_is_taken_with_a_warning() {
 }
 
 #[test]
-fn every_mistake_is_named_with_document_line_and_path() {
+fn errors_report_document_line_and_path() {
     let text = "\
 apiVersion: v1
 kind: Pod
@@ -72,7 +72,7 @@ spec:
   terminationGracePeriodSeconds: '5'
 ";
     let want = [
-        "pod.yaml, document 2, line 21: spec.containers[0].name: the key is repeated, it stands on line 14 too; remove one of them",
+        "pod.yaml, document 2, line 21: spec.containers[0].name: the key is repeated, it also appears on line 14; remove one of them",
         "pod.yaml, document 2, line 16: spec.containers[0].livenesProbe: unknown field; did you mean `livenessProbe`?",
         "pod.yaml, document 2, line 17: spec.containers[0].command: expected a list, found the string \"sh\"; \
          write it as [item, …] or with a dash before each item",
@@ -81,25 +81,25 @@ spec:
          remove the quotes",
     ];
     assert_eq!(errors(text), want);
-    assert_eq!(read(text).documents.len(), 1, "the first document is sound");
+    assert_eq!(read(text).documents.len(), 1, "the first document is valid");
 }
 
 #[test]
-fn what_is_no_object_is_explained() {
+fn non_objects_get_helpful_errors() {
     let table = [
-        ("", "the file has no object in it"),
-        ("# nothing\n---\n---\n", "the file has no object in it"),
+        ("", "the file contains no object"),
+        ("# nothing\n---\n---\n", "the file contains no object"),
         ("- a\n- b\n", "found a list"),
         ("hello", "found the string \"hello\""),
         ("kind: Pod\n", "write `apiVersion: v1`"),
         ("apiVersion: v1\n", "the object has no kind; Pod, Job, Deployment"),
         ("apiVersion: v1\nkind: Pot\n", "did you mean Pod?"),
-        ("apiVersion: v1\nkind: Service\n", "objects of kind Service are not taken"),
+        ("apiVersion: v1\nkind: Service\n", "objects of kind Service are not supported"),
         ("apiVersion: v2\nkind: Pod\n", "write `v1`"),
         ("a: [1, 2\nb: c", "this is not YAML"),
         ("a: b: c", "this is not YAML"),
         ("\u{0}", "this is not YAML"),
-        ("{[a]: b}", "a key must be a word"),
+        ("{[a]: b}", "a key must be a scalar"),
     ];
     for (text, part) in table {
         let errors = errors(text);
@@ -115,7 +115,7 @@ fn json_and_lists_are_read_too() {
     let list = format!(r#"{{"apiVersion": "v1", "kind": "List", "items": [{pod}, {pod}]}}"#);
     let decoded = read(&list);
     assert_eq!((decoded.documents.len(), decoded.errors.len()), (2, 0));
-    assert_eq!(read(&format!("{pod}\n{pod}")).documents.len(), 2, "objects in a row");
+    assert_eq!(read(&format!("{pod}\n{pod}")).documents.len(), 2, "concatenated objects");
     let broken = list.replacen("image", "imgae", 1);
     assert!(errors(&broken)[0].contains("items[0].spec.containers[0].imgae: unknown field; did you mean `image`?"));
 }
@@ -131,18 +131,18 @@ fn aliases_and_merge_keys_work_within_bounds() {
 }
 
 #[test]
-fn a_billion_laughs_stop_early() {
+fn billion_laughs_is_rejected() {
     let mut text = String::from("a0: &a0 lol\n");
     for level in 1..40 {
         let aliases = vec![format!("*a{}", level - 1); 10].join(", ");
         text.push_str(&format!("a{level}: &a{level} [{aliases}]\n"));
     }
-    assert!(errors(&text)[0].contains("unfolds to more than"), "{:?}", errors(&text));
+    assert!(errors(&text)[0].contains("expands to more than"), "{:?}", errors(&text));
     let nested: String =
         (1..60).map(|n| format!("n{n}: &n{n} {}*n{}{}\n", "[".repeat(40), n - 1, "]".repeat(40))).collect();
     let deep = errors(&format!("n0: &n0 x\n{nested}"));
     assert!(deep[0].contains("nested deeper than"), "{deep:?}");
-    assert!(errors("a: &a [*a]")[0].contains("an alias inside the value that it names"));
+    assert!(errors("a: &a [*a]")[0].contains("an alias inside its own anchor is recursive"));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn fields_without_effect_are_warned_about_once() {
 }
 
 #[test]
-fn numbers_and_modes_mean_what_kubectl_takes_them_for() {
+fn numbers_decode_as_in_kubectl() {
     let text = pod(
         "  terminationGracePeriodSeconds: 1e1\n  volumes:\n  - name: v\n    emptyDir: {sizeLimit: 1024}\n  containers:\n  \
          - name: c\n    image: i\n    resources: {limits: {cpu: 1, memory: 64Mi}}\n",
@@ -185,12 +185,12 @@ fn numbers_and_modes_mean_what_kubectl_takes_them_for() {
 
 proptest::proptest! {
     #[test]
-    fn no_text_makes_it_panic(text in ".{0,200}") {
+    fn arbitrary_text_does_not_panic(text in ".{0,200}") {
         let _ = read(&text);
     }
 
     #[test]
-    fn no_yaml_like_text_makes_it_panic(parts in proptest::collection::vec(
+    fn yaml_like_text_does_not_panic(parts in proptest::collection::vec(
         proptest::sample::select(vec![
             "apiVersion: v1\n", "kind: Pod\n", "spec:\n", "  containers:\n", "  - name: a\n", "    image: 5\n", "---\n", "{", "}",
             "[", "]", ": ", "- ", "&a ", "*a", "<<: ", "|\n", ">-\n", "\"", "'", "#", "!!str ", "\t", "  ", "\n", "? ", "~", "0x",

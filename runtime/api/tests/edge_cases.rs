@@ -1,4 +1,4 @@
-//! Edge cases with a history that the objects decide.
+//! Known edge cases in the handling of API objects.
 
 use husk_api::{Gate, Gates, core_spec, default_pod, drop_disabled_fields, k8s, pod_from_json, validate_pod_with};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ fn pod(spec: Value) -> k8s::Pod {
     pod
 }
 
-/// Every combination of gates.
+/// Returns every combination of the gates in `NAMES`.
 fn all_gates() -> Vec<Gates> {
     let enabled = |bits: usize| {
         let mut gates = Gates::UPSTREAM;
@@ -29,7 +29,7 @@ fn all_gates() -> Vec<Gates> {
 }
 
 #[test]
-fn edge_32_a_feature_that_is_off_changes_nothing() {
+fn edge_32_disabled_feature_has_no_effect() {
     let lifecycle = json!({"preStop": {"sleep": {"seconds": 3}}});
     let plain = json!({
         "os": {"name": "linux"},
@@ -37,7 +37,7 @@ fn edge_32_a_feature_that_is_off_changes_nothing() {
         "initContainers": [{"name": "s", "image": "i", "restartPolicy": "Always", "lifecycle": lifecycle}],
         "containers": [{"name": "a", "image": "i", "lifecycle": lifecycle}],
     });
-    // A pod that does not use a feature is the same whatever is on.
+    // A pod that uses no gated feature is unaffected by the gates.
     let untouched = pod(plain.clone());
     for gates in all_gates() {
         let mut same = untouched.clone();
@@ -45,7 +45,7 @@ fn edge_32_a_feature_that_is_off_changes_nothing() {
         assert_eq!(same, untouched, "{gates:?}");
         assert_eq!(validate_pod_with(&same, &gates), [], "{gates:?}");
     }
-    // A pod that does is the same as if it did not, once the feature is off.
+    // With a feature disabled, a pod that uses it equals one that does not.
     let mut wishes = plain;
     wishes["schedulingGroup"] = json!({"podGroupName": "g"});
     for list in ["initContainers", "containers"] {
@@ -66,7 +66,7 @@ fn edge_32_a_feature_that_is_off_changes_nothing() {
             assert_eq!(dropped, untouched);
         }
     }
-    // And it does something when it is on.
+    // With the feature enabled, the fields take effect.
     let on = core_spec(&pod(wishes));
     assert_eq!(on.containers[0].stop_signal.as_deref(), Some("SIGUSR1"));
     assert_ne!(on.placement, core_spec(&untouched).placement);

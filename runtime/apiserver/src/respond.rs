@@ -1,4 +1,4 @@
-//! Answers.
+//! Construction of HTTP responses.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -13,20 +13,20 @@ use tokio::sync::mpsc;
 use crate::negotiate::Form;
 use crate::status::ApiError;
 
-/// An answer.
+/// An HTTP response.
 pub type Response = hyper::Response<Payload>;
 
-/// More warnings than these nobody reads.
+/// Maximum number of `Warning` headers in a response.
 const MOST_WARNINGS: usize = 32;
-/// Longer ones are cut.
+/// Maximum length of a warning in characters. Longer ones are truncated.
 const LONGEST_WARNING: usize = 512;
 
-/// The body of an answer.
+/// The body of a response.
 #[derive(Debug)]
 pub enum Payload {
-    /// All of it.
+    /// A complete body.
     Whole(Option<Bytes>),
-    /// As it comes, until the sender is dropped.
+    /// A streamed body, which ends when the sender is dropped.
     Stream(mpsc::Receiver<Bytes>),
 }
 
@@ -57,13 +57,13 @@ impl Body for Payload {
     }
 }
 
-/// An object, or whatever else is JSON.
+/// Builds a JSON response.
 pub(crate) fn json(code: u16, object: &Value) -> Response {
-    // A map of values can always be written.
+    // Serializing a `Value` cannot fail.
     bytes(code, "application/json", serde_json::to_vec(object).unwrap_or_default().into())
 }
 
-/// The same in a form; JSON is YAML too.
+/// Builds a JSON or YAML response. Only the content type differs, because JSON is valid YAML.
 pub(crate) fn in_form(code: u16, object: &Value, form: Form) -> Response {
     let mut response = json(code, object);
     if form == Form::Yaml {
@@ -72,17 +72,17 @@ pub(crate) fn in_form(code: u16, object: &Value, form: Form) -> Response {
     response
 }
 
-/// Bytes with their type.
+/// Builds a response from bytes and a content type.
 pub(crate) fn bytes(code: u16, content_type: &'static str, bytes: Bytes) -> Response {
     typed(code, content_type, Payload::Whole(Some(bytes)))
 }
 
-/// Bytes as they come.
+/// Builds a streaming response.
 pub(crate) fn stream(content_type: &'static str, receiver: mpsc::Receiver<Bytes>) -> Response {
     typed(200, content_type, Payload::Stream(receiver))
 }
 
-/// An error as its status.
+/// Builds a `Status` response from an error.
 pub(crate) fn error(error: &ApiError) -> Response {
     let mut response = json(error.code, &error.status());
     if let Some(seconds) = error.details.get("retryAfterSeconds").and_then(Value::as_u64) {

@@ -1,23 +1,23 @@
-//! From paths to what they mean.
+//! Routing of request paths.
 
 use crate::health::Question;
 use crate::query::plain;
 use crate::resource::{Resource, Subresource};
 use crate::resources;
 
-/// What a path means.
+/// A parsed request path.
 #[derive(Debug)]
 pub(crate) enum Route {
     /// `/version`
     Version,
-    /// `/healthz`, `/livez` and `/readyz`, also with the name of a check behind them.
+    /// `/healthz`, `/livez` or `/readyz`, optionally followed by the name of a check.
     Health {
-        /// Which of them.
+        /// The endpoint.
         question: Question,
-        /// One check of it.
+        /// Name of a single check to run.
         check: Option<String>,
     },
-    /// Figures for Prometheus.
+    /// `/metrics`
     Metrics,
     /// `/api`
     CoreVersions,
@@ -29,7 +29,7 @@ pub(crate) enum Route {
     Resources {
         /// Empty for the core group.
         group: String,
-        /// Its version.
+        /// Version of the group.
         version: String,
     },
     /// `/openapi/v3`
@@ -38,36 +38,36 @@ pub(crate) enum Route {
     OpenApi {
         /// Empty for the core group.
         group: String,
-        /// Its version.
+        /// Version of the group.
         version: String,
     },
     /// `/openapi/v2`
     OpenApiV2,
-    /// Objects.
+    /// A collection, an object or a subresource.
     Objects(Place),
 }
 
-/// Objects, an object, or something below it.
+/// The collection, object or subresource that a path refers to.
 #[derive(Debug)]
 pub(crate) struct Place {
     /// The resource.
     pub(crate) resource: &'static Resource,
-    /// The namespace; none for all, and for resources that have none.
+    /// The namespace, or `None` for all namespaces and for cluster-scoped resources.
     pub(crate) namespace: Option<String>,
-    /// The object; none for all.
+    /// Name of the object, or `None` for the collection.
     pub(crate) name: Option<String>,
-    /// What is below the object; none for the object itself.
+    /// The subresource, or `None` for the object itself.
     pub(crate) subresource: Option<&'static Subresource>,
 }
 
 impl Place {
-    /// The namespace; empty if there is none.
+    /// Returns the namespace, or `""` if there is none.
     pub(crate) fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or_default()
     }
 }
 
-/// What a path means; none if it means nothing here.
+/// Parses a request path. Returns `None` if it is not served.
 pub(crate) fn route(path: &str) -> Option<Route> {
     let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -107,7 +107,7 @@ fn place(group: &str, version: &str, parts: &[&str]) -> Option<Place> {
         }),
         [plural, rest @ ..] => {
             let resource = resources::find(group, version, plural)?;
-            // One object of many namespaces can't be named.
+            // A namespaced object cannot be addressed without its namespace.
             if resource.namespaced && !rest.is_empty() { None } else { below(resource, None, rest) }
         }
         [] => None,
@@ -124,7 +124,7 @@ fn below(resource: &'static Resource, namespace: Option<String>, parts: &[&str])
     Some(Place { resource, namespace, name: name.map(str::to_owned), subresource })
 }
 
-/// In paths a plus is a plus.
+/// Percent-decodes a path segment. Unlike in a query, `+` is literal.
 fn decoded(part: &str) -> String {
     plain(&part.replace('+', "%2B"))
 }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::resource::Door;
 
-    /// Resource, namespace, name and door.
+    /// Resource, namespace, name and endpoint.
     type Parts = (String, Option<String>, Option<String>, Option<Door>);
 
     fn place(path: &str) -> Option<Parts> {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_objects() {
+    fn object_paths_are_parsed() {
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(place("/api/v1/pods"), Some(("pods".into(), None, None, None)));
         assert_eq!(place("/api/v1/namespaces/a/pods/b"), Some(("pods".into(), some("a"), some("b"), None)));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_nothing() {
+    fn unknown_paths_have_no_route() {
         for path in [
             "/",
             "/x",

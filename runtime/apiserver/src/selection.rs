@@ -1,4 +1,4 @@
-//! Which objects a request is about: label and field selectors.
+//! Label and field selectors of a request.
 
 use husk_core::field_selector::FieldSelector;
 use husk_core::selector::{Labels, Selector};
@@ -8,7 +8,7 @@ use crate::query::Query;
 use crate::resource::Resource;
 use crate::status::ApiError;
 
-/// What objects must have.
+/// The selectors that an object must match.
 #[derive(Debug)]
 pub(crate) struct Selection {
     resource: &'static Resource,
@@ -17,7 +17,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// What a query asks for.
+    /// Parses the `labelSelector` and `fieldSelector` query parameters.
     pub(crate) fn of(resource: &'static Resource, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").map(Selector::parse).transpose();
         let labels = labels.map_err(|error| ApiError::bad_request(format!("unable to parse requirement: {error}")))?;
@@ -30,12 +30,12 @@ impl Selection {
         Ok(Self { resource, labels, fields })
     }
 
-    /// Does it leave anything out?
+    /// Returns whether the request has no selectors.
     pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_none() && self.fields.is_none()
     }
 
-    /// Is an object what was asked for?
+    /// Returns whether an object matches the selectors.
     pub(crate) fn has(&self, object: &Value) -> bool {
         let by_field = |name: &str| self.resource.field(object, name).unwrap_or_default();
         self.fields.as_ref().is_none_or(|selector| selector.matches(by_field))
@@ -43,7 +43,7 @@ impl Selection {
     }
 }
 
-/// Labels of an object.
+/// Returns the labels of an object.
 pub(crate) fn labels(object: &Value) -> Labels {
     let labels = object["metadata"]["labels"].as_object();
     labels.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()

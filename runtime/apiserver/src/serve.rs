@@ -1,4 +1,5 @@
-//! Connections: a Unix socket for this user, loopback for tools that only know TCP, and TLS with tokens for the network.
+//! Listeners and connections: a Unix socket for the current user, loopback TCP for tools that require TCP, and TLS with
+//! bearer tokens for the network.
 
 use std::collections::HashMap;
 use std::io;
@@ -29,42 +30,44 @@ use crate::status::ApiError;
 use crate::storage::StorageError;
 use crate::{budgets, namespaces};
 
-/// More connections wait until others end.
+/// Maximum number of local connections. Further ones wait.
 const CONNECTIONS: usize = 1024;
-/// Those of the network are counted apart: strangers can neither fill a small board's memory nor keep out who is on it.
+/// Maximum number of TLS connections. They have a separate limit, so that unauthenticated peers can neither exhaust a
+/// small node's memory nor lock out local clients.
 const REMOTE_CONNECTIONS: usize = 64;
-/// So many of them may be of one address, so that one stranger locks nobody out.
+/// Maximum number of TLS connections per IP address, so that one peer cannot lock out the others.
 const PER_ADDRESS: usize = 16;
-/// For the handshake of TLS, on a bad network and a slow processor.
+/// Timeout for the TLS handshake. It allows for a poor network and a slow CPU.
 const HANDSHAKE: Duration = Duration::from_secs(30);
-/// A connection that says nothing for so long is closed.
+/// Idle timeout of a connection.
 const IDLE: Duration = Duration::from_secs(120);
-/// Longer heads of requests are refused.
+/// Maximum size of the request line and headers.
 const MAX_HEAD: usize = 64 << 10;
-/// How long requests may go on when the server ends.
+/// Time that running requests get to finish on shutdown.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// After a failure that might repeat itself.
+/// Delay before retrying after a failure.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Where a server listens.
+/// A socket on which the server listens.
 #[derive(Debug)]
 pub enum Listener {
     /// A Unix socket.
     Unix(UnixListener),
     /// TCP, on a loopback address.
     Tcp(TcpListener),
-    /// TLS, on any address, for who has a token.
+    /// TLS on any address, with bearer token authentication.
     Tls(TcpListener, Arc<Credentials>),
 }
 
 impl Listener {
-    /// A Unix socket that only this user can connect to. One that a server left behind is replaced, one that is served is not.
+    /// Binds a Unix socket that only the current user can connect to. A stale socket is replaced, but one that is in
+    /// use is an error.
     pub fn unix(path: &Path) -> io::Result<Self> {
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
             let message = format!("{} is served by another process", path.display());
             return Err(io::Error::new(io::ErrorKind::AddrInUse, message));
         }
-        // Under another name until nobody else can connect to it.
+        // Bind under a temporary name until the permissions are restricted.
         let mut new = path.as_os_str().to_owned();
         new.push(".new");
         match std::fs::remove_file(&new) {
@@ -77,7 +80,7 @@ impl Listener {
         Ok(Self::Unix(listener))
     }
 
-    /// A loopback address. There is no authentication, so that no other is taken.
+    /// Binds a TCP socket. Only loopback addresses are allowed, because there is no authentication.
     pub async fn tcp(address: SocketAddr) -> io::Result<Self> {
         if !address.ip().is_loopback() {
             let message = format!("{address} is not a loopback address, and the API has no authentication there");
@@ -86,13 +89,13 @@ impl Listener {
         TcpListener::bind(address).await.map(Self::Tcp)
     }
 
-    /// Any address, with the [`Credentials`] of a folder.
+    /// Binds a TLS listener on any address, with the [`Credentials`] in a directory.
     pub async fn tls(address: SocketAddr, credentials: &Path) -> io::Result<Self> {
         let credentials = Arc::new(Credentials::read(credentials)?);
         Ok(Self::Tls(TcpListener::bind(address).await?, credentials))
     }
 
-    /// The address, if it is TCP.
+    /// Returns the local address of a TCP or TLS listener.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             Self::Unix(_) => None,
@@ -101,10 +104,10 @@ impl Listener {
     }
 }
 
-/// Serves an API until [`Api::end`] is called, and looks after what has to be looked after meanwhile.
+/// Serves the API and runs the namespace and disruption budget controllers until [`Api::end`] is called.
 ///
 /// # Errors
-/// If the objects that must be there can't be written.
+/// Returns an error if the system namespaces cannot be created.
 pub async fn serve(api: Api, listeners: Vec<Listener>) -> Result<(), StorageError> {
     namespaces::create_default(&api).await?;
     let mut tasks = JoinSet::new();
@@ -124,9 +127,9 @@ pub async fn serve(api: Api, listeners: Vec<Listener>) -> Result<(), StorageErro
                 result = budgets::look_after(keeper.objects()) => result,
                 () = keeper.ended() => return,
             };
-            // Both begin again with what is there, so that nothing is missed.
+            // Both controllers list all objects when they restart, so no change is missed.
             if let Err(error) = result {
-                tracing::warn!(%error, "looking after namespaces and budgets begins again");
+                tracing::warn!(%error, "restarting the namespace and budget controllers");
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -135,14 +138,14 @@ pub async fn serve(api: Api, listeners: Vec<Listener>) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Answers one connection of this process's own.
+/// Serves one connection from within this process.
 pub async fn serve_one(api: Api, stream: tokio::net::UnixStream) {
     connection(api, Box::new(stream), Peer::ThisUser).await;
 }
 
 async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     let mut connections = JoinSet::new();
-    // Each connection holds what is here for its address.
+    // Each connection holds a clone of its address's `Arc`, so the reference count tracks the connections per address.
     let mut addresses = HashMap::<IpAddr, Arc<()>>::new();
     loop {
         let accepting = async {
@@ -172,8 +175,8 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
                 });
             }
             Err(error) => {
-                // Out of file descriptors, most likely.
-                tracing::warn!(%error, "a connection can't be taken");
+                // The most likely cause is running out of file descriptors.
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -184,12 +187,12 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     }
 }
 
-/// Any connection: HTTP is compiled once for all of them.
+/// A type-erased connection, so that the HTTP code is instantiated only once.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// What is known of who has connected.
+/// The origin of a connection, which determines how it is authenticated.
 enum Peer {
     ThisUser,
     ThisMachine,
@@ -203,13 +206,13 @@ async fn next(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
         Listener::Tls(listener, credentials) => (listener, Some(credentials.clone())),
     };
     let (stream, from) = listener.accept().await?;
-    // Who follows a quiet log may be gone without a word.
+    // Enable keepalive, because a client that follows a quiet log may disappear without closing the connection.
     sockopt::set_socket_keepalive(&stream, true).and_then(|()| sockopt::set_tcp_keepidle(&stream, IDLE))?;
     stream.set_nodelay(true)?;
     Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Anybody(from.ip(), credentials))))
 }
 
-/// The one answer that a stranger gets on a connection.
+/// Returns the 401 response, which also closes the connection.
 fn unauthorized() -> Response<Payload> {
     let mut response = respond::error(&ApiError::new(401, "Unauthorized", "Unauthorized"));
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -252,11 +255,12 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a connection broke off");
+        tracing::debug!(%error, "connection ended with an error");
     }
 }
 
-/// A page in a browser on this machine could ask a loopback address too: under a name of its own, or from its own origin.
+/// Rejects requests from web pages, which could reach a loopback address by DNS rebinding or with a cross-origin
+/// request.
 fn from_elsewhere(request: &Request<Incoming>) -> Option<ApiError> {
     let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = header(HOST).unwrap_or_default();
@@ -277,12 +281,15 @@ mod tests {
     use crate::objects::Objects;
 
     #[tokio::test]
-    async fn a_server_with_all_the_connections_that_it_takes_can_end() {
+    async fn shuts_down_at_connection_limit() {
         let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(Empty), Device::default());
         let listener = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let accepting = tokio::spawn(accept(api.clone(), listener, Arc::new(Semaphore::new(0))));
         tokio::task::yield_now().await;
         api.end();
-        tokio::time::timeout(Duration::from_secs(60), accepting).await.expect("it ends").expect("without a panic");
+        tokio::time::timeout(Duration::from_secs(60), accepting)
+            .await
+            .expect("the server shuts down")
+            .expect("without a panic");
     }
 }

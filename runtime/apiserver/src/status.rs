@@ -1,64 +1,64 @@
-//! Errors as clients get them: `Status` objects with code, reason and details.
+//! API errors, returned to clients as `Status` objects with a code, a reason and details.
 
 use husk_api::{ErrorKind, FieldError};
 use serde_json::{Map, Value, json};
 
 use crate::resource::Resource;
 
-/// A request that failed: what a client is told.
+/// An error that is returned to a client.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
     /// HTTP status code.
     pub code: u16,
-    /// Reason for programs, as in `NotFound`.
+    /// Machine-readable reason, such as `NotFound`.
     pub reason: &'static str,
-    /// For people.
+    /// Human-readable description.
     pub message: String,
     /// `details` of the status.
     pub details: Map<String, Value>,
 }
 
 impl ApiError {
-    /// With a code, a reason and a message.
+    /// Creates an error without details.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self { code, reason, message: message.into(), details: Map::new() }
     }
 
-    /// The request makes no sense.
+    /// Creates a 400 error for a malformed request.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(400, "BadRequest", message)
     }
 
-    /// No such path.
+    /// Creates a 404 error for an unknown path.
     pub fn no_such_path() -> Self {
         Self::new(404, "NotFound", "the server could not find the requested resource")
     }
 
-    /// No such object.
+    /// Creates a 404 error for a missing object.
     pub fn not_found(resource: &Resource, name: &str) -> Self {
         Self::new(404, "NotFound", format!("{} \"{name}\" not found", resource.qualified())).about(resource, name)
     }
 
-    /// The name is taken.
+    /// Creates a 409 error for a name that is already in use.
     pub fn already_exists(resource: &Resource, name: &str) -> Self {
         let message = format!("{} \"{name}\" already exists", resource.qualified());
         Self::new(409, "AlreadyExists", message).about(resource, name)
     }
 
-    /// The object is not as the client thinks it is.
+    /// Creates a 409 error for a request that conflicts with the object's current state.
     pub fn conflict(resource: &Resource, name: &str, why: &str) -> Self {
         let message = format!("Operation cannot be fulfilled on {} \"{name}\": {why}", resource.qualified());
         Self::new(409, "Conflict", message).about(resource, name)
     }
 
-    /// The object was changed since the client read it.
+    /// Creates a 409 error for an object that was modified after the client read it.
     pub fn outdated(resource: &Resource, name: &str) -> Self {
         let why = "the object has been modified; please apply your changes to the latest version and try again";
         Self::conflict(resource, name, why)
     }
 
-    /// The object breaks rules.
+    /// Creates a 422 error for an object that failed validation.
     pub fn invalid(resource: &Resource, name: &str, errors: &[FieldError]) -> Self {
         let list: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let what = if let [only] = list.as_slice() { only.clone() } else { format!("[{}]", list.join(", ")) };
@@ -76,46 +76,46 @@ impl ApiError {
         }))
     }
 
-    /// What was asked for is not allowed.
+    /// Creates a 403 error for an operation that is not allowed.
     pub fn forbidden(resource: &Resource, name: &str, why: &str) -> Self {
         let message = format!("{} \"{name}\" is forbidden: {why}", resource.qualified());
         Self::new(403, "Forbidden", message).about(resource, name)
     }
 
-    /// The server doesn't do this to that.
+    /// Creates a 405 error for a method that the resource does not support.
     pub fn method_not_allowed() -> Self {
         Self::new(405, "MethodNotAllowed", "the server does not allow this method on the requested resource")
     }
 
-    /// The answer can't be given in a form that the client takes.
+    /// Creates a 406 error for an `Accept` header without a supported media type.
     pub fn not_acceptable() -> Self {
         let message = "only the following media types are accepted: application/json, application/yaml";
         Self::new(406, "NotAcceptable", message)
     }
 
-    /// The body has a form that isn't read.
+    /// Creates a 415 error for a body in an unsupported format.
     pub fn unsupported_media_type(accepted: &str) -> Self {
         let message =
             format!("the body of the request was in an unknown format - accepted media types include: {accepted}");
         Self::new(415, "UnsupportedMediaType", message)
     }
 
-    /// What a client wants to go on from is forgotten.
+    /// Creates a 410 error for a resource version that is no longer available.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(410, "Expired", message)
     }
 
-    /// The body is too long.
+    /// Creates a 413 error for a body that exceeds `limit` bytes.
     pub fn too_large(limit: usize) -> Self {
         Self::new(413, "RequestEntityTooLarge", format!("Request entity too large: limit is {limit}"))
     }
 
-    /// A fault of the server.
+    /// Creates a 500 error for a server fault.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(500, "InternalError", format!("Internal error occurred: {}", message.into()))
     }
 
-    /// Names the object that it is about.
+    /// Adds the object's name, group and resource to the details.
     #[must_use]
     pub fn about(mut self, resource: &Resource, name: &str) -> Self {
         if !name.is_empty() {
@@ -128,7 +128,7 @@ impl ApiError {
         self
     }
 
-    /// With more to say about single fields or causes.
+    /// Sets `details.causes`.
     #[must_use]
     pub fn causes(mut self, causes: impl IntoIterator<Item = Cause>) -> Self {
         let causes: Vec<Value> = causes.into_iter().map(Cause::into_json).collect();
@@ -136,7 +136,7 @@ impl ApiError {
         self
     }
 
-    /// The `Status` object.
+    /// Returns the `Status` object.
     pub fn status(&self) -> Value {
         let mut status = json!({
             "kind": "Status",
@@ -154,14 +154,14 @@ impl ApiError {
     }
 }
 
-/// One of `details.causes`.
+/// An entry of `details.causes`.
 #[derive(Clone, Debug)]
 pub struct Cause {
-    /// For programs.
+    /// Machine-readable reason.
     pub reason: &'static str,
-    /// For people.
+    /// Human-readable description.
     pub message: String,
-    /// The field; empty if it isn't about one.
+    /// Path of the affected field, or empty if there is none.
     pub field: String,
 }
 

@@ -1,4 +1,4 @@
-//! Where objects are kept: compare and swap on `metadata.resourceVersion`, lists, and what has changed since.
+//! The storage interface: compare-and-swap on `metadata.resourceVersion`, lists and watches.
 
 use std::sync::Arc;
 
@@ -7,22 +7,22 @@ use serde_json::Value;
 
 use crate::changes::Watch;
 
-/// An object is shared by all who look at it, and never changed in place.
+/// An immutable, shared object.
 pub type Shared = Arc<Value>;
 
-/// Which object.
+/// The storage key of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Its resource with its group, as in `pods` and `poddisruptionbudgets.policy`.
+    /// Group-qualified resource name, such as `pods` or `poddisruptionbudgets.policy`.
     pub resource: Arc<str>,
-    /// Its namespace; empty if it has none.
+    /// Namespace, or empty for a cluster-scoped object.
     pub namespace: String,
-    /// Its name.
+    /// Name of the object.
     pub name: String,
 }
 
 impl Key {
-    /// Of an object in a namespace, or in none.
+    /// Creates a key. `namespace` is empty for a cluster-scoped object.
     pub fn new(resource: impl Into<Arc<str>>, namespace: &str, name: &str) -> Self {
         Self { resource: resource.into(), namespace: namespace.into(), name: name.into() }
     }
@@ -33,88 +33,88 @@ impl Key {
 pub struct Scope {
     /// As in [`Key::resource`].
     pub resource: Arc<str>,
-    /// All namespaces if none.
+    /// The namespace, or `None` for all namespaces.
     pub namespace: Option<String>,
 }
 
 impl Scope {
-    /// Is an object in it?
+    /// Returns whether the key is in this scope.
     pub fn has(&self, key: &Key) -> bool {
         key.resource == self.resource && self.namespace.as_ref().is_none_or(|namespace| *namespace == key.namespace)
     }
 }
 
-/// What must hold for a write to happen.
+/// Precondition of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
-    /// There is no such object.
+    /// The object must not exist.
     Absent,
-    /// It is at exactly this revision.
+    /// The object must have exactly this revision.
     Revision(u64),
 }
 
 /// Objects in the order of their keys.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// The revision at which they were looked at.
+    /// Revision of the storage at the time of the listing.
     pub revision: u64,
     /// The objects.
     pub items: Vec<Shared>,
 }
 
-/// Why the storage didn't do it.
+/// An error of a storage operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// What was expected doesn't hold.
-    #[error("the object is not as it was expected to be")]
+    /// The precondition of a write was not met.
+    #[error("the object does not match the write's precondition")]
     Conflict,
-    /// Changes since that revision are not known any more.
+    /// The changes since the requested revision are no longer retained.
     #[error("too old resource version: {asked} ({oldest})")]
     Expired {
-        /// From where a watch was to go on.
+        /// The requested revision.
         asked: u64,
-        /// From where it could.
+        /// The oldest revision from which a watch can start.
         oldest: u64,
     },
-    /// That revision doesn't exist yet.
+    /// The requested revision does not exist yet.
     #[error("Too large resource version: {asked}, current: {current}")]
     Future {
-        /// From where a watch was to go on.
+        /// The requested revision.
         asked: u64,
-        /// How far the storage is.
+        /// The current revision of the storage.
         current: u64,
     },
-    /// The disk or the like.
+    /// Any other failure, such as an I/O error.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Keeps objects.
+/// A revisioned object store.
 ///
-/// Each write gets the next revision, which becomes the object's `metadata.resourceVersion`; a deletion has one too. A write that was
-/// answered is kept.
+/// Each write, including a deletion, gets the next revision, which becomes the object's `metadata.resourceVersion`. An
+/// acknowledged write is never lost.
 #[async_trait]
 pub trait Storage: Send + Sync + 'static {
-    /// The revision of the last write.
+    /// Returns the revision of the last write.
     fn revision(&self) -> u64;
 
-    /// An object.
+    /// Returns an object, if it exists.
     async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError>;
 
-    /// All objects of a scope after a key, in the order of their keys.
+    /// Lists the objects in a scope in key order, starting after the key `after`.
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError>;
 
-    /// Writes an object and gives it back with its new revision.
+    /// Writes an object and returns it with its new revision.
     async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError>;
 
-    /// Removes an object that is at a revision. It is given back as it was, but with the revision of its removal.
+    /// Deletes an object if it has the given revision. Returns its last state with the revision of the deletion.
     async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError>;
 
-    /// What changes in a scope after a revision.
+    /// Watches a scope for changes after the revision `since`.
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError>;
 }
 
-/// `metadata.resourceVersion` as a number; 0 if it has none.
+/// Returns `metadata.resourceVersion` as a number, or 0 if it is absent.
 pub fn revision_of(object: &Value) -> u64 {
     object["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

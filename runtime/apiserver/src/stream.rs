@@ -1,4 +1,4 @@
-//! Watches: what changes, one frame a line.
+//! The `watch` verb, which streams one JSON event per line.
 
 use std::time::Duration;
 
@@ -17,18 +17,18 @@ use crate::status::ApiError;
 use crate::storage::{Shared, StorageError, set_revision};
 use crate::table::{Include, metadata_only, table};
 
-/// So many frames may wait for a client, each as large as an object; beyond that it falls behind, and is told so when what it
-/// misses is forgotten.
+/// Number of frames buffered for a client, each as large as an object. A slower client falls behind and gets an
+/// `Expired` error once its changes are no longer retained.
 const FRAMES: usize = 1;
-/// How long a watch lasts if its client doesn't say.
+/// Duration of a watch if the client sets no timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(45 * 60);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
-/// How often a client is told how far it is.
+/// Interval between bookmarks.
 const BOOKMARK_PERIOD: Duration = Duration::from_secs(60);
-/// In the bookmark after everything that was there at the beginning.
+/// Annotation on the bookmark that follows the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
-/// Answers with what changes.
+/// Handles `watch`.
 pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     let resource = ask.place.resource;
     let selection = Selection::of(resource, &ask.query)?;
@@ -49,7 +49,7 @@ pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
         let error = StorageError::Future { asked: since, current: storage.revision() };
         return Err(api_error(error, resource, ""));
     }
-    // Without a revision to go on from, a client gets what is there first.
+    // Without a starting revision, the client first receives the existing objects.
     let (first, since) = if initial == Some(true) || (since == 0 && initial != Some(false)) {
         let page = storage.list(&scope, None).await.map_err(|error| api_error(error, resource, ""))?;
         (page.items, page.revision)
@@ -67,7 +67,7 @@ pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     let api = api.clone();
     tokio::spawn(async move {
         tokio::select! {
-            // An end is the client gone or the time over: there is nobody to tell.
+            // The feed ends on disconnect or timeout, and neither needs to be reported.
             _ = feed.run(watch) => {}
             () = api.ended() => {}
         }
@@ -75,7 +75,7 @@ pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
     Ok(respond::stream("application/json", receiver))
 }
 
-/// The client is gone.
+/// Signals that the client disconnected.
 struct Gone;
 
 struct Feed {
@@ -141,7 +141,8 @@ impl Writer {
             (false, Some(after), true) => self.object("ADDED", &after.clone()).await,
             (true, Some(after), true) => self.object("MODIFIED", &after.clone()).await,
             (true, after, false) => {
-                // Gone, or not what the client watches any more: it gets what it knew, with the revision of now.
+                // The object was deleted or no longer matches the selectors. Send its last matching state with the
+                // current revision.
                 let removed = change.removed.as_ref().filter(|_| after.is_none());
                 let known = match (removed, &change.before) {
                     (Some(removed), _) => (**removed).clone(),

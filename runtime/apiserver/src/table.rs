@@ -1,4 +1,4 @@
-//! Tables, as `kubectl get` prints them, and lists of metadata.
+//! The `Table` format that `kubectl get` prints, and `PartialObjectMetadata`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -7,19 +7,19 @@ use crate::query::Query;
 use crate::resource::{Column, Resource};
 use crate::status::ApiError;
 
-/// What of an object stands in its row.
+/// The part of an object that is embedded in its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Include {
     /// Nothing.
     None,
-    /// Its metadata.
+    /// The metadata only.
     Metadata,
-    /// All of it.
+    /// The whole object.
     Object,
 }
 
 impl Include {
-    /// What a query asks for.
+    /// Reads the `includeObject` query parameter.
     pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
         match query.get("includeObject") {
             None | Some("Metadata") => Ok(Self::Metadata),
@@ -30,7 +30,7 @@ impl Include {
     }
 }
 
-/// A table of objects. `metadata` is that of the list.
+/// Builds a `Table` of objects. `metadata` is the list metadata.
 pub(crate) fn table<'a>(
     resource: &Resource,
     metadata: Value,
@@ -58,7 +58,7 @@ pub(crate) fn table<'a>(
     })
 }
 
-/// The metadata of an object.
+/// Converts an object to `PartialObjectMetadata`.
 pub(crate) fn metadata_only(object: &Value) -> Value {
     json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"]})
 }

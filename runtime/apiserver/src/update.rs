@@ -1,4 +1,4 @@
-//! Changing objects: replace and patch, by any door.
+//! The `update` and `patch` verbs, for objects and their subresources.
 
 use husk_api::RawObject;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use crate::respond::{self, Response};
 use crate::status::ApiError;
 use crate::storage::{Expected, Shared, StorageError, revision_of};
 
-/// So often a change that asks for no revision is tried if others come in between.
+/// Maximum number of attempts for an unconditional update that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
 /// Metadata that only the server changes.
 const KEPT: [&str; 6] =
@@ -55,9 +55,9 @@ pub(crate) async fn patch(api: &Api, ask: &Ask, body: Body) -> Result<Response, 
     Ok(respond::with_warnings(read::one(ask, 200, &object)?, &warnings))
 }
 
-/// What a client said besides the change itself.
+/// Properties of an update request other than the change itself.
 struct Asked {
-    /// Keys that stood twice in the body.
+    /// Paths of duplicate keys in the body.
     repeated: Vec<String>,
     applier: Applier,
     is_apply: bool,
@@ -71,7 +71,8 @@ fn applier(ask: &Ask) -> Applier {
     }
 }
 
-/// Changes the object that is asked about. `wanted` says what it is to be, and may be asked again about a newer object.
+/// Updates the target object. The closure computes the desired object from the current one, and is called again after a
+/// conflict.
 async fn change(
     api: &Api,
     ask: &Ask,
@@ -95,13 +96,13 @@ async fn change(
             return Ok((Shared::new(object), warnings));
         }
         let written = if delete::is_over(&object) {
-            // The last thing that kept it from going is gone.
+            // The update removed the last finalizer of an object that is being deleted.
             storage.delete(&key, revision_of(&current)).await.map(|_| Shared::new(object))
         } else {
             storage.put(&key, Expected::Revision(revision_of(&current)), object).await
         };
         match written {
-            // The next attempt asks whether it still is the version that the client meant.
+            // The next attempt checks the client's preconditions again.
             Err(StorageError::Conflict) => tokio::task::yield_now().await,
             Err(error) => return Err(failed(error)),
             Ok(object) => return Ok((object, warnings)),
@@ -110,7 +111,8 @@ async fn change(
     Err(ApiError::outdated(resource, ask.name()))
 }
 
-/// What the object becomes, if it is allowed; none if nothing changes. Gives what there is to warn about too.
+/// Computes and validates the updated object. Returns `None` for a no-op update, and also returns warnings for the
+/// client.
 fn candidate(
     api: &Api,
     ask: &Ask,
@@ -135,7 +137,7 @@ fn candidate(
             };
         }
     }
-    // Most doors put the old object in place of the new one, but who applied what is recorded by each.
+    // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
     let managed = object["metadata"]["managedFields"].take();
     let mut remarks = (resource.strategy.prepare_update)(current, &mut object, ask.door);
     remarks.extend((resource.strategy.drop_disabled)(Some(current), &mut object, api.device()));
@@ -167,7 +169,7 @@ fn candidate(
     if errors.is_empty() { Ok((Some(object), warnings)) } else { Err(ApiError::invalid(resource, ask.name(), &errors)) }
 }
 
-/// A client may say which object it means, and which version of it.
+/// Checks the UID and the resource version, if the client specified them.
 fn preconditions(resource: &Resource, name: &str, current: &Value, object: &Value) -> Result<(), ApiError> {
     let text = |object: &Value, field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
     let (asked, own) = (text(object, "uid"), text(current, "uid"));

@@ -1,4 +1,4 @@
-//! WebSockets (RFC 6455), the server's side: the handshake, and messages in both directions.
+//! The server side of the WebSocket protocol (RFC 6455): the handshake and message framing.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use sha1::{Digest, Sha1};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Of the RFC.
+/// The handshake GUID from RFC 6455.
 const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Longer messages end the connection: clients of Kubernetes send less than 64 KiB.
+/// Maximum message size. A longer message closes the connection. Kubernetes clients send less than 64 KiB.
 const MAX_MESSAGE: usize = 1 << 20;
 const MAX_CONTROL: usize = 125;
 
@@ -19,28 +19,28 @@ const CLOSE: u8 = 0x8;
 const PING: u8 = 0x9;
 const PONG: u8 = 0xa;
 
-/// The answer to a client's key.
+/// Computes `Sec-WebSocket-Accept` from a client's key.
 pub(crate) fn accept(key: &str) -> String {
     STANDARD.encode(Sha1::digest(format!("{key}{MAGIC}").as_bytes()))
 }
 
-/// What a client sent.
+/// A message from a client.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// Data, text or not.
+    /// A text or binary message.
     Data(Bytes),
-    /// To be answered with the same bytes.
+    /// A ping, whose payload the pong must echo.
     Ping(Bytes),
     /// The client closes the connection.
     Close,
 }
 
-/// Why a connection can't go on.
+/// An error that ends a connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
-    #[error("the connection is lost: {0}")]
+    #[error("connection lost: {0}")]
     Lost(#[from] std::io::Error),
-    #[error("the client breaks the protocol: {0}")]
+    #[error("WebSocket protocol error: {0}")]
     Protocol(&'static str),
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum Broken {
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     input: R,
-    /// What has come of a message that comes in parts; control frames may stand between them.
+    /// The fragments of an incomplete message. Control frames may arrive between them.
     begun: Option<BytesMut>,
 }
 
@@ -57,7 +57,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self { input, begun: None }
     }
 
-    /// The next message. Must not be dropped while it waits.
+    /// Reads the next message. This method is not cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Message, Broken> {
         loop {
             let room = MAX_MESSAGE - self.begun.as_ref().map_or(0, BytesMut::len);
@@ -77,9 +77,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                     message.extend_from_slice(&data);
                     message
                 }
-                (TEXT | BINARY, Some(_)) => return Err(Broken::Protocol("a message begins inside another")),
-                (CONTINUATION, None) => return Err(Broken::Protocol("a continuation of nothing")),
-                _ => return Err(Broken::Protocol("unknown kind of frame")),
+                (TEXT | BINARY, Some(_)) => return Err(Broken::Protocol("new message inside a fragmented one")),
+                (CONTINUATION, None) => return Err(Broken::Protocol("unexpected continuation frame")),
+                _ => return Err(Broken::Protocol("unknown opcode")),
             };
             if is_last {
                 return Ok(Message::Data(message.freeze()));
@@ -93,10 +93,10 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         self.input.read_exact(&mut head).await?;
         let (is_last, opcode) = (head[0] & 0x80 != 0, head[0] & 0x0f);
         if head[0] & 0x70 != 0 {
-            return Err(Broken::Protocol("an extension that was not agreed on"));
+            return Err(Broken::Protocol("reserved bits set without an extension"));
         }
         if head[1] & 0x80 == 0 {
-            return Err(Broken::Protocol("a frame without a mask"));
+            return Err(Broken::Protocol("unmasked frame"));
         }
         let length = match head[1] & 0x7f {
             126 => u64::from(self.input.read_u16().await?),
@@ -106,14 +106,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let is_control = opcode & 0x8 != 0;
         if is_control && (length > MAX_CONTROL || !is_last) {
-            return Err(Broken::Protocol("a control frame that is too long or in parts"));
+            return Err(Broken::Protocol("oversized or fragmented control frame"));
         }
         if !is_control && length > room {
-            return Err(Broken::Protocol("a message that is too long"));
+            return Err(Broken::Protocol("message too long"));
         }
         let mut mask = [0; 4];
         self.input.read_exact(&mut mask).await?;
-        // Not trusted with the length alone: memory is taken as bytes come.
+        // Do not trust the declared length. Allocate as the bytes arrive.
         let mut data = BytesMut::with_capacity(length.min(64 << 10));
         let mut left = (&mut self.input).take(length as u64);
         while data.len() < length {
@@ -133,17 +133,17 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 pub(crate) struct Writer<W>(pub(crate) W);
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    /// A message on a channel: its number stands before the data.
+    /// Writes a message on a channel, prefixed with the channel number.
     pub(crate) async fn channel(&mut self, channel: u8, data: &[u8]) -> std::io::Result<()> {
         self.frame(BINARY, &[&[channel], data]).await
     }
 
-    /// The answer to a ping.
+    /// Writes a pong.
     pub(crate) async fn pong(&mut self, data: &[u8]) -> std::io::Result<()> {
         self.frame(PONG, &[data]).await
     }
 
-    /// The last message: all is well.
+    /// Writes a close frame and shuts down the connection.
     pub(crate) async fn close(&mut self, code: u16) -> std::io::Result<()> {
         self.frame(CLOSE, &[&code.to_be_bytes()]).await?;
         self.0.shutdown().await
@@ -198,12 +198,12 @@ mod tests {
     }
 
     #[test]
-    fn the_example_of_the_rfc() {
+    fn accept_key_matches_rfc_example() {
         assert_eq!(accept("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 
     #[tokio::test]
-    async fn messages_in_parts_and_between_pings() {
+    async fn reassembles_fragments_around_control_frames() {
         let long = vec![7; 300];
         let bytes = [
             masked(0x02, b"ab"),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn broken_frames_end_it() {
+    async fn invalid_frames_end_the_connection() {
         let mut huge = vec![0x82, 0xff];
         huge.extend_from_slice(&u64::MAX.to_be_bytes());
         let table: [&[u8]; 8] = [

@@ -1,4 +1,4 @@
-//! What can change in a pod's life.
+//! The changes that a timeline records.
 
 use husk_core::spec::{ContainerKind, ContainerSpec, ProbeKind};
 use husk_core::status::{ConditionStatus, Phase, Word};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::words;
 
-/// Something that changed. Containers are numbered in the order of their lanes.
+/// One recorded change. `lane` is the index of a container in the timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     Phase(Phase),
@@ -28,7 +28,7 @@ pub(crate) enum Change {
         #[serde(with = "words")]
         reason: Word,
     },
-    /// As often as `count`, evenly within so many microseconds from then on.
+    /// `count` identical probe results, spread evenly over `micros` microseconds from the time of the change.
     Probes {
         lane: u16,
         kind: ProbeKind,
@@ -49,17 +49,17 @@ pub(crate) enum Change {
     Interrupted(Interruption),
 }
 
-/// What ended all instances and was no decision about the pod.
+/// An external event that terminated all container instances of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Interruption {
-    /// The agent ended and started again.
+    /// The agent restarted.
     AgentRestarted,
-    /// The board did.
+    /// The node rebooted.
     NodeRebooted,
 }
 
 impl Interruption {
-    /// As `lastState` of a container says it.
+    /// Returns the reason that appears in a container's `lastState`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::AgentRestarted => "AgentRestarted",
@@ -67,7 +67,7 @@ impl Interruption {
         }
     }
 
-    /// For people.
+    /// Returns a human-readable description.
     pub const fn words(self) -> &'static str {
         match self {
             Self::AgentRestarted => "agent restarted",
@@ -80,18 +80,18 @@ impl Interruption {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Runs to its end before the next starts.
+    /// An init container, which runs to completion before the next starts.
     Init,
-    /// An init container that stays.
+    /// An init container that keeps running.
     Sidecar,
-    /// What the pod is for.
+    /// A regular container.
     App,
-    /// Added to look after a pod.
+    /// An ephemeral container, added for debugging.
     Ephemeral,
 }
 
 impl Role {
-    /// As shown.
+    /// Returns the display name.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Init => "init",
@@ -111,31 +111,31 @@ impl Role {
     }
 }
 
-/// What a container is doing.
+/// The state of a container in a timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LaneState {
-    /// Its turn has not come; the reason.
+    /// Waiting to start, with the reason.
     Waiting(#[serde(with = "words")] Word),
-    /// Its image is being fetched.
+    /// Its image is being pulled.
     Pulling,
-    /// It waits before another attempt; the reason.
+    /// Backing off before another attempt, with the reason.
     BackOff(#[serde(with = "words")] Word),
-    /// It is being started, or its postStart hook runs.
+    /// Being started, or running its postStart hook.
     Starting,
-    /// It runs and isn't ready.
+    /// Running but not ready.
     Running,
-    /// It runs and is ready.
+    /// Running and ready.
     Ready,
-    /// It was asked to stop.
+    /// Being terminated.
     Stopping,
-    /// It ended well; the reason.
+    /// Exited with code 0, with the reason.
     Succeeded(#[serde(with = "words")] Word),
-    /// It ended badly; exit code and reason.
+    /// Exited with an error, with the exit code and the reason.
     Failed(i32, #[serde(with = "words")] Word),
 }
 
 impl LaneState {
-    /// Word for tables.
+    /// Returns the name of the state for tables.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Waiting(_) => "waiting",
@@ -149,7 +149,7 @@ impl LaneState {
         }
     }
 
-    /// What there is to say beyond the word.
+    /// Returns the reason and the exit code, if the state has them.
     pub fn detail(&self) -> String {
         match self {
             Self::Waiting(reason) | Self::BackOff(reason) => reason.to_string(),
@@ -159,7 +159,7 @@ impl LaneState {
         }
     }
 
-    /// The state of that word and detail.
+    /// Parses a state from its name and detail.
     pub(crate) fn read(word: &str, detail: &str) -> Option<Self> {
         let reason = || detail.to_owned().into();
         Some(match word {

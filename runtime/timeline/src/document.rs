@@ -1,4 +1,4 @@
-//! A timeline as JSON: what an agent serves, and what `husk simulate -o json` prints.
+//! The JSON form of a timeline, which an agent serves and `husk simulate -o json` prints.
 
 use std::fmt;
 use std::time::Duration;
@@ -27,24 +27,24 @@ pub struct Document {
     pub api_version: String,
     /// `namespace/name`.
     pub pod: String,
-    /// `metadata.uid`; none in a simulation.
+    /// `metadata.uid` of the pod. Empty in a simulation.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uid: String,
-    /// When it began, by people's clocks.
+    /// Wall-clock time of the start.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "moment")]
     pub start: Option<Timestamp>,
-    /// From then on everything is known, in seconds since the start; from the start if absent.
+    /// Time since which the record is complete, in seconds since the start. Absent if all of it is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_since: Option<f64>,
-    /// How long it was or is.
+    /// Duration of the timeline in seconds.
     pub seconds: f64,
     /// The phase at the end.
     pub phase: String,
-    /// Is the pod gone?
+    /// Whether the pod has been removed.
     pub gone: bool,
-    /// Its containers.
+    /// The pod's containers.
     pub containers: Vec<ContainerDocument>,
-    /// What changed, in order of time.
+    /// All changes, in chronological order.
     pub changes: Vec<Row>,
 }
 
@@ -52,58 +52,58 @@ pub struct Document {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ContainerDocument {
-    /// Its name.
+    /// Name of the container.
     pub name: String,
-    /// What it is in its pod.
+    /// Role of the container in its pod.
     pub role: Role,
-    /// How often it was restarted.
+    /// Number of restarts.
     pub restart_count: u32,
-    /// The probes that it has: `startup`, `liveness`, `readiness`.
+    /// The configured probes: `startup`, `liveness`, `readiness`.
     #[serde(default)]
     pub probe_kinds: Vec<String>,
-    /// What they said.
+    /// Probe results.
     pub probes: Vec<ProbeDocument>,
-    /// The ends of its instances.
+    /// Exits of the container's instances.
     #[serde(default)]
     pub exits: Vec<ExitDocument>,
 }
 
-/// What a probe said, once or several times.
+/// One probe result, or a run of identical results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProbeDocument {
-    /// When first, in seconds since the start.
+    /// Time of the first result, in seconds since the start.
     pub seconds: f64,
-    /// When last, if it said so several times.
+    /// Time of the last result, if there are several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<f64>,
-    /// How often, if several times.
+    /// Number of results, if there are several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// Which probe.
+    /// Kind of probe.
     pub kind: String,
-    /// Well?
+    /// Whether the probe succeeded.
     pub success: bool,
 }
 
-/// The end of an instance.
+/// The exit of a container instance.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExitDocument {
-    /// When, in seconds since the start.
+    /// Time of the exit, in seconds since the start.
     pub seconds: f64,
-    /// Its exit code.
+    /// Exit code.
     pub exit_code: i32,
-    /// As in `OOMKilled`.
+    /// Termination reason, such as `OOMKilled`.
     pub reason: String,
 }
 
-/// A document that no agent writes.
+/// Error for a document that contains an unknown value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable(String);
 
 impl Document {
-    /// Of a timeline.
+    /// Converts a timeline to its JSON form.
     pub fn of(timeline: &Timeline) -> Self {
         let seconds = |at: Instant| timeline.after(at).as_secs_f64();
         let lane = |lane: &Lane| ContainerDocument {
@@ -147,10 +147,10 @@ impl Document {
         }
     }
 
-    /// The timeline that it tells; its times are counted from zero.
+    /// Converts the document to a timeline whose times start at zero.
     ///
     /// # Errors
-    /// It says what no timeline can.
+    /// Returns an error if the document contains an unknown change or probe kind.
     pub fn timeline(self) -> Result<Timeline, Unreadable> {
         let mut timeline = Timeline {
             pod: self.pod,
@@ -182,7 +182,7 @@ impl Document {
                 }
                 Kind::Condition => condition(&row.what, &row.detail),
                 Kind::Phase => PHASES.into_iter().find(|phase| phase.as_str() == row.what).map(Change::Phase),
-                // How often it was is in what it says.
+                // The count is already part of the message.
                 Kind::Event => {
                     let Row { container, warning, what: reason, detail: message, .. } = row;
                     timeline.events.push(Mark { at, container, warning, reason, message, count: 1 });
@@ -224,7 +224,7 @@ fn kind(word: &str) -> Result<ProbeKind, Unreadable> {
     found.ok_or_else(|| Unreadable(format!("probe {word:?}")))
 }
 
-/// `Ready=True` with `reason: message`.
+/// Parses a condition from `Ready=True` and `reason: message`.
 fn condition(what: &str, detail: &str) -> Option<Change> {
     let (kind, status) = what.rsplit_once('=')?;
     let status = match status {
@@ -238,16 +238,16 @@ fn condition(what: &str, detail: &str) -> Option<Change> {
     Some(Change::Condition { kind: word(kind), status, reason: word(reason), message: message.into() })
 }
 
-/// In microseconds, which a number of seconds has exactly for centuries.
+/// Converts seconds to an instant, rounded to microseconds. An `f64` is that precise for centuries.
 fn instant(seconds: f64) -> Instant {
     let micros = (seconds * 1e6).round();
-    // A float that is negative or too large becomes the nearest that there is.
+    // The cast saturates if the value is negative or too large.
     Instant::ZERO + Duration::from_micros(micros as u64)
 }
 
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the timeline has {} in it, which this husk doesn't know: is the agent of another version?", self.0)
+        write!(f, "the timeline contains the unknown value {}; check that husk and the agent versions match", self.0)
     }
 }
 

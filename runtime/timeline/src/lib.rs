@@ -1,9 +1,9 @@
-//! What happened to a pod: its phases and conditions, its containers' states, probes and ends, and the events about it.
+//! The history of a pod: its phases, conditions and events, and the states, probe results and exits of its containers.
 //!
-//! * [`Recorder`] watches one pod as the core sees it: facts, orders, statuses. `husk simulate` and `husk agent` have the same one, so
-//!   that what was foreseen and what came of it can be compared. An agent's is bounded: see [`Recorder::bounded`].
-//! * [`Timeline`] is what it wrote, for those who draw it.
-//! * [`Document`] is the same as JSON, and [`Row`] a line of it.
+//! * [`Recorder`] observes the core's inputs, actions and statuses for one pod. `husk simulate` and `husk agent` share
+//!   it, so that simulated and real timelines can be compared. The agent limits its size with [`Recorder::bounded`].
+//! * [`Timeline`] is the recorded history, in a form suitable for rendering.
+//! * [`Document`] is its JSON form, and [`Row`] is one change in it.
 
 mod change;
 mod document;

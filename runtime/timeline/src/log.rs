@@ -1,4 +1,4 @@
-//! Changes with their times, a few bytes each, and never more than there is room for.
+//! A compact, optionally size-limited log of timestamped changes.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -7,20 +7,20 @@ use husk_core::Instant;
 
 use crate::change::Change;
 
-/// Changes in the order in which they were noted. Times are microseconds.
+/// Encoded changes in the order of recording. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     bytes: Vec<u8>,
-    /// Time of the last one.
+    /// Time of the last entry.
     last: u64,
-    /// The most bytes.
+    /// Maximum size in bytes.
     limit: Option<usize>,
-    /// When it forgot something: of the time before, what is known isn't all.
+    /// Time before which entries may have been discarded.
     complete_since: Option<Instant>,
 }
 
 impl Log {
-    /// Forgets the older half when there are more bytes, but for what is still so.
+    /// Creates a log. When it exceeds `limit`, it discards its older half, except for entries that are still in effect.
     pub(crate) fn bounded(limit: Option<usize>) -> Self {
         Self { limit, ..Self::default() }
     }
@@ -32,7 +32,7 @@ impl Log {
         }
     }
 
-    /// Of the time before, what is known isn't all.
+    /// Returns the time before which the log may be incomplete.
     pub(crate) const fn complete_since(&self) -> Option<Instant> {
         self.complete_since
     }
@@ -41,40 +41,40 @@ impl Log {
         self.complete_since = self.complete_since.max(Some(noted(at)));
     }
 
-    /// Bytes that it takes.
+    /// Returns the allocated size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// All of them.
+    /// Decodes all changes.
     pub(crate) fn changes(&self) -> Vec<(Instant, Change)> {
         self.sized().map(|(at, change, _)| (at, change)).collect()
     }
 
-    /// Nothing will follow for some time.
+    /// Releases spare capacity.
     pub(crate) fn shrink(&mut self) {
         self.bytes.shrink_to_fit();
     }
 
     fn write(&mut self, at: u64, change: &Change) {
-        // Those that are noted later may be earlier.
+        // The delta is signed, because entries may be recorded out of order.
         let step = at.cast_signed().wrapping_sub(self.last.cast_signed());
         let length = self.bytes.len();
         let room = self.bytes.capacity() - length;
         let entry = postcard::to_allocvec(&(step, change)).unwrap_or_default();
         if room < entry.len() {
-            // A vector that doubles would be half empty, in each of a thousand pods.
+            // Avoid doubling, which would waste up to half of the buffer in each of a thousand pods.
             self.bytes.reserve_exact(entry.len().max(64));
         }
         self.bytes.extend_from_slice(&entry);
         self.last = at;
     }
 
-    /// With the bytes that each takes.
+    /// Decodes the changes together with their encoded sizes.
     fn sized(&self) -> impl Iterator<Item = (Instant, Change, usize)> {
         let (mut rest, mut time) = (self.bytes.as_slice(), 0_i64);
         std::iter::from_fn(move || {
-            // What it wrote it can read.
+            // Decoding fails only at the end, because `write` produced these bytes.
             let ((step, change), after) = postcard::take_from_bytes::<(i64, Change)>(rest).ok()?;
             let size = rest.len() - after.len();
             rest = after;
@@ -84,7 +84,8 @@ impl Log {
         })
     }
 
-    /// Makes room: half of it stays, the newer one. Of the older one what is still so is kept, in an eighth at most.
+    /// Compacts the log. Keeps the newest entries up to half of the limit, and older ones that are still in effect up
+    /// to an eighth.
     fn forget(&mut self) {
         let Some(limit) = self.limit else { return };
         let all: Vec<_> = self.sized().collect();
@@ -112,12 +113,12 @@ impl Log {
     }
 }
 
-/// Is it so until something else is?
+/// Returns whether a change stays in effect until it is superseded.
 fn lasts(change: &Change) -> bool {
     matches!(change, Change::Phase(_) | Change::State { .. } | Change::Condition { .. } | Change::Deleted)
 }
 
-/// Is what a change said no longer so after another?
+/// Returns whether `later` supersedes `change`.
 fn replaces(later: &Change, change: &Change) -> bool {
     match (later, change) {
         (Change::State { lane: later, .. }, Change::State { lane, .. }) => later == lane,
@@ -126,7 +127,7 @@ fn replaces(later: &Change, change: &Change) -> bool {
     }
 }
 
-/// An instant as it is noted: what is to be the same as one that was noted has to be as coarse.
+/// Truncates an instant to the log's microsecond resolution, so that it can be compared with logged times.
 pub(crate) fn noted(at: Instant) -> Instant {
     Instant::from_nanos(micros(at) * 1_000)
 }
@@ -148,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn changes_round_trip() {
         let mut log = Log::default();
         let changes = [
             (5, Change::Phase(Phase::Pending)),
             (7, Change::State { lane: 0, state: LaneState::Waiting("PodInitializing".into()) }),
             (7, Change::State { lane: 1, state: LaneState::Failed(-1, "Strange".into()) }),
-            // Known later, and earlier.
+            // Recorded out of order.
             (6, Change::Exit { lane: 1, code: 137, reason: "OOMKilled".into() }),
             (9, Change::Deleted),
         ]
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_half_stays_and_what_is_still_so() {
+    fn compaction_keeps_newer_half_and_current_state() {
         let mut log = Log::bounded(Some(1000));
         log.push(Instant::from_secs(1), &Change::Phase(Phase::Pending));
         log.push(Instant::from_secs(2), &Change::Phase(Phase::Running));

@@ -1,4 +1,4 @@
-//! Watches one pod and notes what changes.
+//! Recording of one pod's changes.
 
 use husk_core::event::{Event, EventKind};
 use husk_core::io::ProbeOutcome;
@@ -11,14 +11,14 @@ use crate::log::{Log, noted};
 use crate::stretches::Stretches;
 use crate::timeline::{Lane, Timeline};
 
-/// Probes as they take their turns in a container's life.
+/// Probe kinds, in the order in which they become active.
 const PROBES: [ProbeKind; 3] = [ProbeKind::Startup, ProbeKind::Liveness, ProbeKind::Readiness];
-/// More containers than these no pod has.
+/// Maximum number of containers recorded. No real pod reaches it.
 const MOST_LANES: usize = u16::MAX as usize;
-/// Longer messages are cut, where there is a bound at all.
+/// Maximum length of a message in a bounded recorder. Longer ones are truncated.
 const LONGEST_MESSAGE: usize = 512;
 
-/// Watches one pod and writes its timeline.
+/// Records the timeline of one pod.
 #[derive(Clone, Debug)]
 pub struct Recorder {
     /// `namespace/name`.
@@ -33,7 +33,7 @@ pub struct Recorder {
     is_bounded: bool,
 }
 
-/// A container as it is now, and what orders about it are out that say more than its status does.
+/// The current state of a container, including pending actions that its status does not show.
 #[derive(Clone, Debug)]
 struct LaneNow {
     name: Box<str>,
@@ -48,12 +48,13 @@ struct LaneNow {
 }
 
 impl Recorder {
-    /// Notes everything about a pod.
+    /// Creates a recorder without a size limit.
     pub fn new(origin: Instant, meta: &PodMeta, spec: &PodSpec) -> Self {
         Self::with(origin, meta, spec, None)
     }
 
-    /// Notes what is newest about a pod, in about so many bytes. What probes say again and again is one entry, however long it lasts.
+    /// Creates a recorder that keeps the most recent changes in about `bytes` bytes. A run of identical probe results
+    /// takes one entry.
     pub fn bounded(origin: Instant, meta: &PodMeta, spec: &PodSpec, bytes: usize) -> Self {
         Self::with(origin, meta, spec, Some(bytes))
     }
@@ -75,22 +76,22 @@ impl Recorder {
         recorder
     }
 
-    /// `namespace/name` of its pod.
+    /// Returns the pod's `namespace/name`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// When its pod was first seen.
+    /// Returns the time at which the pod was first seen.
     pub const fn origin(&self) -> Instant {
         self.origin
     }
 
-    /// When its pod was gone.
+    /// Returns the time at which the pod was removed, if it was.
     pub const fn gone(&self) -> Option<Instant> {
         self.gone
     }
 
-    /// Bytes that it takes, about.
+    /// Returns the approximate memory use in bytes.
     pub fn size(&self) -> usize {
         let lanes =
             self.lanes.capacity() * size_of::<LaneNow>() + self.lanes.iter().map(|l| l.name.len()).sum::<usize>();
@@ -98,12 +99,12 @@ impl Recorder {
         size_of::<Self>() + self.name.len() + lanes + conditions + self.stretches.size() + self.log.size()
     }
 
-    /// Nothing more will happen.
+    /// Releases spare capacity. Call this when no more changes are expected.
     pub fn shrink(&mut self) {
         self.log.shrink();
     }
 
-    /// What it wrote, up to now.
+    /// Returns the timeline recorded up to `now`.
     pub fn timeline(&self, now: Instant) -> Timeline {
         let lane = |lane: &LaneNow| Lane {
             name: lane.name.to_string(),
@@ -132,7 +133,7 @@ impl Recorder {
         }
     }
 
-    /// Something happened.
+    /// Records an input to the core.
     pub fn input(&mut self, now: Instant, input: &Input) {
         match input {
             Input::Applied { spec, .. } => self.applied(spec),
@@ -158,7 +159,7 @@ impl Recorder {
         }
     }
 
-    /// Something was ordered. Says whether the state of a container may be another by that alone.
+    /// Records an action of the core. Returns whether the action may have changed the state of a container.
     pub fn action(&mut self, now: Instant, action: &Action) -> bool {
         match action {
             Action::PullImage { instance } => {
@@ -169,7 +170,7 @@ impl Recorder {
                 self.change_lane(&instance.container, |lane| lane.is_stopping = true);
             }
             Action::Record { event } => {
-                // Stopping begins here: preStop comes before the signal, and `sleep` hooks are no order.
+                // Stopping starts here, because preStop precedes the signal and a `sleep` hook produces no action.
                 if event.reason == "Killing"
                     && let Some(container) = event.container()
                 {
@@ -188,7 +189,7 @@ impl Recorder {
         true
     }
 
-    /// All orders of an instant are out and this is the status.
+    /// Records the pod's status, after all actions of an instant have been recorded.
     pub fn settled(&mut self, now: Instant, status: &PodStatus) {
         if self.phase.replace(status.phase) != Some(status.phase) {
             self.log.push(now, &Change::Phase(status.phase));
@@ -217,7 +218,7 @@ impl Recorder {
         }
     }
 
-    /// It was so already, and that is noted.
+    /// Adopts a status as the current state without logging changes, because they are already in the log.
     pub(crate) fn assume(&mut self, status: &PodStatus) {
         self.phase = Some(status.phase);
         self.conditions =
@@ -230,7 +231,7 @@ impl Recorder {
         }
     }
 
-    /// Its containers are these, and more than before if somebody looks after it.
+    /// Adds a lane for each new container. Ephemeral containers can be added to a running pod.
     fn applied(&mut self, spec: &PodSpec) {
         for (kind, container) in spec.all_containers() {
             if self.lanes.len() < MOST_LANES && self.lane(&container.name).is_none() {
@@ -282,7 +283,7 @@ impl Recorder {
             lane.state = Some(state.clone());
             self.log.push(now, &Change::State { lane: number, state });
         }
-        // The newest end of a container is in its state or its last state; each is noted once.
+        // The latest exit is in either the state or the last state. Record each exit only once.
         if let Some(end) = last_end(container) {
             let at = end.finished_at.unwrap_or(now);
             if lane.last_exit.is_none_or(|last| last < at) {
@@ -330,7 +331,7 @@ impl LaneNow {
     }
 }
 
-/// How a container is that ended.
+/// Returns the lane state of a terminated container.
 pub(crate) fn ended(end: &Terminated) -> LaneState {
     match end.exit_code {
         0 => LaneState::Succeeded(end.reason.clone()),
@@ -338,7 +339,7 @@ pub(crate) fn ended(end: &Terminated) -> LaneState {
     }
 }
 
-/// All containers of a status.
+/// Returns the statuses of all containers.
 pub(crate) fn containers(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
     let lists = [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses];
     lists.into_iter().flatten()

@@ -1,4 +1,4 @@
-//! What a pod's record still says of the time before the agent started.
+//! Reconstruction of a timeline from a pod's persisted record after the agent starts.
 
 use husk_core::Instant;
 use husk_core::reasons::INITIALIZED;
@@ -9,14 +9,15 @@ use crate::change::{Change, Interruption, LaneState};
 use crate::recorder::{Recorder, containers, ended};
 
 impl Recorder {
-    /// Goes on with a pod that was there before: begins with what its record still says, and with what became of its instances.
+    /// Creates a recorder for a restored pod. It starts with the history that the record implies, followed by the
+    /// restart or reboot, if any.
     pub fn restored(now: Instant, record: &PodRecord, after: After, bytes: usize) -> Self {
         let status = record.status();
         let conditions = status.conditions.iter();
         let begun = conditions.filter_map(|condition| condition.last_transition_time).chain(status.start_time).min();
         let mut recorder =
             Self::bounded(begun.unwrap_or_else(|| record.saved_at()).min(now), record.meta(), record.spec(), bytes);
-        // The log forgets from its front: the oldest comes first.
+        // Push in chronological order, because the log discards entries from its front.
         let mut known = recorder.what_is_known(record);
         known.sort_by_key(|(at, _)| *at);
         known.iter().for_each(|(at, change)| recorder.log.push(*at, change));

@@ -1,4 +1,4 @@
-//! A timeline as rows, each something that changed.
+//! A timeline as a list of rows, one per change.
 
 use husk_core::Instant;
 use husk_core::status::ConditionStatus;
@@ -8,40 +8,40 @@ use serde::{Deserialize, Serialize};
 use crate::moment;
 use crate::timeline::Timeline;
 
-/// Something that changed.
+/// One change in a timeline.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Row {
-    /// Seconds since the beginning.
+    /// Seconds since the start.
     pub seconds: f64,
-    /// When that was by people's clocks.
+    /// Wall-clock time of the change.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "moment")]
     pub time: Option<Timestamp>,
-    /// The same instant as the timeline has it.
+    /// Time of the change on the timeline's clock.
     #[serde(skip)]
     pub at: Instant,
-    /// Name of the container; absent if about the pod.
+    /// Name of the container, or `None` if the change concerns the pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
-    /// What kind of thing changed.
+    /// Category of the change.
     pub kind: Kind,
     /// Phase, condition, state or reason.
     pub what: String,
-    /// More about it.
+    /// Additional information, such as a message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
-    /// Something to look at.
+    /// Whether the row is a warning event.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub warning: bool,
 }
 
-/// What kind of thing changed; in this order within an instant.
+/// Category of a change. Rows with the same time are sorted in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// The agent or the board started again.
+    /// The agent restarted or the node rebooted.
     Node,
-    /// The pod was asked to go, or is gone.
+    /// The pod's deletion was requested or completed.
     Pod,
     /// An event was recorded.
     Event,
@@ -53,7 +53,7 @@ pub enum Kind {
     Phase,
 }
 
-/// The rows of a timeline, in order of time.
+/// Returns the rows of a timeline in chronological order.
 pub fn rows(timeline: &Timeline) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut push = |at: Instant, container: Option<&str>, kind, what: &str, detail: String, warning| {

@@ -1,11 +1,11 @@
-//! What probes say: mostly the same again and again, which is one stretch however long it lasts.
+//! Run-length encoding of probe results. A run of identical results is called a stretch.
 
 use husk_core::Instant;
 use husk_core::spec::ProbeKind;
 
 use crate::change::Change;
 
-/// The stretches that go on.
+/// The open stretches, at most one per container and probe kind.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stretches(Vec<Stretch>);
 
@@ -20,7 +20,7 @@ struct Stretch {
 }
 
 impl Stretches {
-    /// A probe said something; gives the stretch that ended with it, if one did.
+    /// Adds a probe result. Returns the previous stretch if the result differs from it.
     pub(crate) fn probed(&mut self, now: Instant, lane: u16, kind: ProbeKind, ok: bool) -> Option<(Instant, Change)> {
         let new = Stretch { from: now, to: now, count: 1, lane, kind, ok };
         match self.0.iter_mut().find(|stretch| stretch.lane == lane && stretch.kind == kind) {
@@ -38,19 +38,19 @@ impl Stretches {
         }
     }
 
-    /// The instance that was probed is no more; gives the stretches that ended with it.
+    /// Closes and returns the stretches of a container whose instance has exited.
     pub(crate) fn ended(&mut self, lane: u16) -> Vec<(Instant, Change)> {
         let ended = self.0.iter().filter(|stretch| stretch.lane == lane).map(Stretch::written).collect();
         self.0.retain(|stretch| stretch.lane != lane);
         ended
     }
 
-    /// Those that go on, as far as they have come.
+    /// Returns the open stretches in their current extent.
     pub(crate) fn going_on(&self) -> impl Iterator<Item = (Instant, Change)> {
         self.0.iter().map(Stretch::written)
     }
 
-    /// Bytes that they take.
+    /// Returns the allocated size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.0.capacity() * size_of::<Stretch>()
     }

@@ -1,4 +1,4 @@
-//! The course of a pod's life, for those who draw it.
+//! The history of a pod, in a form suitable for rendering.
 
 use std::time::Duration;
 
@@ -9,45 +9,45 @@ use jiff::Timestamp;
 
 use crate::change::{Change, Interruption, LaneState, Role};
 
-/// The course of a pod's life.
+/// The history of a pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Timeline {
     /// `namespace/name`.
     pub pod: String,
     /// `metadata.uid`; empty in a simulation.
     pub uid: String,
-    /// What times are counted from.
+    /// The instant that times are measured from.
     pub origin: Instant,
-    /// When that was by people's clocks, if it was at all.
+    /// Wall-clock time of `origin`, or `None` in a simulation.
     pub start: Option<Timestamp>,
-    /// Before that, only what the pod's record and status still say is known.
+    /// Time before which only the history implied by the pod's record and status is known.
     pub complete_since: Option<Instant>,
-    /// Where the picture begins.
+    /// Start of the displayed range.
     pub begin: Instant,
-    /// Where the picture ends.
+    /// End of the displayed range.
     pub end: Instant,
-    /// When the last thing happened, if it came to an end by itself.
+    /// Time of the last change, if the timeline finished instead of being cut off.
     pub over: Option<Instant>,
     /// Phases, without gaps.
     pub phases: Vec<(Instant, Phase)>,
-    /// Changes of conditions: when, which, to what, why.
+    /// Condition changes.
     pub conditions: Vec<ConditionChange>,
     /// One for each container, in order of the spec: init containers, then app containers.
     pub lanes: Vec<Lane>,
-    /// Everything that was recorded.
+    /// Recorded events.
     pub events: Vec<Mark>,
-    /// When the pod was asked to go.
+    /// Times at which deletion was requested.
     pub deleted: Vec<Instant>,
-    /// When it was gone.
+    /// Time at which the pod was removed.
     pub gone: Option<Instant>,
-    /// What ended its instances beside itself.
+    /// Agent restarts and node reboots that terminated the pod's containers.
     pub interruptions: Vec<(Instant, Interruption)>,
 }
 
-/// A condition that changed.
+/// A change of a pod condition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConditionChange {
-    /// When.
+    /// Time of the change.
     pub at: Instant,
     /// `type`.
     pub kind: String,
@@ -62,9 +62,9 @@ pub struct ConditionChange {
 /// An event.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mark {
-    /// When.
+    /// Time of the event.
     pub at: Instant,
-    /// Name of the container; none if about the pod.
+    /// Name of the container, or `None` if the event concerns the pod.
     pub container: Option<String>,
     /// `type: Warning`.
     pub warning: bool,
@@ -76,53 +76,53 @@ pub struct Mark {
     pub count: u32,
 }
 
-/// The course of one container.
+/// The history of one container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lane {
     /// Name of the container.
     pub name: String,
-    /// What role it has.
+    /// Role of the container in its pod.
     pub role: Role,
-    /// Its probes that are configured.
+    /// The configured probes.
     pub probe_kinds: Vec<ProbeKind>,
-    /// States, without gaps, each to the start of the next.
+    /// State changes. Each state lasts until the next one starts.
     pub states: Vec<(Instant, LaneState)>,
-    /// What probes said.
+    /// Probe results.
     pub probes: Vec<Probed>,
-    /// Ends of instances.
+    /// Exits of the container's instances.
     pub exits: Vec<Exit>,
-    /// Restarts when the picture ends.
+    /// Restart count at the end of the timeline.
     pub restarts: u32,
 }
 
-/// What a probe said, once or several times one after another.
+/// One probe result, or a run of identical results.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Probed {
-    /// When first.
+    /// Time of the first result.
     pub at: Instant,
-    /// When last.
+    /// Time of the last result.
     pub until: Instant,
-    /// How often, evenly.
+    /// Number of results, which are assumed to be evenly spaced.
     pub count: u32,
-    /// Which.
+    /// Kind of probe.
     pub kind: ProbeKind,
-    /// Well?
+    /// Whether the probe succeeded.
     pub ok: bool,
 }
 
-/// The end of an instance.
+/// The exit of a container instance.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exit {
-    /// When.
+    /// Time of the exit.
     pub at: Instant,
-    /// Its exit code.
+    /// Exit code.
     pub code: i32,
-    /// As in `OOMKilled`.
+    /// Termination reason, such as `OOMKilled`.
     pub reason: String,
 }
 
 impl Probed {
-    /// When each of them was, but for those that come sooner than `room` after another.
+    /// Returns the times of the results, thinned out so that they are at least the given duration apart.
     pub fn times(&self, room: Duration) -> impl Iterator<Item = Instant> {
         let span = self.until - self.at;
         let runs = self.count.max(1);
@@ -139,46 +139,47 @@ impl Probed {
 }
 
 impl Timeline {
-    /// Spans between changes: from, to, what.
+    /// Converts changes to spans of start, end and value.
     pub fn spans<'a, T>(&self, changes: &'a [(Instant, T)]) -> Vec<(Instant, Instant, &'a T)> {
         let ends = changes.iter().skip(1).map(|(at, _)| *at).chain([self.end]);
         changes.iter().zip(ends).map(|((from, what), to)| (*from, to, what)).collect()
     }
 
-    /// Time from the beginning to the end.
+    /// Returns the time from the origin to the end.
     pub fn duration(&self) -> Duration {
         self.after(self.over.unwrap_or(self.end))
     }
 
-    /// Time from the beginning to an instant.
+    /// Returns the time from the origin to `at`.
     pub fn after(&self, at: Instant) -> Duration {
         at.saturating_since(self.origin)
     }
 
-    /// What people's clocks said at an instant.
+    /// Returns the wall-clock time of an instant, if it is known.
     pub fn wall(&self, at: Instant) -> Option<Timestamp> {
         self.start?.checked_add(self.after(at)).ok()
     }
 
-    /// The phase when the picture ends.
+    /// Returns the phase at the end of the timeline.
     pub fn last_phase(&self) -> Phase {
         self.phases.last().map_or(Phase::Pending, |(_, phase)| *phase)
     }
 
-    /// The picture ends here.
+    /// Ends the displayed range at `end`.
     #[must_use]
     pub fn cut(self, end: Instant) -> Self {
         Self { end: end.max(self.begin), ..self }
     }
 
-    /// It is over. The picture goes on a little, so that it shows where it all led to.
+    /// Marks the timeline as finished at `at`. The displayed range extends slightly beyond it, so that the final states
+    /// are visible.
     #[must_use]
     pub fn finished(self, at: Instant) -> Self {
         let more = (at.saturating_since(self.begin) / 25).max(Duration::from_millis(200));
         Self { end: at + more, over: Some(at), ..self }
     }
 
-    /// Only what there was from then on, and what was so then.
+    /// Restricts the timeline to the changes since `begin` and the states in effect at that time.
     #[must_use]
     pub fn since(mut self, begin: Instant) -> Self {
         if begin <= self.begin {
@@ -199,7 +200,7 @@ impl Timeline {
         self
     }
 
-    /// Puts in what changed. Changes come in order of time.
+    /// Adds a change. Changes must be added in chronological order.
     pub(crate) fn put(&mut self, at: Instant, change: Change) {
         match change {
             Change::Phase(phase) => push_change(&mut self.phases, at, phase),
@@ -234,13 +235,13 @@ impl Timeline {
     }
 }
 
-/// What is so at `begin` begins no earlier.
+/// Drops the changes superseded before `begin`, and moves the one in effect to `begin`.
 fn from<T>(changes: Vec<(Instant, T)>, begin: Instant) -> Vec<(Instant, T)> {
     let first = changes.partition_point(|(at, _)| *at <= begin).saturating_sub(1);
     changes.into_iter().skip(first).map(|(at, what)| (at.max(begin), what)).collect()
 }
 
-/// The same, for each type.
+/// Drops the condition changes superseded before `begin`, and moves the one in effect for each type to `begin`.
 fn conditions_from(changes: Vec<ConditionChange>, begin: Instant) -> Vec<ConditionChange> {
     let split = changes.partition_point(|change| change.at < begin);
     let (before, after) = changes.split_at(split);
@@ -254,7 +255,7 @@ fn conditions_from(changes: Vec<ConditionChange>, begin: Instant) -> Vec<Conditi
 fn push_change<T: PartialEq>(changes: &mut Vec<(Instant, T)>, now: Instant, what: T) {
     match changes.last_mut() {
         Some((_, last)) if *last == what => {}
-        // Within one instant only the last word counts.
+        // Of several changes at the same instant, only the last is kept.
         Some((at, last)) if *at == now => {
             *last = what;
             if changes.len() > 1 && changes[changes.len() - 2].1 == changes[changes.len() - 1].1 {

@@ -1,10 +1,10 @@
-//! Words that come again and again take a byte each.
+//! Compact serialization of common reasons and condition types as one-byte indices.
 
 use husk_core::reasons as known;
 use husk_core::status::Word;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Reasons and types of conditions. Only this process reads what is written with them, so their order means nothing.
+/// Common reasons and condition types. The order is arbitrary, because the indices never leave this process.
 const WORDS: &[&str] = &[
     known::POD_SCHEDULED,
     known::POD_READY_TO_START_CONTAINERS,
@@ -45,13 +45,13 @@ enum Written<'a> {
     Other(#[serde(borrow)] &'a str),
 }
 
-/// For `#[serde(with = "words")]`.
+/// Serializes a string as its index if it has one, for `#[serde(with = "words")]`.
 pub(crate) fn serialize<S: Serializer>(word: &Word, serializer: S) -> Result<S::Ok, S::Error> {
     let known = WORDS.iter().position(|known| known == word).and_then(|place| u8::try_from(place).ok());
     known.map_or(Written::Other(word), Written::Known).serialize(serializer)
 }
 
-/// The same the other way.
+/// Deserializes an index or a string, for `#[serde(with = "words")]`.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Word, D::Error> {
     Ok(match Written::deserialize(deserializer)? {
         Written::Known(place) => WORDS.get(usize::from(place)).copied().unwrap_or_default().into(),

@@ -1,4 +1,4 @@
-//! Nodes: this device.
+//! Nodes.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -11,7 +11,7 @@ const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 
-/// Nodes: this device.
+/// The `nodes` resource.
 pub static NODES: Resource = Resource {
     group: "",
     version: "v1",
@@ -31,15 +31,15 @@ pub static NODES: Resource = Resource {
     ],
     columns: &[
         Column::text("Name", "Name of the node"),
-        Column::text("Status", "Whether it is ready, and takes pods"),
-        Column::text("Roles", "What it is for"),
-        Column::text("Age", "Since it was created"),
+        Column::text("Status", "Whether the node is ready and schedulable"),
+        Column::text("Roles", "Roles of the node"),
+        Column::text("Age", "Time since creation"),
         Column::text("Version", "Version of the agent"),
-        Column::wide("Internal-IP", "Address in its network"),
-        Column::wide("External-IP", "Address from outside"),
+        Column::wide("Internal-IP", "Internal IP address"),
+        Column::wide("External-IP", "External IP address"),
         Column::wide("OS-Image", "Operating system"),
         Column::wide("Kernel-Version", "Kernel"),
-        Column::wide("Container-Runtime", "What runs its containers"),
+        Column::wide("Container-Runtime", "Name and version of the container runtime"),
     ],
     row,
     selectable: &[],

@@ -1,4 +1,4 @@
-//! What strategies have in common: reading and checking by the typed object of a kind.
+//! Shared strategy functions, which decode and validate through the typed object of a kind.
 
 use husk_api::{ErrorKind, FieldError, ObjectRules, from_json, from_json_and_unknown};
 use jiff::Timestamp;
@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::api::Device;
 use crate::resource::{Door, Reading, Removal, Strategy};
 
-/// Of a kind in which nothing is peculiar.
+/// Returns the strategy for a kind without special behaviour.
 pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {
     Strategy {
         read: read::<T>,
@@ -24,14 +24,14 @@ pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> St
     }
 }
 
-/// Reads an object of a kind that is as upstream has it.
+/// Decodes an object through its `k8s_openapi` type.
 pub(super) fn read<T: DeserializeOwned + Serialize>(json: &Value) -> Result<Reading, String> {
     let (object, unknown) = from_json_and_unknown::<T>(json).map_err(|error| error.to_string())?;
     let object = serde_json::to_value(object).map_err(|error| error.to_string())?;
     Ok(Reading { object, unknown, ..Reading::default() })
 }
 
-/// Everything that is wrong with a new object.
+/// Validates a new object.
 pub(super) fn validate<T: DeserializeOwned + ObjectRules>(object: &Value, _: &Device) -> Vec<FieldError> {
     match from_json::<T>(object) {
         Ok(object) => object.validate(),
@@ -39,7 +39,7 @@ pub(super) fn validate<T: DeserializeOwned + ObjectRules>(object: &Value, _: &De
     }
 }
 
-/// Everything that is wrong with a change.
+/// Validates an update.
 pub(super) fn validate_update<T: DeserializeOwned + ObjectRules>(
     old: &Value,
     new: &Value,
@@ -52,12 +52,13 @@ pub(super) fn validate_update<T: DeserializeOwned + ObjectRules>(
     }
 }
 
-/// Objects are read before they are checked, so that this doesn't happen.
+/// Wraps a decoding error. This is not expected to occur, because objects are decoded before they are validated.
 pub(super) fn malformed(error: &dyn std::fmt::Display) -> FieldError {
     FieldError { field: String::new(), kind: ErrorKind::Invalid, detail: error.to_string() }
 }
 
-/// The path of the object itself changes all but the status, that of the status changes nothing else.
+/// Restricts an update: the main endpoint changes everything except the status, and the status endpoint changes only
+/// the status.
 pub(super) fn keep_status(old: &Value, new: &mut Value, door: Door) -> Vec<String> {
     match door {
         Door::Status => {
@@ -70,23 +71,23 @@ pub(super) fn keep_status(old: &Value, new: &mut Value, door: Door) -> Vec<Strin
     Vec::new()
 }
 
-/// Nothing has to be kept.
+/// No-op `prepare_update`.
 pub(super) fn keep_nothing(_: &Value, _: &mut Value, _: Door) -> Vec<String> {
     Vec::new()
 }
 
-/// Nothing has to be set.
+/// No-op `default` or `prepare_create`.
 pub(super) fn as_it_is(_: &mut Value) {}
 
-/// No feature is off that has fields there.
+/// No-op `drop_disabled`, for kinds without gated fields.
 pub(super) fn all_enabled(_: Option<&Value>, _: &mut Value, _: &Device) -> Vec<String> {
     Vec::new()
 }
 
-/// Nothing follows from the device.
+/// No-op `settle`.
 pub(super) fn settled(_: &mut Value, _: &Device) {}
 
-/// Sets a field, or removes it if there is nothing to set.
+/// Sets a field, or removes it if `value` is null.
 pub(super) fn put(object: &mut Value, field: &str, value: Value) {
     if let Some(object) = object.as_object_mut() {
         if value.is_null() {
@@ -97,21 +98,21 @@ pub(super) fn put(object: &mut Value, field: &str, value: Value) {
     }
 }
 
-/// The text at a JSON pointer; `none` if there isn't any.
+/// Returns the string at a JSON pointer, or the fallback if it is absent or empty.
 pub(super) fn text<'a>(object: &'a Value, pointer: &str, none: &'a str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty()).unwrap_or(none)
 }
 
-/// How many entries a map has.
+/// Returns the number of entries in the map at a JSON pointer.
 pub(super) fn entries(object: &Value, pointer: &str) -> usize {
     object.pointer(pointer).and_then(Value::as_object).map_or(0, serde_json::Map::len)
 }
 
-/// The age column: since the time at a JSON pointer.
+/// Formats the age of the timestamp at a JSON pointer.
 pub(super) fn age(object: &Value, pointer: &str, now: Timestamp) -> String {
     let then = text(object, pointer, "").parse::<Timestamp>();
     then.map_or_else(|_| "<unknown>".into(), |then| husk_api::age(then, now))
 }
 
-/// Where an object says when it was created.
+/// JSON pointer to the creation timestamp.
 pub(super) const CREATED: &str = "/metadata/creationTimestamp";

@@ -1,4 +1,4 @@
-//! What may change by which door of a pod: everything else stays as it was.
+//! The update strategy for pods: which fields each endpoint may change. All other fields keep their old values.
 
 use husk_api::{ErrorKind, FieldError};
 use husk_core::reasons::BUILT_IN_CONDITIONS;
@@ -27,20 +27,20 @@ pub(super) fn prepare_update(old: &Value, new: &mut Value, door: Door) -> Vec<St
             let kept = old["spec"]["ephemeralContainers"].clone();
             let differs = !asked.is_null() && asked != kept;
             put(&mut new["spec"], "ephemeralContainers", kept);
-            let remark = "spec.ephemeralContainers: not changed: that goes through the subresource ephemeralcontainers";
+            let remark = "spec.ephemeralContainers: not changed: use the subresource ephemeralcontainers";
             if differs { vec![remark.into()] } else { Vec::new() }
         }
     }
 }
 
-/// Puts the old object in the place of the new one, but for what is set, and for the version that the client saw.
+/// Replaces `new` with a copy of `old` whose spec has been modified by `set`.
 fn with_old(old: &Value, new: &mut Value, set: impl FnOnce(&mut Value)) {
     let mut kept = old.clone();
     set(&mut kept["spec"]);
     *new = kept;
 }
 
-/// Only resources change. A list of other containers is taken as it is, so that it is refused.
+/// Keeps only the resource changes. If the containers differ, the new spec is kept so that validation rejects it.
 fn resize(old: &Value, new: &mut Value) {
     let names = |pod: &Value| {
         CONTAINER_LISTS
@@ -63,7 +63,7 @@ fn resize(old: &Value, new: &mut Value) {
     });
 }
 
-/// Clients set conditions of their own; the rest is the node's.
+/// Keeps only the changes to custom conditions. The node owns the rest of the status.
 fn status(old: &Value, new: &mut Value) -> Vec<String> {
     let mut asked = new["status"].take();
     let conditions = asked["conditions"].take();
@@ -75,7 +75,7 @@ fn status(old: &Value, new: &mut Value) -> Vec<String> {
     let own = items(&old["status"]["conditions"]).iter().filter(|condition| is_built_in(condition));
     let theirs = items(&conditions).iter().filter(|condition| !is_built_in(condition));
     let merged: Vec<Value> = own.chain(theirs).cloned().collect();
-    // What they ask of the node's own is looked at afterwards.
+    // Append attempted changes to built-in conditions, so that `validate_status` rejects them.
     let refused = items(&conditions).iter().filter(|condition| is_built_in(condition) && contradicts(old, condition));
     let merged: Vec<Value> = merged.into_iter().chain(refused.cloned()).collect();
     if !merged.is_empty() || !kept["conditions"].is_null() {
@@ -83,12 +83,12 @@ fn status(old: &Value, new: &mut Value) -> Vec<String> {
     }
     *new = old.clone();
     put(new, "status", kept);
-    let remark = "status: not changed: only conditions that aren't the node's own are set by clients";
+    let remark = "status: not changed: clients may set only custom conditions";
     let is_silent = asked.as_object().is_none_or(serde_json::Map::is_empty);
     if is_silent || asked == rest { Vec::new() } else { vec![remark.into()] }
 }
 
-/// A built-in condition stands there twice if a client asked for another one.
+/// Validates a status update. An attempt to change a built-in condition appears as a second entry of that type.
 pub(super) fn validate_status(old: &Value, new: &Value) -> Vec<FieldError> {
     let conditions = items(&new["status"]["conditions"]).iter().enumerate();
     let refused = conditions.filter(|(_, condition)| is_built_in(condition) && contradicts(old, condition));
@@ -96,7 +96,7 @@ pub(super) fn validate_status(old: &Value, new: &Value) -> Vec<FieldError> {
         .map(|(_, condition)| {
             let kind = condition["type"].as_str().unwrap_or_default();
             let field = format!("status.conditions[{kind}]");
-            let detail = "this condition is the node's; clients set conditions of their own types";
+            let detail = "this condition is owned by the node; use a custom condition type";
             FieldError { field, kind: ErrorKind::Forbidden, detail: detail.into() }
         })
         .collect();

@@ -1,10 +1,10 @@
-//! Objects that stand for pods from files: only the node makes them, whatever clients write.
+//! Mirror pods, which represent static pods in the API. Only the node may create them.
 
 use husk_api::{ErrorKind, FieldError};
 use serde_json::Value;
 
-/// Annotations that say that a pod comes from a file, and which version of which. Who sees one of the first two runs nothing for the
-/// object: its pod runs already. By the others the node knows a pod from a file again when it begins again.
+/// Annotations that identify a static pod, its file and its version. The node starts nothing for an object with either
+/// of the first two, because the pod is already running. It uses the others to recognize a static pod after a restart.
 const MARKS: [&str; 5] =
     [SOURCE, "kubernetes.io/config.mirror", "kubernetes.io/config.hash", "husk.dev/config.file", STATIC_POD_UID];
 
@@ -19,12 +19,12 @@ pub fn node_pod_uid(object: &Value) -> &str {
     of_static_pod.or(object["metadata"]["uid"].as_str()).unwrap_or_default()
 }
 
-/// A client's pod is none.
+/// Rejects mirror annotations on a pod that a client creates.
 pub(super) fn created(new: &Value) -> Vec<FieldError> {
     refused(&Value::Null, new)
 }
 
-/// And doesn't become one, or stop being one.
+/// Rejects any change to the mirror annotations.
 pub(super) fn changed(old: &Value, new: &Value) -> Vec<FieldError> {
     refused(old, new)
 }
@@ -35,7 +35,7 @@ fn refused(old: &Value, new: &Value) -> Vec<FieldError> {
         .map(|mark| FieldError {
             field: format!("metadata.annotations[{mark}]"),
             kind: ErrorKind::Forbidden,
-            detail: "the node sets it for pods from files; leave it as it is, or out of a new pod".into(),
+            detail: "only the node sets this annotation, for static pods; do not add, change or remove it".into(),
         })
         .collect()
 }

@@ -54,14 +54,14 @@ pub static PODS: Resource = Resource {
     lists: LISTS,
     columns: &[
         Column::text(PodRow::COLUMNS[0], "Name of the pod"),
-        Column::text(PodRow::COLUMNS[1], "Ready ones of its containers"),
-        Column::text(PodRow::COLUMNS[2], "What it is doing"),
-        Column::text(PodRow::COLUMNS[3], "How often its containers were restarted"),
-        Column::text(PodRow::COLUMNS[4], "Since it was created"),
-        Column::wide(PodRow::COLUMNS[5], "Its address"),
-        Column::wide(PodRow::COLUMNS[6], "Where it runs"),
-        Column::wide(PodRow::COLUMNS[7], "Where room is made for it"),
-        Column::wide(PodRow::COLUMNS[8], "How many of its readiness gates are open"),
+        Column::text(PodRow::COLUMNS[1], "Ready and total number of containers"),
+        Column::text(PodRow::COLUMNS[2], "Summary of the pod's status"),
+        Column::text(PodRow::COLUMNS[3], "Number of container restarts"),
+        Column::text(PodRow::COLUMNS[4], "Time since creation"),
+        Column::wide(PodRow::COLUMNS[5], "IP address of the pod"),
+        Column::wide(PodRow::COLUMNS[6], "Node that runs the pod"),
+        Column::wide(PodRow::COLUMNS[7], "Node on which pods are preempted for this pod"),
+        Column::wide(PodRow::COLUMNS[8], "Satisfied and total number of readiness gates"),
     ],
     row,
     selectable: &[
@@ -79,8 +79,8 @@ const fn door(name: &'static str, door: Door, verbs: &'static [&'static str]) ->
     Subresource { name, door, kind: None, verbs }
 }
 
-/// As the patch strategies of Kubernetes' types have it. `*` is any item of a list, and `containers` in the third part stands for the
-/// three lists of containers.
+/// List merge rules, following the patch strategies of the Kubernetes types. `*` matches any list item, and
+/// `{containers}` matches the three container lists.
 const LISTS: &[(&str, ListMerge)] = &[
     ("spec.volumes", ListMerge::ByKeyRetaining("name")),
     ("spec.initContainers", ListMerge::ByKey("name")),
@@ -105,7 +105,7 @@ fn read(json: &Value) -> Result<Reading, String> {
     let reading = read_pod(json).map_err(|problem| {
         if problem.path.is_empty() { problem.message } else { format!("{}: {}", problem.path, problem.message) }
     })?;
-    // What the server sets itself is in every object that comes back to it.
+    // Do not warn about server-managed fields, which are present in every object that a client sends back.
     let concerns_client = |path: &str| !path.starts_with("metadata.") && path != "status";
     let remarks = reading.without_effect.into_iter().filter(|(path, _)| concerns_client(path));
     Ok(Reading {
@@ -125,7 +125,7 @@ fn prepare_create(pod: &mut Value) {
     }
 }
 
-/// There is one node: a pod that waits for nothing is its own.
+/// Binds a pod without scheduling gates to the only node.
 fn bind(pod: &mut Value, device: &Device) {
     let spec = &pod["spec"];
     let waits = spec["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
@@ -134,18 +134,18 @@ fn bind(pod: &mut Value, device: &Device) {
     }
 }
 
-/// Fields of features that are off.
+/// Drops the fields of disabled features and returns a warning for each.
 fn drop_disabled(old: Option<&Value>, new: &mut Value, device: &Device) -> Vec<String> {
     let gates = gates_for(old, device);
     let mut dropped = Vec::new();
     with_pod(new, |pod| dropped = drop_disabled_fields(pod, &gates));
     dropped
         .into_iter()
-        .map(|(field, gate)| format!("{field}: it is not taken: the feature gate {} is off", gate.name()))
+        .map(|(field, gate)| format!("{field}: ignored: the feature gate {} is off", gate.name()))
         .collect()
 }
 
-/// What a pod uses already stays.
+/// Returns the node's feature gates plus those that the old pod already uses.
 fn gates_for(old: Option<&Value>, device: &Device) -> Gates {
     match old.map(from_json::<Pod>) {
         Some(Ok(old)) => gates_with_used(&old, &device.gates),
@@ -166,7 +166,7 @@ fn validate_update(old: &Value, new: &Value, door: Door, device: &Device) -> Vec
     let subresource = match door {
         Door::EphemeralContainers => husk_api::Subresource::EphemeralContainers,
         Door::Resize => husk_api::Subresource::Resize,
-        // Statuses have rules of their own, and what else might change was kept.
+        // The status has its own rules, and all other fields were restored from the old object.
         Door::Status => return doors::validate_status(old, new),
         _ => husk_api::Subresource::None,
     };
