@@ -1,9 +1,9 @@
-//! Every family of upstream's answers, from the packed copy.
+//! Runs every family of upstream test vectors from the packed copy.
 
 use husk_tests::vectors::{Exclusions, FAMILIES, Source, run};
 
 #[test]
-fn every_family_is_answered_as_upstream_does() {
+fn every_family_matches_upstream() {
     let exclusions = Exclusions::load().unwrap();
     let mut differences = String::new();
     for (family, answer) in FAMILIES {

@@ -1,4 +1,4 @@
-//! Beside the real `kubectl`: the same question to the same agent has the same answer, to the letter.
+//! Comparison with the real `kubectl`: the same command against the same agent produces identical output.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -12,11 +12,11 @@ use tempfile::TempDir;
 use crate::device::{Device, Said};
 use crate::verbs::{SETTINGS, WEB};
 
-/// So often both are asked again, because ages go on.
+/// Number of attempts per command, because ages can change between the two runs.
 const ATTEMPTS: usize = 5;
 
 #[test]
-fn the_words_are_those_of_kubectl() {
+fn output_is_identical_to_kubectl() {
     let device = Device::start();
     let Some(kubectl) = Kubectl::on(&device) else { return };
     device.apply(WEB);
@@ -72,11 +72,11 @@ fn the_words_are_those_of_kubectl() {
 }
 
 #[test]
-fn a_port_of_the_agent_is_all_that_it_needs() {
+fn kubectl_works_over_the_agents_tcp_port() {
     let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
     let device = Device::with(&["--listen", &free.to_string()]);
     let Some(kubectl) = Kubectl::at(free) else { return };
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("web.yaml");
     std::fs::write(&file, WEB).expect("written");
     let file = file.display().to_string();
@@ -93,7 +93,7 @@ fn a_port_of_the_agent_is_all_that_it_needs() {
     assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "");
 }
 
-/// A real `kubectl` with a cache of its own.
+/// A real `kubectl` with its own cache.
 pub(crate) struct Kubectl {
     program: PathBuf,
     address: SocketAddr,
@@ -101,21 +101,21 @@ pub(crate) struct Kubectl {
 }
 
 impl Kubectl {
-    /// On the same socket; none if there is none on this machine.
+    /// Connects to the agent's socket through a proxy. Returns `None` if `kubectl` is not installed.
     pub(crate) fn on(device: &Device) -> Option<Self> {
         Self::at(door_to(device.socket()))
     }
 
-    /// On a TCP port; none if there is none on this machine.
+    /// Connects to a TCP address. Returns `None` if `kubectl` is not installed.
     fn at(address: SocketAddr) -> Option<Self> {
         Some(Self {
             program: husk_prerequisites::kubectl::newest()?,
             address,
-            home: tempfile::tempdir().expect("a folder"),
+            home: tempfile::tempdir().expect("a directory"),
         })
     }
 
-    /// Runs a command to its end.
+    /// Runs a command to completion.
     pub(crate) fn run(&self, arguments: &[&str]) -> Said {
         Said::of(self.command(arguments).output().expect("kubectl starts"))
     }
@@ -133,7 +133,8 @@ impl Kubectl {
     }
 }
 
-/// A TCP port that leads to a Unix socket: `kubectl` knows no other way. It is there as long as the test process.
+/// Forwards a TCP port to a Unix socket, which `kubectl` cannot use directly. The proxy runs until the test process
+/// exits.
 fn door_to(socket: PathBuf) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -151,7 +152,7 @@ fn door_to(socket: PathBuf) -> SocketAddr {
 }
 
 fn carry<R: Read, W: Write>(mut from: R, mut to: W, end: impl FnOnce(&W) -> std::io::Result<()>) {
-    // An end of either side is the end of it.
+    // An error on either side ends the connection like EOF.
     let _ = std::io::copy(&mut from, &mut to);
     let _ = end(&to);
 }

@@ -1,7 +1,8 @@
-//! The verbs that talk to an agent, end to end: the real binary on both ends of the socket, beside the real `kubectl`.
+//! End-to-end tests of the client subcommands: the real binary on both ends of the socket, compared with the real
+//! `kubectl`.
 
 #[path = "../e2e/husk.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
 #[path = "../install/installation.rs"]
 mod installation;

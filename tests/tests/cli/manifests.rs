@@ -1,4 +1,4 @@
-//! Manifests on their way to an agent: in order, with every mistake, and with the files beside them.
+//! Applying manifests to an agent: ordering, error reporting, and images next to the manifest.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ fn pod(name: &str, image: &str) -> String {
 
 // spec: POD-01
 #[test]
-fn documents_are_applied_one_after_the_other_and_an_error_says_where_it_is() {
+fn documents_apply_in_order_and_errors_have_locations() {
     let device = Device::start();
     let map = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n");
     let stream = [map("first"), pod("second", "busybox"), map("third")].join("---\n");
@@ -22,7 +22,7 @@ fn documents_are_applied_one_after_the_other_and_an_error_says_where_it_is() {
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "fifth"}}"#;
     let said = device.with_input(&["apply", "-f", "-"], json).ok();
     assert_eq!(said, "configmap/fourth created\nconfigmap/fifth created\n");
-    // A mistake that can be seen from here keeps all of the stream from being applied; one that the server finds does not.
+    // A client-side error prevents the whole stream from being applied. A server-side error does not.
     let broken = [map("sixth"), pod("seventh", "busybox").replace("name: app", "name: App")].join("---\n");
     let err = device.with_input(&["apply", "-f", "-"], &broken).failed();
     assert!(err.contains("-:11: error: spec.containers[0].name: Invalid value"), "{err}");
@@ -31,7 +31,7 @@ fn documents_are_applied_one_after_the_other_and_an_error_says_where_it_is() {
 
 // spec: POD-02
 #[test]
-fn misspelt_fields_are_errors_and_what_has_no_effect_is_a_warning() {
+fn unknown_fields_fail_and_ignored_fields_warn() {
     let device = Device::start();
     let misspelt = pod("web", "busybox").replace("    image", "    livenesProbe: {}\n    image");
     let err = device.with_input(&["apply", "-f", "-"], &misspelt).failed();
@@ -41,7 +41,7 @@ fn misspelt_fields_are_errors_and_what_has_no_effect_is_a_warning() {
     let err =
         device.with_input(&["apply", "-f", "-"], &spec("volumes: [{name: v, nfs: {server: a, path: /b}}]")).failed();
     assert!(err.contains("spec.volumes[0].nfs"), "{err}");
-    // What only an agent honours is nothing to warn about here; what nobody honours is.
+    // Only fields that have no effect anywhere cause a warning, not fields that only an agent honors.
     let said = device.with_input(&["apply", "-f", "-"], &spec("shareProcessNamespace: true\n  priority: 7"));
     assert_eq!(said.code, 0, "{said:?}");
     assert!(said.err.contains("warning: spec.shareProcessNamespace: it has no effect"), "{}", said.err);
@@ -49,9 +49,9 @@ fn misspelt_fields_are_errors_and_what_has_no_effect_is_a_warning() {
 }
 
 #[test]
-fn an_image_beside_its_manifest_is_found_wherever_the_agent_is() {
+fn image_path_is_relative_to_its_manifest() {
     let device = Device::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
         std::fs::write(&path, text).expect("written");
@@ -72,7 +72,7 @@ fn an_image_beside_its_manifest_is_found_wherever_the_agent_is() {
     assert_eq!(device.husk(&["apply", "-f", &file]).ok(), "pod/web unchanged\n");
     let image = device.husk(&["get", "pod", "web", "-o", "jsonpath={.spec.containers[0].image}"]).ok();
     assert!(Path::new(&image).is_absolute() && image.ends_with("/own.wat"), "{image}");
-    // By a relative path, as people write it.
+    // The manifest's own path may be relative too.
     write("db.yaml", &of_file("db", "own.wat"));
     let mut create = device.command(&["create", "-f", "db.yaml"]);
     let output = create.current_dir(folder.path()).output().expect("husk starts");

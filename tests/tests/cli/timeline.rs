@@ -1,10 +1,10 @@
-//! `husk timeline`: what really happened to a pod, also when the agent was killed and when the pod is gone.
+//! `husk timeline`: the history of a pod, including after an agent crash and after the pod's removal.
 
 use serde_json::Value;
 
 use crate::device::Device;
 
-/// Crashes twice, a while after it has become ready.
+/// A pod that crashes twice, each time shortly after it has become ready.
 const FLAKY: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -28,14 +28,14 @@ fn changes<'a>(timeline: &'a Value, kind: &str, container: Option<&str>) -> Vec<
     wanted.filter_map(|change| change["what"].as_str()).collect()
 }
 
-/// Are they there in that order, whatever comes between?
+/// Returns whether `wanted` is a subsequence of `all`.
 fn has_in_order(all: &[&str], wanted: &[&str]) -> bool {
     let mut all = all.iter();
     wanted.iter().all(|word| all.any(|other| other == word))
 }
 
 #[test]
-fn it_shows_a_life_with_crashes_a_kill_and_an_end() {
+fn timeline_covers_crashes_agent_restart_and_deletion() {
     let mut device = Device::start();
     device.apply(FLAKY);
     let restarted = ["wait", "pod/flaky", "--for=jsonpath={.status.containerStatuses[0].restartCount}=2"];
@@ -55,7 +55,7 @@ fn it_shows_a_life_with_crashes_a_kill_and_an_end() {
     assert!(app["probes"].as_array().is_some_and(|probes| probes.iter().any(|probe| probe["success"] == true)));
     assert!(timeline["start"].is_string() && timeline["completeSince"].is_null(), "{timeline}");
 
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let picture = folder.path().join("flaky.svg");
     let table = device.husk(&["timeline", "pod/flaky", "--svg", &picture.display().to_string()]).ok();
     assert!(table.starts_with("TIME ") && table.contains("default/flaky is Running after"), "{table}");
@@ -71,7 +71,7 @@ fn it_shows_a_life_with_crashes_a_kill_and_an_end() {
     assert_eq!(changes(&after, "node", None), ["AgentRestarted"]);
     assert_eq!((&after["uid"], &after["containers"][1]["restartCount"]), (&timeline["uid"], &3.into()));
     assert!(after["completeSince"].as_f64() > timeline["seconds"].as_f64(), "{after}");
-    // What the record knows of the time before: that it crashed, and how often.
+    // The persisted record supplies the earlier history: that the container crashed, and how often.
     let before = after["changes"].as_array().expect("changes").iter().find(|change| change["what"] == "BackOff");
     assert!(before.is_some_and(|change| change["seconds"].as_f64() < after["completeSince"].as_f64()), "{after}");
     assert!(device.husk(&["timeline", "flaky"]).ok().contains("the agent was another"));
@@ -88,7 +88,7 @@ fn it_shows_a_life_with_crashes_a_kill_and_an_end() {
 }
 
 #[test]
-fn a_pod_that_never_was_is_not_found() {
+fn unknown_pod_is_not_found() {
     let device = Device::start();
     assert!(device.husk(&["timeline", "nobody"]).failed().contains("pods \"nobody\" not found"));
 }

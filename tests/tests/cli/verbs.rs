@@ -1,11 +1,11 @@
-//! The verbs against a real agent.
+//! The client subcommands against a real agent.
 
 use std::process::Stdio;
 
 use crate::device::{Device, line_with};
 use crate::husk::BAD_INPUT;
 
-/// Two containers that stay, after one that ends.
+/// A pod with one init container and two long-running containers.
 pub(crate) const WEB: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -39,7 +39,7 @@ spec:
 pub(crate) const SETTINGS: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: settings\ndata:\n  a: '1'\n";
 
 #[test]
-fn a_pod_is_applied_looked_at_and_deleted() {
+fn apply_get_describe_and_delete_a_pod() {
     let device = Device::start();
     let said = device.with_input(&["apply", "-f", "-"], WEB);
     assert_eq!(said.ok(), "pod/web created\n");
@@ -71,7 +71,7 @@ fn a_pod_is_applied_looked_at_and_deleted() {
 }
 
 #[test]
-fn logs_are_those_of_the_container_that_was_meant() {
+fn logs_selects_the_right_container() {
     let device = Device::start();
     device.apply(WEB);
     device.ready("web");
@@ -90,7 +90,7 @@ fn logs_are_those_of_the_container_that_was_meant() {
     );
     let err = device.husk(&["logs", "web", "-c", "app", "--previous"]).failed();
     assert!(err.contains("previous terminated container \"app\" in pod \"web\" not found"), "{err}");
-    // What is written later comes later.
+    // `--follow` streams the log until the container is gone.
     let mut following = device.command(&["logs", "-f", "web", "-c", "helper"]);
     let mut following = following.stdout(Stdio::piped()).spawn().expect("husk starts");
     line_with(&mut following, &["help"]);
@@ -99,7 +99,7 @@ fn logs_are_those_of_the_container_that_was_meant() {
 }
 
 #[test]
-fn programs_run_in_containers() {
+fn exec_runs_programs_in_containers() {
     let device = Device::start();
     device.apply(WEB);
     device.ready("web");
@@ -113,7 +113,7 @@ fn programs_run_in_containers() {
 }
 
 #[test]
-fn a_watch_shows_what_becomes_of_a_pod() {
+fn watch_shows_pod_changes() {
     let device = Device::start();
     let mut watching = device.command(&["get", "pods", "-w", "--output-watch-events"]);
     let mut watching = watching.stdout(Stdio::piped()).spawn().expect("husk starts");
@@ -132,7 +132,7 @@ fn a_watch_shows_what_becomes_of_a_pod() {
 }
 
 #[test]
-fn waits_end_when_it_is_so_or_time_is_up() {
+fn wait_ends_on_condition_or_timeout() {
     let device = Device::start();
     let never = WEB.replace("[\"true\"]", "[\"false\"]");
     device.apply(&never);
@@ -146,7 +146,7 @@ fn waits_end_when_it_is_so_or_time_is_up() {
     let gone = gone.stdout(Stdio::piped()).spawn().expect("husk starts");
     assert_eq!(device.husk(&["delete", "pods", "--all", "--wait=false"]).ok(), "pod \"web\" deleted\n");
     let gone = gone.wait_with_output().expect("it ends");
-    // It may have come too late to see it go.
+    // The command may have started after the pod was already gone.
     assert!(
         gone.status.success() && ["", "pod/web condition met\n"].contains(&&*String::from_utf8_lossy(&gone.stdout))
     );
@@ -155,7 +155,7 @@ fn waits_end_when_it_is_so_or_time_is_up() {
 }
 
 #[test]
-fn deletions_say_how_and_take_only_what_was_named() {
+fn delete_reports_and_removes_only_named_objects() {
     let device = Device::start();
     device.apply(SETTINGS);
     device.apply(&SETTINGS.replace("settings", "others"));
@@ -177,11 +177,11 @@ fn deletions_say_how_and_take_only_what_was_named() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_line() {
+fn errors_include_the_manifest_line() {
     let device = Device::start();
     let unknown = device.with_input(&["apply", "-f", "-"], &WEB.replace("readinessProbe", "readynessProbe")).failed();
     assert!(unknown.contains("-:23: error: spec.containers[0].readynessProbe: unknown field"), "{unknown}");
-    // The server finds it, and it still has a line.
+    // Server-side errors get a line number too.
     let budget = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata:\n  name: b\nspec:\n  minAvailable: 1\n  maxUnavailable: 1\n";
     let both = device.with_input(&["create", "-f", "-"], budget).failed();
     assert!(both.starts_with("-:5: error: spec: Invalid value"), "{both}");
@@ -206,9 +206,9 @@ fn what_is_wrong_is_told_with_its_line() {
 }
 
 #[test]
-fn folders_are_applied_whole() {
+fn apply_accepts_a_directory() {
     let device = Device::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
     write("a.yaml", SETTINGS);
     write(
@@ -224,7 +224,7 @@ fn folders_are_applied_whole() {
 }
 
 #[test]
-fn help_teaches_by_examples() {
+fn help_contains_examples() {
     for verb in
         ["get", "apply", "create", "describe", "logs", "exec", "attach", "delete", "events", "top", "debug", "wait"]
     {

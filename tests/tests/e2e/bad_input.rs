@@ -1,4 +1,4 @@
-//! What can't be run is refused with a message that names file, field and remedy; nothing is started.
+//! Input that cannot run is rejected with a message that names the file, the field and the remedy. Nothing is started.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Output;
 
 use crate::husk::{BAD_INPUT, SUCCEEDED, command, output};
 
-/// Runs a manifest in a folder where it can have files beside it.
+/// Runs a manifest in a directory that may contain other files, asserts that it is rejected, and returns the error.
 fn refuse(folder: &Path, manifest: &str) -> String {
     let path = folder.join("pod.yaml");
     fs::write(&path, manifest).expect("written");
@@ -30,8 +30,8 @@ fn with_image(image: &str) -> String {
 }
 
 #[test]
-fn manifests_that_make_no_sense() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn invalid_manifests_are_rejected() {
+    let folder = tempfile::tempdir().expect("a directory");
     let app = "  containers:\n  - {name: app, image: busybox";
     for (manifest, words) in [
         ("a: [b\nc: }".to_owned(), &["pod.yaml:", "this is not YAML"][..]),
@@ -78,8 +78,8 @@ fn manifests_that_make_no_sense() {
 }
 
 #[test]
-fn all_mistakes_are_told_at_once() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn all_errors_are_reported_at_once() {
+    let folder = tempfile::tempdir().expect("a directory");
     let manifest = pod("  restartPolicy: Sometimes\n  containers:\n  - {name: A, image: busybox}\n  - {name: ok}");
     let said = refuse(folder.path(), &manifest);
     for field in ["spec.restartPolicy", "spec.containers[0].name", "spec.containers[1].image"] {
@@ -88,8 +88,8 @@ fn all_mistakes_are_told_at_once() {
 }
 
 #[test]
-fn images_that_cannot_run() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn unusable_images_are_rejected() {
+    let folder = tempfile::tempdir().expect("a directory");
     let at = |name: &str| folder.path().join(name);
     fs::write(at("text.wasm"), "#!/bin/sh\necho hello\n").expect("written");
     fs::write(at("entry.wat"), "(module (func (export \"helper\")))").expect("written");
@@ -113,8 +113,8 @@ fn images_that_cannot_run() {
 }
 
 #[test]
-fn a_host_path_that_is_not_there() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn missing_host_path_is_rejected() {
+    let folder = tempfile::tempdir().expect("a directory");
     let missing = folder.path().join("missing");
     let spec = format!(
         "  volumes:\n  - {{name: v, hostPath: {{path: {}}}}}\n  containers:\n  - {{name: app, image: busybox}}",
@@ -125,8 +125,8 @@ fn a_host_path_that_is_not_there() {
 }
 
 #[test]
-fn files_that_are_no_manifests() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn oversized_and_missing_files_are_rejected() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("big.yaml");
     let line = "# nothing but a very long comment, line after line after line\n";
     fs::write(&path, line.repeat(100_000_000 / line.len() + 1)).expect("written");
@@ -139,7 +139,7 @@ fn files_that_are_no_manifests() {
             .zip('a'..='h')
             .map(|(name, last)| format!("{name}: &{name} [{}]\n", vec![format!("*{last}"); 9].join(",")))
             .collect::<String>();
-    // A pod that would be valid without it.
+    // Embed the alias bomb in an otherwise valid pod.
     let indented: String = bomb.lines().map(|line| format!("    {line}\n")).collect();
     let carrier = with_image("busybox")
         .replace("metadata: {name: bad}", &format!("metadata:\n  name: bad\n  labels:\n{indented}"));
@@ -154,8 +154,8 @@ fn files_that_are_no_manifests() {
 }
 
 #[test]
-fn nothing_to_run_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn manifest_without_pods_is_rejected() {
+    let folder = tempfile::tempdir().expect("a directory");
     for nothing in ["", "---\n", "apiVersion: v1\nkind: List\nitems: []\n"] {
         let said = refuse(folder.path(), nothing);
         assert!(said.contains("pod.yaml") && (said.contains("no object") || said.contains("no pod")), "{said}");
@@ -163,8 +163,8 @@ fn nothing_to_run_is_refused() {
 }
 
 #[test]
-fn folders_that_cannot_be_used() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn unusable_directories_are_reported() {
+    let folder = tempfile::tempdir().expect("a directory");
     let (path, file) = (folder.path().join("pod.yaml"), folder.path().join("file"));
     fs::write(folder.path().join("tiny.wat"), "(module (func (export \"_start\")))").expect("written");
     fs::write(&path, pod("  restartPolicy: Never\n  containers:\n  - {name: app, image: ./tiny.wat}"))
@@ -175,7 +175,7 @@ fn folders_that_cannot_be_used() {
         let said = said(&output(&["run", &path, flag, &file]));
         assert!(said.contains(&file), "{said}");
     }
-    // Nobody asked for this one.
+    // An unusable default cache directory is only a warning.
     let mut run = command();
     run.args(["run", &path]).env_remove("HUSK_CACHE").env("XDG_CACHE_HOME", &file);
     let ran = run.output().expect("husk starts");
@@ -185,8 +185,8 @@ fn folders_that_cannot_be_used() {
 }
 
 #[test]
-fn check_says_where_and_exits_with_2() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn check_reports_location_and_exits_with_2() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     fs::write(&path, pod("  containers:\n  - name: App\n    image: busybox")).expect("written");
     let checked = output(&["check", &path.display().to_string()]);

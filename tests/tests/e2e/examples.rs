@@ -1,4 +1,4 @@
-//! Every manifest of examples/pods does what its comments say.
+//! Every manifest in `examples/pods` behaves as its comments describe.
 
 use crate::husk::{FAILED, SUCCEEDED, ended, example, output, run, start};
 
@@ -20,7 +20,7 @@ fn every_example_is_valid() {
 
 // spec: PHASE-04
 #[test]
-fn hello_says_hello_and_succeeds() {
+fn hello_prints_greeting_and_succeeds() {
     let ended = run(&example("hello.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
     assert_eq!(ended.log("hello"), ["Hello from hello"]);
@@ -51,10 +51,10 @@ fn init_containers_run_in_order_before_the_app() {
 // spec: SIDE-01
 // spec: SIDE-06
 #[test]
-fn the_sidecar_ships_the_log_and_does_not_keep_the_job_alive() {
+fn sidecar_ships_log_without_keeping_job_alive() {
     let ended = run(&example("log-shipper.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
-    // Tail may be there before the file is, and says so.
+    // `tail` prints a notice if it starts before the file exists.
     let shipped: Vec<_> = ended.log("shipper").into_iter().filter(|line| !line.starts_with("tail: ")).collect();
     assert_eq!(shipped, ["order 1 is packed", "order 2 is packed", "order 3 is packed"]);
     assert!(ended.event("shipper", "Started") < ended.event("app", "Started"));
@@ -64,7 +64,7 @@ fn the_sidecar_ships_the_log_and_does_not_keep_the_job_alive() {
 // spec: PROBE-03
 // spec: PROBE-04
 #[test]
-fn probes_gate_judge_and_restart() {
+fn probes_gate_readiness_and_restart_container() {
     let mut run = start(&example("probes.yaml"), &[]);
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Killing");
     run.wait_for(|o| o["status"]["containerStatuses"][0]["restartCount"] == 1);
@@ -83,7 +83,7 @@ fn probes_gate_judge_and_restart() {
 // spec: STATE-04
 // spec: RESTART-05
 #[test]
-fn a_crash_loop_restarts_at_once_and_then_backs_off() {
+fn crash_loop_restarts_immediately_then_backs_off() {
     let mut run = start(&example("crash-loop.yaml"), &["--max-container-restart-period", "1s"]);
     let waiting = run.wait_for(|o| {
         let container = &o["status"]["containerStatuses"][0];
@@ -107,7 +107,7 @@ fn a_crash_loop_restarts_at_once_and_then_backs_off() {
 // spec: RESTART-07
 // spec: RESTART-08
 #[test]
-fn rules_restart_on_one_exit_code_and_not_on_another() {
+fn restart_rules_depend_on_exit_code() {
     let ended = run(&example("restart-rules.yaml"), &[]);
     assert_eq!(ended.code, Some(FAILED), "{}", ended.stderr);
     assert_eq!(ended.log("worker"), ["worth another try", "this is not going to work"]);
@@ -120,15 +120,15 @@ fn rules_restart_on_one_exit_code_and_not_on_another() {
 // spec: HOOK-02
 // spec: SIDE-04
 #[test]
-fn a_pod_stops_in_order() {
+fn pod_stops_in_order() {
     let mut run = start(&example("graceful-stop.yaml"), &[]);
     run.wait_for_log("listener", "at work");
     run.interrupt();
     let ended = run.finish();
     let words = ["at work", "preStop: no new guests", "TERM: putting things away", "done"];
-    // `tail -F` says so if it is there before the file.
+    // `tail -F` prints a notice if it starts before the file exists.
     let heard: Vec<_> = ended.log("listener").into_iter().filter(|line| !line.starts_with("tail: ")).collect();
-    // It may have been told to stop before it read the last word; at the stop it counts all of them.
+    // The sidecar may be stopped before it has read the last line, but it counts all lines when it stops.
     assert_eq!(heard.last(), Some(&"4 words were spoken"));
     assert!(words.starts_with(&heard[..heard.len() - 1]), "{heard:?}");
     assert_eq!(ended.terminated("app")["exitCode"], 0);
@@ -138,7 +138,7 @@ fn a_pod_stops_in_order() {
 }
 
 #[test]
-fn a_memory_limit_is_a_wall_for_one_container_only() {
+fn memory_limit_affects_only_its_container() {
     let ended = run(&example("limits.yaml"), &[]);
     assert_eq!(ended.code, Some(FAILED), "{}", ended.stderr);
     assert_eq!(ended.terminated("hungry")["exitCode"], 137);
@@ -170,7 +170,7 @@ fn two_pods_use_the_same_port() {
 }
 
 #[test]
-fn the_demo_shows_a_whole_life() {
+fn demo_runs_a_complete_lifecycle() {
     let demo = run(&example("demo.yaml"), &[]);
     assert_eq!(demo.code, Some(SUCCEEDED), "{}", demo.stderr);
     assert_eq!(demo.container("cook")["restartCount"], 1);
@@ -182,6 +182,6 @@ fn the_demo_shows_a_whole_life() {
     assert_eq!(
         ended(demo.seen.last().expect("something"), "cook"),
         &serde_json::Value::Null,
-        "the last word is that it is gone"
+        "the last object reports the removal"
     );
 }

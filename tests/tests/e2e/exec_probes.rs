@@ -1,17 +1,17 @@
-//! Exec probes: in the container's context, and ended when their time is over.
+//! Exec probes run in the container's context and are killed on timeout.
 
 use serde_json::Value;
 
 use crate::husk::{Run, container, start};
 
-/// A pod whose container runs a script and is ready by another one.
+/// Starts a pod whose container runs one script and uses another as its readiness probe.
 fn probed(script: &str, probe: &str, more: &str) -> (tempfile::TempDir, Run) {
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: probed}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  \
          - name: app\n    image: busybox\n    env: [{{name: PLACE, value: edge}}]\n    command: [sh, -c, {script:?}]\n    \
          readinessProbe: {{{more}, exec: {{command: [sh, -c, {probe:?}]}}}}\n"
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     std::fs::write(&path, pod).expect("written");
     let run = start(&path, &[]);
@@ -24,7 +24,7 @@ fn is_ready(object: &Value) -> bool {
 
 // spec: PROBE-13
 #[test]
-fn an_exec_probe_sees_what_its_container_sees() {
+fn exec_probe_shares_container_files_and_environment() {
     let (_folder, mut run) = probed(
         "until [ -e /probed ]; do sleep 0.1; done; touch /made; sleep 3600",
         "[ -e /made ] && [ $PLACE = edge ] && exit 0; touch /probed; echo $PLACE; exit 1",
@@ -34,17 +34,17 @@ fn an_exec_probe_sees_what_its_container_sees() {
     assert_eq!(event["message"], "Readiness probe failed: exit code 1: edge");
     run.wait_for(is_ready);
     run.interrupt();
-    // What a probe writes is for nobody's log.
+    // A probe's output does not appear in the container's log.
     assert!(run.finish().log("app").is_empty());
 }
 
 // spec: PROBE-13
 #[test]
-fn an_exec_probe_that_takes_too_long_has_failed_and_is_ended() {
+fn slow_exec_probe_fails_and_is_killed() {
     let (_folder, mut run) = probed(
         "while true; do sleep 1; wc -l < /beats; done",
         "while true; do echo x >> /beats; sleep 0.1; done",
-        // It runs once.
+        // The probe runs only once.
         "periodSeconds: 1000, timeoutSeconds: 2",
     );
     let event = run.wait_for(|o| o["reason"] == "Unhealthy");

@@ -1,4 +1,4 @@
-//! The guests of examples/guests: each kind of module, how it ends, what it does when it is stopped.
+//! The guests in `examples/guests`: each kind of module, how it exits, and how it reacts to a stop signal.
 
 use std::path::PathBuf;
 
@@ -7,15 +7,15 @@ use tempfile::TempDir;
 
 use crate::husk::{Ended, Run, start};
 
-/// Starts a pod of one container, `c`, in a guest's module: `toolbox.wasm` is a component, `toolbox.p1.wasm` a core module.
-/// The folder must live as long as the run.
+/// Starts a pod with one container, `c`, that runs a guest module. `toolbox.wasm` is a component and `toolbox.p1.wasm`
+/// is a core module. The returned directory must outlive the run.
 fn guest(module: &str, command: &[&str], more: serde_json::Value) -> (Run, TempDir) {
     let exe = std::env::current_exe().expect("tests have a path");
     let target = exe.ancestors().nth(3).expect("tests are in TARGET/PROFILE/deps");
     let module: PathBuf = target.join("guests").join(module);
     assert!(module.is_file(), "{} is missing: run `cargo xtask guests` first", module.display());
     let mut container = json!({ "name": "c", "image": "guest" });
-    // The shell is called by its name, other modules by their own.
+    // The shell is selected by `command`. Other modules run their default entry point with `args`.
     let key = if command.first() == Some(&"sh") { "command" } else { "args" };
     container[key] = json!(command);
     for (key, value) in more.as_object().into_iter().flatten() {
@@ -27,7 +27,7 @@ fn guest(module: &str, command: &[&str], more: serde_json::Value) -> (Run, TempD
         "metadata": { "name": "guest" },
         "spec": { "restartPolicy": "Never", "containers": [container] },
     });
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let manifest = folder.path().join("pod.json");
     std::fs::write(&manifest, pod.to_string()).expect("written");
     (start(&manifest, &["--image", &format!("guest={}", module.display())]), folder)
@@ -38,7 +38,7 @@ fn run(module: &str, command: &[&str]) -> Ended {
     run.finish()
 }
 
-/// Runs a guest until its log holds `up`, then stops it.
+/// Runs a guest until it logs the line `up`, then stops it.
 fn stopped(module: &str, command: &[&str], up: &str) -> Ended {
     let (mut run, _folder) = guest(module, command, json!({}));
     run.wait_for_log("c", up);
@@ -67,7 +67,7 @@ fn the_shell_runs_scripts() {
             assert_eq!(ended.terminated("c")["exitCode"], code, "{module}: {script}");
         }
     }
-    // Names need sockets, which preview 1 hasn't.
+    // Name resolution needs sockets, which WASI preview 1 lacks.
     let ended = run(
         "toolbox.wasm",
         &["sh", "-c", "nslookup nobody.default 2> /dev/null || echo unknown; nslookup $(hostname)"],
@@ -77,14 +77,14 @@ fn the_shell_runs_scripts() {
 
 // spec: TERM-03
 #[test]
-fn the_shell_acts_on_a_stop() {
+fn shell_handles_stop_signal() {
     let cases: [(&str, &[&str], i32); 8] = [
-        // Without a trap it ends at once, whatever it waits for.
+        // Without a trap, the shell exits at once, whatever it is waiting for.
         ("echo up; sleep 1h; echo no", &["up"], 143),
         ("echo up; tail -f /dev/null", &["up"], 143),
         ("echo up > /tmp/f; tail -F /tmp/f", &["up"], 143),
         ("echo up; while true; do :; done", &["up"], 143),
-        // With one what waits is cut short, and the trap runs after it.
+        // With a trap, the blocking command is interrupted and then the trap runs.
         ("trap 'echo bye; exit 0' TERM; echo up; sleep 1h; echo no", &["up", "bye"], 0),
         ("trap 'echo bye; exit 3' TERM; echo up; sleep infinity & wait; echo no", &["up", "bye"], 3),
         ("trap 'stop=1' TERM; echo up; while [ -z \"$stop\" ]; do sleep 60; done; echo end", &["up", "end"], 0),
@@ -100,14 +100,14 @@ fn the_shell_acts_on_a_stop() {
 }
 
 #[test]
-fn a_stage_after_one_that_goes_on_for_ever_sees_lines_as_they_come() {
+fn pipeline_streams_lines_from_endless_stage() {
     let ended = stopped("toolbox.wasm", &["sh", "-c", "while true; do echo a; echo up; sleep 1; done | grep u"], "up");
     assert!(ended.log("c").iter().all(|line| *line == "up"), "{:?}", ended.log("c"));
 }
 
 // spec: STATE-07
 #[test]
-fn the_crasher_ends_in_every_way() {
+fn crasher_failures_map_to_exit_codes() {
     let cases: [(&[&str], i32); 8] = [
         (&["exit", "7"], 7),
         (&["exit", "255"], 255),
@@ -137,7 +137,7 @@ fn the_crasher_ends_in_every_way() {
 
 // spec: TERM-03
 #[test]
-fn a_guest_without_the_lifecycle_interface_ends_at_once() {
+fn guest_without_lifecycle_interface_stops_immediately() {
     for (module, way) in [("crasher.wasm", "loop"), ("crasher.wasm", "sleep"), ("crasher.p1.wasm", "sleep")] {
         let (mut run, _folder) = guest(module, &[way], json!({}));
         run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
@@ -147,7 +147,7 @@ fn a_guest_without_the_lifecycle_interface_ends_at_once() {
 }
 
 #[test]
-fn pause_ends_well_when_it_is_stopped() {
+fn pause_exits_with_0_when_stopped() {
     for module in ["pause.wasm", "pause.p1.wasm"] {
         let (mut run, _folder) = guest(module, &[], json!({}));
         run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
@@ -157,7 +157,7 @@ fn pause_ends_well_when_it_is_stopped() {
 }
 
 #[test]
-fn a_guest_in_c_ends_well() {
+fn c_guest_exits_cleanly() {
     let ended = stopped("c-hello.p1.wasm", &["60000"], "hello from C, world");
     assert_eq!(ended.log("c"), ["hello from C, world", "signal 15: good bye after 0 steps"]);
     assert_eq!(ended.terminated("c")["exitCode"], 0);
@@ -179,13 +179,13 @@ fn the_web_server_answers_probes_and_drains() {
 }
 
 #[test]
-fn the_probe_target_can_be_asked_from_inside() {
+fn probe_target_supports_exec_probes() {
     let exec = |aspect: &str| json!({ "exec": { "command": ["probe-target", "check", aspect] }, "periodSeconds": 1 });
     let probes = json!({ "readinessProbe": exec("healthz"), "livenessProbe": exec("readyz") });
     let command = ["--ready-for", "2s", "--exit-code", "9"];
     let (run, _folder) = guest("probe-target.wasm", &command, probes);
     let ended = run.finish();
-    // It was ready, then its liveness failed, and the policy lets it end.
+    // The container was ready, then failed its liveness probe, and `restartPolicy: Never` kept it from restarting.
     assert!(ended.statuses().any(|status| status["containerStatuses"][0]["ready"] == true));
     assert!(ended.reasons("c").contains(&"Unhealthy"), "{:?}", ended.reasons("c"));
     assert_eq!(ended.terminated("c")["exitCode"], 9);

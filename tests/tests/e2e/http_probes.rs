@@ -1,4 +1,4 @@
-//! HTTP probes, against a server of this test: `host` names it, as it may name any.
+//! HTTP probes against a server in the test process, which the probe's `host` field selects.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::husk::{Ended, Run, start};
 
-/// Answers by path, and remembers what was asked.
+/// A server that responds according to the path and records all requests.
 struct Server {
     port: u16,
     requests: Arc<Mutex<Vec<String>>>,
@@ -41,14 +41,15 @@ impl Server {
         Self { port, requests }
     }
 
-    /// The first request for a path.
+    /// Returns the first request for a path.
     fn request(&self, path: &str) -> String {
         let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         let wanted = format!("GET {path} ");
         requests.iter().find(|request| request.starts_with(&wanted)).cloned().unwrap_or_default()
     }
 
-    /// Runs a pod with a container for each of `gets`: its name, the path it is ready by, more fields of the action.
+    /// Starts a pod with one container per entry of `gets`: its name, its readiness path and additional `httpGet`
+    /// fields.
     fn probed(&self, gets: &[(&str, &str, &str)]) -> (tempfile::TempDir, Run) {
         let container = |(name, path, more): &(&str, &str, &str)| {
             let get = format!("{{host: 127.0.0.1, port: {}, path: {path}{more}}}", self.port);
@@ -59,7 +60,7 @@ impl Server {
         };
         let containers: String = gets.iter().map(container).collect();
         let pod = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: probed}}\nspec:\n  containers:\n{containers}");
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("pod.yaml");
         std::fs::write(&path, pod).expect("written");
         let run = start(&path, &[]);
@@ -73,7 +74,7 @@ fn was_ready(ended: &Ended, name: &str) -> bool {
 
 // spec: PROBE-09
 #[test]
-fn statuses_from_200_to_399_are_well_and_headers_are_as_asked() {
+fn statuses_200_to_399_succeed_and_headers_apply() {
     let server = Server::start();
     let own =
         ", httpHeaders: [{name: User-Agent, value: ''}, {name: Accept, value: text/plain}, {name: Host, value: me}]";
@@ -110,5 +111,5 @@ fn redirects_are_followed_on_the_same_host_only() {
     run.interrupt();
     let ended = run.finish();
     assert!(!ended.reasons("hop").contains(&"ProbeWarning"), "{:?}", ended.reasons("hop"));
-    assert!(server.request("/fine").starts_with("GET /fine "), "the redirects weren't followed to their end");
+    assert!(server.request("/fine").starts_with("GET /fine "), "the redirects were not followed to the end");
 }

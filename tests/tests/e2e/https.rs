@@ -1,4 +1,5 @@
-//! Hooks and probes over TLS, and hooks' indifference to what is answered: against servers of this test, which `host` names.
+//! Hooks and probes over TLS, and hooks ignoring the response status. The `host` field selects servers in the test
+//! process.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -10,7 +11,7 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::husk::{Ended, container, start};
 
-/// Answers everything with one status, and remembers what was asked.
+/// A server that always responds with the same status and records all requests.
 struct Server {
     port: u16,
     requests: Arc<Mutex<Vec<String>>>,
@@ -43,7 +44,7 @@ impl Server {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// `httpGet` for it.
+    /// Returns an `httpGet` action for this server.
     fn get(&self, path: &str, scheme: &str) -> String {
         format!(
             "{{httpGet: {{host: 127.0.0.1, port: {}, path: {path}, scheme: {scheme}, \
@@ -53,16 +54,16 @@ impl Server {
     }
 }
 
-/// A certificate that nobody signed, for a name that nobody asks for.
+/// Returns a configuration with a self-signed certificate for an unrelated name.
 fn tls_config() -> Arc<ServerConfig> {
     let own = rcgen::generate_simple_self_signed(["elsewhere.example".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).expect("a key");
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
-    Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).expect("they belong together"))
+    Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).expect("the key matches"))
 }
 
-/// The head of a request, if it is one.
+/// Serves one connection. Returns the request's head if it is an HTTP GET.
 fn answer(mut stream: impl Read + Write, status: &str) -> Option<String> {
     let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
     while !request.ends_with(b"\r\n\r\n") && (request.is_empty() || request.starts_with(b"GET ")) {
@@ -76,13 +77,13 @@ fn answer(mut stream: impl Read + Write, status: &str) -> Option<String> {
     request.starts_with(b"GET ").then(|| String::from_utf8_lossy(&request).into_owned())
 }
 
-/// Runs a pod of one container until it is Running, or until `wanted`, and then deletes it.
+/// Runs a pod with one container until an object satisfies `wanted`, then deletes it.
 fn live_and_die(more: &str, wanted: impl Fn(&serde_json::Value) -> bool) -> Ended {
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: secure}}\nspec:\n  terminationGracePeriodSeconds: 20\n  \
          containers:\n  - name: app\n    image: busybox\n    command: [sleep, 1h]\n    {more}\n"
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     std::fs::write(&path, pod).expect("written");
     let mut run = start(&path, &[]);
@@ -98,7 +99,7 @@ fn is_running(object: &serde_json::Value) -> bool {
 // spec: EDGE-34
 // spec: HOOK-03
 #[test]
-fn edge_34_a_hook_ignores_the_status_and_the_certificate() {
+fn edge_34_hook_ignores_status_and_certificate() {
     for tls in [false, true] {
         let server = Server::start(tls, "500 Broken");
         let get = |path| server.get(path, if tls { "HTTPS" } else { "HTTP" });
@@ -107,7 +108,7 @@ fn edge_34_a_hook_ignores_the_status_and_the_certificate() {
         let reasons = ended.reasons("app");
         assert!(!reasons.iter().any(|reason| reason.contains("Hook") || reason.contains("HTTP")), "{reasons:?}");
         let requests = server.requests();
-        let [began, ends] = &requests[..] else { panic!("not one request for each hook: {requests:?}") };
+        let [began, ends] = &requests[..] else { panic!("expected one request per hook: {requests:?}") };
         assert!(began.starts_with("GET /began HTTP/1.1") && ends.starts_with("GET /ends HTTP/1.1"), "{requests:?}");
         assert!(began.contains("User-Agent: kube-lifecycle/") && began.contains("Authorization: secret"), "{began}");
     }
@@ -115,7 +116,7 @@ fn edge_34_a_hook_ignores_the_status_and_the_certificate() {
 
 // spec: EDGE-34
 #[test]
-fn edge_34_an_https_hook_is_sent_again_to_a_server_without_tls() {
+fn edge_34_https_hook_falls_back_to_http() {
     let server = Server::start(false, "200 OK");
     let ended = live_and_die(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
     let event = &ended.seen[ended.event("app", "LifecycleHTTPFallback")];
@@ -125,13 +126,13 @@ fn edge_34_an_https_hook_is_sent_again_to_a_server_without_tls() {
     assert_eq!((event["eventType"].as_str(), event["message"].as_str()), (Some("Warning"), Some(&*message)));
     assert!(!ended.reasons("app").contains(&"FailedPreStopHook"));
     let requests = server.requests();
-    let [request] = &requests[..] else { panic!("not one request: {requests:?}") };
-    assert!(!request.to_lowercase().contains("authorization"), "a secret in the clear: {request}");
+    let [request] = &requests[..] else { panic!("expected one request: {requests:?}") };
+    assert!(!request.to_lowercase().contains("authorization"), "credentials sent in plain text: {request}");
 }
 
 // spec: EDGE-34
 #[test]
-fn edge_34_a_hook_that_nobody_answers_has_failed() {
+fn edge_34_hook_fails_when_connection_is_refused() {
     let nobody = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port").local_addr().expect("bound").port();
     let server = Server { port: nobody, requests: Arc::default() };
     let ended = live_and_die(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
@@ -141,7 +142,7 @@ fn edge_34_a_hook_that_nobody_answers_has_failed() {
 
 // spec: PROBE-09
 #[test]
-fn an_https_probe_looks_at_the_status_and_at_no_certificate() {
+fn https_probe_checks_status_but_not_certificate() {
     let (well, ill) = (Server::start(true, "200 OK"), Server::start(true, "503 Busy"));
     let probe = |server: &Server| {
         let get = server.get("/healthz", "HTTPS");
@@ -158,7 +159,7 @@ fn an_https_probe_looks_at_the_status_and_at_no_certificate() {
     let ended = live_and_die(&probe(&ill), |object| object["reason"] == "Unhealthy");
     let message = &ended.seen[ended.event("app", "Unhealthy")]["message"];
     assert_eq!(message, "Readiness probe failed: HTTP probe failed with statuscode: 503");
-    // A probe, unlike a hook, wants TLS where it says so.
+    // Unlike a hook, a probe does not fall back to plain HTTP.
     let plain = Server::start(false, "200 OK");
     let ended = live_and_die(&probe(&plain), |object| object["reason"] == "Unhealthy");
     let message = ended.seen[ended.event("app", "Unhealthy")]["message"].as_str().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! Starts the binary and reads what it says.
+//! Runs the `husk` binary and collects its output.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// Nothing takes so long; a test that waits longer is stuck.
+/// Timeout for a whole run. A test that waits longer is stuck.
 const STUCK: Duration = Duration::from_secs(180);
 
 /// Exit codes of `husk`.
@@ -17,44 +17,44 @@ pub(crate) const FAILED: i32 = 1;
 pub(crate) const BAD_INPUT: i32 = 2;
 pub(crate) const TIMED_OUT: i32 = 124;
 
-/// The root of the repository.
+/// Returns the root of the repository.
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the repository").to_owned()
 }
 
-/// A manifest of examples/pods.
+/// Returns the path of a manifest in `examples/pods`.
 pub(crate) fn example(name: &str) -> PathBuf {
     root().join("examples/pods").join(name)
 }
 
-/// A manifest of the seed documents.
+/// Returns the path of a manifest in `tests/manifests`, which holds the examples from the seed documents.
 pub(crate) fn seed(name: &str) -> PathBuf {
     root().join("tests/manifests").join(name)
 }
 
-/// The folder of the build that this test belongs to.
+/// Returns the build directory that this test binary belongs to.
 fn build_folder() -> PathBuf {
     let exe = std::env::current_exe().expect("tests have a path");
     exe.parent().and_then(Path::parent).expect("tests are in BUILD/deps").to_owned()
 }
 
-/// A command of the binary that was built with the tests.
+/// Returns a command for the `husk` binary that was built with the tests.
 pub(crate) fn command() -> Command {
     let folder = build_folder();
     let husk = folder.join("husk");
     assert!(husk.exists(), "{} is missing: run `cargo build -p husk` first, or `cargo xtask test`", husk.display());
     let mut command = Command::new(husk);
-    // One cache for all tests: the guests are compiled once.
+    // All tests share one cache, so that each guest is compiled only once.
     command.env("HUSK_CACHE", folder.join("e2e-cache")).env("NO_COLOR", "1");
     command
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(crate) fn output(args: &[&str]) -> Output {
     command().args(args).stdin(Stdio::null()).output().expect("husk starts")
 }
 
-/// A run that is under way.
+/// A `husk run` process in progress.
 pub(crate) struct Run {
     child: Child,
     objects: Receiver<Value>,
@@ -63,27 +63,27 @@ pub(crate) struct Run {
     what: String,
 }
 
-/// A run that is over.
+/// Result of a completed `husk run`.
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
     pub(crate) seen: Vec<Value>,
     pub(crate) stderr: String,
 }
 
-/// Runs a manifest to its end.
+/// Runs a manifest to completion.
 pub(crate) fn run(manifest: &Path, more: &[&str]) -> Ended {
     start(manifest, more).finish()
 }
 
-/// Runs a manifest that is written here.
+/// Runs a manifest, given as text, to completion.
 pub(crate) fn run_text(manifest: &str, more: &[&str]) -> Ended {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     std::fs::write(&path, manifest).expect("written");
     run(&path, more)
 }
 
-/// Starts a manifest.
+/// Starts `husk run` with a manifest.
 pub(crate) fn start(manifest: &Path, more: &[&str]) -> Run {
     let mut command = command();
     command.arg("run").arg(manifest).args(["-o", "json"]).args(more);
@@ -93,7 +93,7 @@ pub(crate) fn start(manifest: &Path, more: &[&str]) -> Run {
     let (sender, objects) = channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            let object = serde_json::from_str(&line).unwrap_or_else(|error| panic!("no JSON: {error}: {line}"));
+            let object = serde_json::from_str(&line).unwrap_or_else(|error| panic!("invalid JSON: {error}: {line}"));
             if sender.send(object).is_err() {
                 return;
             }
@@ -103,7 +103,7 @@ pub(crate) fn start(manifest: &Path, more: &[&str]) -> Run {
 }
 
 impl Run {
-    /// Waits for an object.
+    /// Waits for the next output object that satisfies the predicate.
     pub(crate) fn wait_for(&mut self, wanted: impl Fn(&Value) -> bool) -> &Value {
         loop {
             match self.next() {
@@ -114,17 +114,17 @@ impl Run {
                         return self.seen.last().expect("pushed");
                     }
                 }
-                None => panic!("{}: ended without it: {:#?}", self.what, self.seen),
+                None => panic!("{}: exited before the expected output: {:#?}", self.what, self.seen),
             }
         }
     }
 
-    /// Waits until all that was seen so far is as wanted.
+    /// Waits until the output so far satisfies the predicate.
     pub(crate) fn wait_until(&mut self, wanted: impl Fn(&[Value]) -> bool) {
         while !wanted(&self.seen) {
             match self.next() {
                 Some(object) => self.seen.push(object),
-                None => panic!("{}: ended without it: {:#?}", self.what, self.seen),
+                None => panic!("{}: exited before the expected output: {:#?}", self.what, self.seen),
             }
         }
     }
@@ -134,14 +134,14 @@ impl Run {
         self.wait_for(|o| o["type"] == "log" && o["container"] == container && o["text"] == text);
     }
 
-    /// Presses Ctrl-C.
+    /// Sends SIGINT, like Ctrl-C.
     pub(crate) fn interrupt(&mut self) {
         let pid = self.child.id().to_string();
         let sent = Command::new("kill").args(["-INT", &pid]).status().expect("there is a kill command");
         assert!(sent.success());
     }
 
-    /// Waits for the end.
+    /// Waits for the process to exit.
     pub(crate) fn finish(mut self) -> Ended {
         while let Some(object) = self.next() {
             self.seen.push(object);
@@ -174,69 +174,69 @@ impl Drop for Run {
 }
 
 impl Ended {
-    /// The lines of a container's log.
+    /// Returns the lines of a container's log.
     pub(crate) fn log(&self, container: &str) -> Vec<&str> {
         let lines = self.seen.iter().filter(|o| o["type"] == "log" && o["container"] == container);
         lines.filter_map(|o| o["text"].as_str()).collect()
     }
 
-    /// Where something is in the order of all that happened.
+    /// Returns the position of the first output object that satisfies the predicate.
     pub(crate) fn place(&self, wanted: impl Fn(&Value) -> bool) -> usize {
-        self.seen.iter().position(wanted).unwrap_or_else(|| panic!("it never happened: {:#?}", self.seen))
+        self.seen.iter().position(wanted).unwrap_or_else(|| panic!("no matching output: {:#?}", self.seen))
     }
 
-    /// Where an event of a container is.
+    /// Returns the position of a container's first event with this reason.
     pub(crate) fn event(&self, container: &str, reason: &str) -> usize {
         self.place(|o| o["type"] == "event" && o["container"] == container && o["reason"] == reason)
     }
 
-    /// Where a container is first seen to have ended, in its state or in its last state.
+    /// Returns the position of the first status in which a container's `state` or `lastState` is terminated.
     pub(crate) fn end(&self, container: &str) -> usize {
         self.place(|o| !ended(o, container).is_null())
     }
 
-    /// Reasons of the events of a container, in order.
+    /// Returns the reasons of a container's events, in order.
     pub(crate) fn reasons(&self, container: &str) -> Vec<&str> {
         let events = self.seen.iter().filter(|o| o["type"] == "event" && o["container"] == container);
         events.filter_map(|o| o["reason"].as_str()).collect()
     }
 
-    /// The pod's statuses, in order.
+    /// Returns the pod's statuses, in order.
     pub(crate) fn statuses(&self) -> impl Iterator<Item = &Value> {
         self.seen.iter().filter(|o| o["type"] == "status").map(|o| &o["status"])
     }
 
-    /// The pod's phases, each once.
+    /// Returns the pod's phases, in order and without repetitions.
     pub(crate) fn phases(&self) -> Vec<&str> {
         let mut phases: Vec<&str> = self.statuses().filter_map(|status| status["phase"].as_str()).collect();
         phases.dedup();
         phases
     }
 
-    /// The last status.
+    /// Returns the pod's last status.
     pub(crate) fn status(&self) -> &Value {
         self.statuses().last().unwrap_or_else(|| panic!("no status: {}", self.stderr))
     }
 
-    /// The last status of a container.
+    /// Returns the last status of a container.
     pub(crate) fn container(&self, name: &str) -> &Value {
         container(self.status(), name)
     }
 
-    /// How a container ended at last.
+    /// Returns the final `terminated` state of a container.
     pub(crate) fn terminated(&self, name: &str) -> &Value {
         &self.container(name)["state"]["terminated"]
     }
 }
 
-/// Status of a container in a pod's status.
+/// Returns the status of a container from a pod's status.
 pub(crate) fn container<'a>(status: &'a Value, name: &str) -> &'a Value {
     let lists = ["initContainerStatuses", "containerStatuses"];
     let mut all = lists.iter().filter_map(|list| status[list].as_array()).flatten();
     all.find(|container| container["name"] == name).unwrap_or(&Value::Null)
 }
 
-/// How a container ended, if it did at the time of this object.
+/// Returns a container's most recent `terminated` state in this object, or null.
 pub(crate) fn ended<'a>(object: &'a Value, name: &str) -> &'a Value {
     let container = container(&object["status"], name);
     let now = &container["state"]["terminated"];

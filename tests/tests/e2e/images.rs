@@ -1,4 +1,4 @@
-//! `husk image`: the store of images by hand.
+//! `husk image`: manual management of the image store.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ struct Device(TempDir);
 
 impl Device {
     fn new() -> Self {
-        let device = Self(tempfile::tempdir().expect("a folder"));
+        let device = Self(tempfile::tempdir().expect("a directory"));
         fs::write(device.0.path().join("app.wat"), r#"(module (func (export "_start")))"#).expect("written");
         device
     }
@@ -52,10 +52,10 @@ impl Device {
 }
 
 #[test]
-fn an_image_comes_and_goes() {
+fn image_is_imported_listed_and_removed() {
     let device = Device::new();
     assert_eq!(device.said(&["ls"]).lines().count(), 1);
-    assert!(!device.path().join("data").exists(), "looking makes nothing");
+    assert!(!device.path().join("data").exists(), "listing creates no directory");
     let imported = device.said(&["import", "app.wat", "--name", "team/app:1.0"]);
     assert!(imported.starts_with("imported docker.io/team/app:1.0 sha256:"), "{imported}");
     device.said(&["import", "app.wat"]);
@@ -73,9 +73,10 @@ fn an_image_comes_and_goes() {
     assert_eq!(device.list(), [Value::Null; 0]);
 }
 
-/// Power cuts are worse only in what the disk forgets, which is not in its place before it is synced.
+/// A power loss differs from SIGKILL only in losing unsynced data, and files are synced before they are moved into
+/// place.
 #[test]
-fn an_import_that_is_killed_leaves_a_store_that_works() {
+fn killed_import_leaves_a_working_store() {
     let device = Device::new();
     let folder = device.path().join("tools");
     fs::create_dir(&folder).expect("made");
@@ -95,10 +96,10 @@ fn an_import_that_is_killed_leaves_a_store_that_works() {
             device.said(&["inspect", "tools:1"]);
         }
     }
-    assert!(killed > 0, "each of them was faster");
+    assert!(killed > 0, "every import finished before it was killed");
     device.said(&["import", "tools", "--name", "tools:1"]);
     let images = device.path().join("data/images");
-    let count = |folder: &str| fs::read_dir(images.join(folder)).expect("a folder").count();
+    let count = |folder: &str| fs::read_dir(images.join(folder)).expect("a directory").count();
     assert_eq!((count("blobs/sha256"), count("roots"), count("staging")), (3, 1, 0));
 
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec:\n  restartPolicy: Never\n  containers:\n";
@@ -111,7 +112,7 @@ fn an_import_that_is_killed_leaves_a_store_that_works() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn errors_name_their_cause() {
     let device = Device::new();
     fs::write(device.path().join("script.wasm"), "#!/bin/sh\n").expect("written");
     for (args, words) in [

@@ -1,4 +1,4 @@
-//! Ctrl-C: gracefully, then with less grace, then at once.
+//! Ctrl-C stops pods gracefully, a second one shortens the grace period, and a third one exits immediately.
 
 use crate::husk::{FAILED, TIMED_OUT, ended, run_text, start};
 
@@ -15,7 +15,7 @@ spec:
 ";
 
 fn stubborn() -> (tempfile::TempDir, crate::husk::Run) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     std::fs::write(&path, STUBBORN).expect("written");
     let mut run = start(&path, &["--data-dir", &folder.path().join("data").display().to_string()]);
@@ -25,7 +25,7 @@ fn stubborn() -> (tempfile::TempDir, crate::husk::Run) {
 
 // spec: TERM-05
 #[test]
-fn a_second_interrupt_cuts_the_grace_and_kills() {
+fn second_interrupt_shortens_grace_period() {
     let (_folder, mut run) = stubborn();
     run.interrupt();
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Killing");
@@ -36,7 +36,7 @@ fn a_second_interrupt_cuts_the_grace_and_kills() {
 }
 
 #[test]
-fn a_third_interrupt_ends_it_at_once() {
+fn third_interrupt_exits_immediately() {
     let (folder, mut run) = stubborn();
     for said in ["again for less grace", "again to kill", "killing"] {
         run.interrupt();
@@ -45,14 +45,14 @@ fn a_third_interrupt_ends_it_at_once() {
     let run = run.finish();
     assert_eq!(run.code, Some(FAILED));
     assert_eq!(run.seen.last().expect("something")["type"], "gone");
-    // Nobody waited for its end, as the second one does; even so nothing is left behind.
+    // Unlike the second interrupt, the third does not wait for the container to exit. It still leaves nothing behind.
     assert!(run.seen.iter().all(|o| ended(o, "app").is_null()), "{:#?}", run.seen);
     let pods = std::fs::read_dir(folder.path().join("data/pods")).into_iter().flatten().flatten();
     assert_eq!(pods.count(), 0);
 }
 
 #[test]
-fn time_that_is_up_ends_a_pod_gracefully() {
+fn timeout_stops_pod_gracefully() {
     let pod = "
 apiVersion: v1
 kind: Pod

@@ -1,4 +1,4 @@
-//! End to end: the `husk` binary, the guests, real manifests.
+//! End-to-end tests with the `husk` binary, the guests and real manifests.
 
 mod bad_input;
 mod examples;

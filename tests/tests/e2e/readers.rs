@@ -1,4 +1,5 @@
-//! Those who read what `husk run` writes: some stop in the middle, some are slow, and guests write what they like.
+//! The output of `husk run` with readers that are slow or close the pipe, and with guests that write control
+//! characters.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
@@ -22,8 +23,8 @@ fn written(folder: &tempfile::TempDir, script: &str) -> String {
 }
 
 #[test]
-fn a_pod_ends_when_nobody_reads_any_more() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn closed_stdout_stops_the_pod() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = written(&folder, "while true; do echo tick; sleep 1; done");
     for format in ["lines", "json"] {
         let mut run = command();
@@ -40,8 +41,8 @@ fn a_pod_ends_when_nobody_reads_any_more() {
 }
 
 #[test]
-fn other_verbs_take_a_closed_pipe() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn other_subcommands_tolerate_closed_pipe() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = written(&folder, "exit 0");
     for args in [&["check", &path][..], &["simulate", &path], &["completions", "bash"]] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -52,13 +53,13 @@ fn other_verbs_take_a_closed_pipe() {
 }
 
 #[test]
-fn a_reader_who_does_not_read_keeps_nobody_from_stopping() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn blocked_reader_does_not_prevent_shutdown() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = written(&folder, "while true; do echo a line that fills the pipe of somebody who does not read; done");
     let mut run = command();
     run.args(["run", &path, "-o", "json", "--timeout", "4s"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
-    // The test is stuck here if it is not so.
+    // If it does, the test hangs here.
     let status = child.wait().expect("a child");
     assert_eq!(status.code(), Some(crate::husk::TIMED_OUT));
     let mut rest = String::new();
@@ -67,14 +68,15 @@ fn a_reader_who_does_not_read_keeps_nobody_from_stopping() {
 }
 
 #[test]
-fn lines_that_are_lost_are_counted() {
+fn dropped_lines_are_counted() {
     const LINES: usize = 40_000;
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = written(&folder, &format!("seq {LINES}"));
     let mut run = command();
     run.args(["run", &path, "-o", "json"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
-    // The guest is ahead of its reader by more than is kept. Should it be slow, less is lost, and the sum is the same.
+    // Let the guest get further ahead of the reader than the buffer allows. If the guest is slow, fewer lines are
+    // dropped, and the sum is the same.
     std::thread::sleep(Duration::from_secs(4));
     let lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
     let seen: Vec<Value> = lines.map(|line| serde_json::from_str(&line).expect("JSON")).collect();
@@ -87,8 +89,8 @@ fn lines_that_are_lost_are_counted() {
 }
 
 #[test]
-fn guests_write_nothing_that_moves_the_cursor() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn escape_sequences_are_stripped() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = written(&folder, "printf '\\033[2Jwiped\\n'; exit 1");
     let ended = output(&["run", &path, "-o", "lines"]);
     let said = String::from_utf8_lossy(&ended.stdout);

@@ -1,8 +1,8 @@
-//! More rows of the contract on real containers.
+//! Further rows of the conformance table, tested on real containers.
 
 use crate::husk::{FAILED, SUCCEEDED, run_text, start};
 
-/// A pod of one container of a guest with these arguments.
+/// Returns a pod with one container that runs a guest with these arguments.
 fn pod(image: &str, args: &str, more: &str) -> String {
     format!(
         "
@@ -21,7 +21,7 @@ spec:
 }
 
 fn started(manifest: &str) -> (tempfile::TempDir, crate::husk::Run) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     std::fs::write(&path, manifest).expect("written");
     let run = start(&path, &[]);
@@ -56,7 +56,7 @@ fn exit_codes_and_traps_reach_the_status() {
 
 // spec: TERM-03
 #[test]
-fn a_guest_without_a_handler_ends_by_term_at_once() {
+fn sigterm_stops_guest_without_handler_immediately() {
     let (_folder, mut run) = started(&pod("crasher", "[sleep]", ""));
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
     run.interrupt();
@@ -67,7 +67,7 @@ fn a_guest_without_a_handler_ends_by_term_at_once() {
 
 // spec: POD-09
 #[test]
-fn a_deadline_ends_the_pod() {
+fn active_deadline_fails_the_pod() {
     let ended = run_text(&pod("crasher", "[loop]", "activeDeadlineSeconds: 2"), &[]);
     assert_eq!(ended.code, Some(FAILED), "{}", ended.stderr);
     assert_eq!(ended.status()["reason"], "DeadlineExceeded");
@@ -78,7 +78,7 @@ fn a_deadline_ends_the_pod() {
 // spec: COND-01
 // spec: INIT-04
 #[test]
-fn conditions_turn_true_one_after_the_other() {
+fn conditions_become_true_in_order() {
     let pod = "
 apiVersion: v1
 kind: Pod
@@ -109,7 +109,7 @@ spec:
 
 // spec: HOOK-01
 #[test]
-fn a_post_start_hook_that_fails_ends_its_container() {
+fn failed_post_start_hook_kills_container() {
     let pod = "
 apiVersion: v1
 kind: Pod

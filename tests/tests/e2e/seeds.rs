@@ -1,4 +1,4 @@
-//! The manifests of the seed documents that need nothing but a shell run as they stand.
+//! The manifests from the seed documents that need only a shell run unmodified.
 
 use crate::husk::{FAILED, SUCCEEDED, TIMED_OUT, output, run, seed, start};
 
@@ -29,7 +29,7 @@ fn the_migration_task_fails_and_is_not_restarted() {
 }
 
 #[test]
-fn the_on_failure_pod_keeps_the_container_that_is_tried_once_down() {
+fn on_failure_pod_does_not_restart_try_once_container() {
     let mut run = start(&seed("on-failure-pod.yaml"), &[]);
     let status = run.wait_for(|o| {
         let all = o["status"]["containerStatuses"].as_array();
@@ -47,7 +47,7 @@ fn the_on_failure_pod_keeps_the_container_that_is_tried_once_down() {
 // spec: INIT-02
 // spec: PHASE-07
 #[test]
-fn a_pod_fails_with_its_init_container_that_is_tried_once() {
+fn pod_fails_with_try_once_init_container() {
     let ended = run(&seed("fail-pod-if-init-fails.yaml"), &[]);
     assert_eq!(ended.code, Some(FAILED), "{}", ended.stderr);
     assert_eq!(ended.phases(), ["Pending", "Failed"]);
@@ -56,14 +56,14 @@ fn a_pod_fails_with_its_init_container_that_is_tried_once() {
 }
 
 #[test]
-fn restart_on_exit_codes_runs_until_time_is_up() {
+fn restart_on_exit_codes_runs_until_timeout() {
     let ended = run(&seed("restart-on-exit-codes.yaml"), &["--timeout", "3s"]);
     assert_eq!(ended.code, Some(TIMED_OUT), "{}", ended.stderr);
     assert!(ended.reasons("restart-on-exit-codes").contains(&"Started"));
 }
 
 #[test]
-fn the_ml_worker_is_taken_with_a_warning_about_its_spelling() {
+fn ml_worker_is_accepted_with_spelling_warning() {
     let checked = output(&["check", &seed("ml-worker.yaml").display().to_string()]);
     assert!(checked.status.success());
     let said = String::from_utf8_lossy(&checked.stderr);
@@ -76,7 +76,7 @@ fn the_ml_worker_is_taken_with_a_warning_about_its_spelling() {
 
 // spec: SIDE-08
 #[test]
-fn the_deployment_with_a_log_shipping_sidecar_ships() {
+fn deployment_sidecar_ships_logs() {
     let mut run = start(&seed("deployment-sidecar.yaml"), &[]);
     run.wait_for_log("logshipper", "logging");
     run.wait_for_log("logshipper", "logging");
@@ -87,7 +87,7 @@ fn the_deployment_with_a_log_shipping_sidecar_ships() {
 
 // spec: SIDE-08
 #[test]
-fn the_job_with_a_log_shipping_sidecar_completes() {
+fn job_with_sidecar_completes() {
     let ended = run(&seed("job-sidecar.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
     assert_eq!(ended.phases().last(), Some(&"Succeeded"));

@@ -1,4 +1,4 @@
-//! `husk simulate`: the same decisions in virtual time.
+//! `husk simulate`: the same pod lifecycle logic, run in virtual time.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ fn simulate(manifest: &str, more: &[&str]) -> Value {
 }
 
 #[test]
-fn a_crash_loop_backs_off_as_the_documents_say() {
+fn crash_loop_backs_off_as_documented() {
     let scenario = example("crash-loop.scenario.yaml").display().to_string();
     let played = simulate("crash-loop.yaml", &["--scenario", &scenario]);
     let changes = played["changes"].as_array().expect("changes");
@@ -20,7 +20,7 @@ fn a_crash_loop_backs_off_as_the_documents_say() {
         let of = changes.iter().filter(move |c| c["kind"] == "state" && c["what"] == what);
         of.filter_map(|c| c["seconds"].as_f64()).collect::<Vec<_>>()
     };
-    // Each attempt runs for 4 s: between the beginnings lie those and the delays 0, 10, 20, 40, 80, 160 s.
+    // Each attempt runs for 4 s, so the starts are 4 s plus the back-off of 0, 10, 20, 40, 80 and 160 s apart.
     let starts = at("ready");
     let between: Vec<i64> = starts.windows(2).map(|pair| (pair[1] - pair[0]).round() as i64).collect();
     assert_eq!(between, [4, 14, 24, 44, 84, 164]);
@@ -29,8 +29,8 @@ fn a_crash_loop_backs_off_as_the_documents_say() {
 }
 
 #[test]
-fn the_picture_has_a_lane_for_each_container() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn svg_has_a_lane_per_container() {
+    let folder = tempfile::tempdir().expect("a directory");
     let picture = folder.path().join("day.svg").display().to_string();
     let scenario = example("day-in-the-life.scenario.yaml").display().to_string();
     simulate("day-in-the-life.yaml", &["--scenario", &scenario, "--svg", &picture]);
@@ -46,7 +46,7 @@ fn equal_scenarios_give_equal_timelines() {
     let scenario = example("day-in-the-life.scenario.yaml").display().to_string();
     let play = || {
         let mut played = simulate("day-in-the-life.yaml", &["--scenario", &scenario]);
-        // Messages of BackOff name the uid, which is new each time.
+        // `BackOff` messages contain the UID, which differs between runs.
         for change in played["changes"].as_array_mut().expect("changes") {
             change["detail"] = Value::Null;
         }
@@ -56,8 +56,8 @@ fn equal_scenarios_give_equal_timelines() {
 }
 
 #[test]
-fn a_scenario_with_a_mistake_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn invalid_scenario_is_rejected() {
+    let folder = tempfile::tempdir().expect("a directory");
     let scenario = folder.path().join("bad.yaml");
     std::fs::write(&scenario, "containers: {nobody: {}}").expect("written");
     let manifest = example("hello.yaml").display().to_string();

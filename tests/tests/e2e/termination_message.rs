@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::husk::{Ended, run_text};
 
-/// A pod whose containers run these scripts, with more fields.
+/// Returns a pod with one container per entry: its name, its script and additional fields.
 fn pod(containers: &[(&str, &str, &str)]) -> String {
     let container = |(name, script, more): &(&str, &str, &str)| {
         format!("  - {{name: {name}, image: busybox, command: [sh, -c, {script:?}]{more}}}\n")
@@ -25,7 +25,7 @@ const FALLBACK: &str = ", terminationMessagePolicy: FallbackToLogsOnError";
 // spec: STATE-06
 // spec: EDGE-25
 #[test]
-fn edge_25_a_message_is_the_end_of_the_file_or_of_the_log() {
+fn edge_25_message_is_tail_of_file_or_log() {
     let many = "n=0; while [ $n -lt 500 ]; do echo \"$n 0123456789\"; n=$((n+1)); done";
     let file = format!("({many}) > /dev/termination-log; {many}; exit 1");
     let ended = run_text(&pod(&[("file", &file, FALLBACK), ("log", &format!("{many}; exit 1"), FALLBACK)]), &[]);
@@ -39,7 +39,7 @@ fn edge_25_a_message_is_the_end_of_the_file_or_of_the_log() {
 // spec: STATE-06
 // spec: EDGE-25
 #[test]
-fn edge_25_the_log_stands_for_an_empty_file_of_a_failure_only() {
+fn edge_25_log_fallback_needs_failure_and_empty_file() {
     let ended = run_text(
         &pod(&[
             ("failed", "echo said; exit 1", FALLBACK),
@@ -56,7 +56,7 @@ fn edge_25_the_log_stands_for_an_empty_file_of_a_failure_only() {
 
 // spec: STATE-06
 #[test]
-fn a_message_is_written_wherever_its_path_leads() {
+fn message_is_read_from_custom_path() {
     let at = |path: &str, more: &str| format!(", terminationMessagePath: {path}{more}");
     let data = ", volumeMounts: [{name: data, mountPath: /data}]";
     let read_only = ", securityContext: {readOnlyRootFilesystem: true}";
@@ -79,8 +79,8 @@ fn a_message_is_written_wherever_its_path_leads() {
 
 // spec: STATE-06
 #[test]
-fn each_instance_begins_with_an_empty_file_and_says_for_itself() {
-    // The volume outlives the instance, and so would a message in it.
+fn each_instance_starts_with_an_empty_message() {
+    // The volume outlives the instance, so a stale message in it would too.
     let manifest = "
 apiVersion: v1
 kind: Pod
@@ -110,7 +110,7 @@ spec:
 
 // spec: STATE-06
 #[test]
-fn the_messages_of_a_pod_share_what_it_may_have() {
+fn containers_share_the_pods_message_limit() {
     let many = "n=0; while [ $n -lt 400 ]; do echo \"$n 0123456789\"; n=$((n+1)); done > /dev/termination-log";
     let ended = run_text(&pod(&["a", "b", "c", "d"].map(|name| (name, many, ""))), &[]);
     let whole: String = (0..400).map(|n| format!("{n} 0123456789\n")).collect();
@@ -122,8 +122,8 @@ fn the_messages_of_a_pod_share_what_it_may_have() {
 
 // spec: STATE-06
 #[test]
-fn what_a_volume_has_in_its_place_is_no_message_and_stays() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn existing_volume_file_is_preserved_and_ignored() {
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("termination-log");
     std::fs::write(&file, "of the host").expect("written");
     let manifest = |host: &str, command: &str| {
@@ -139,7 +139,7 @@ fn what_a_volume_has_in_its_place_is_no_message_and_stays() {
     assert_eq!(std::fs::read_to_string(&file).expect("still there"), "of the host");
     let speaks = run_text(&manifest(&host, "echo said > /dev/termination-log; exit 3"), &[]);
     assert_eq!(speaks.terminated("app")["message"], "said\n");
-    // Nothing can be made there, and that keeps nobody from running.
+    // The container still runs if the file cannot be created.
     let nowhere = run_text(&manifest("/proc/self", "exit 3"), &[]);
     assert_eq!(nowhere.terminated("app")["exitCode"], 3);
 }

@@ -1,8 +1,8 @@
-//! What a container is told about itself: names, environment, and what its security context leaves it.
+//! A container's view of itself: hostnames, environment and the effects of its security context.
 
 use crate::husk::{BAD_INPUT, Ended, SUCCEEDED, run_text, start};
 
-/// A pod named `web` in the namespace `edge`.
+/// Returns a pod named `web` in the namespace `edge`.
 fn pod(spec: &str, container: &str, script: &str) -> String {
     let script = serde_json::to_string(script).expect("text");
     format!(
@@ -26,7 +26,7 @@ fn said(ended: &Ended) -> Vec<&str> {
 
 // spec: META-01
 #[test]
-fn a_pod_knows_its_name_as_the_table_says() {
+fn hostname_follows_the_pod_spec() {
     let script =
         "hostname; cat /etc/hostname; echo $HOSTNAME; grep -v localhost /etc/hosts | grep $(hostname | cut -d. -f1)";
     for (spec, name, host) in [
@@ -54,7 +54,7 @@ fn a_pod_knows_its_name_as_the_table_says() {
 
 // spec: META-01
 #[test]
-fn aliases_of_hosts_are_in_the_file_and_resolve() {
+fn host_aliases_are_in_etc_hosts_and_resolve() {
     let spec =
         "  hostAliases: [{ip: 127.0.0.1, hostnames: [here.local, there.local]}, {ip: 10.1.2.3, hostnames: [far]}]\n";
     let script = "cat /etc/hosts; wget -q -O - http://here.local:8080/ || true; nslookup there.local | tail -1; echo > /etc/hosts; \
@@ -85,7 +85,7 @@ fn aliases_of_hosts_are_in_the_file_and_resolve() {
 // spec: META-03
 // spec: META-04
 #[test]
-fn the_environment_is_what_the_pod_the_node_and_its_objects_say() {
+fn environment_comes_from_pod_node_and_objects() {
     let objects = "
 apiVersion: v1
 kind: ConfigMap
@@ -158,13 +158,13 @@ stringData: {A: from-key, TOKEN: t}
     assert!(value("IP").is_some_and(|ip| ip.starts_with("127.")));
     assert_eq!(value("UID_").map(str::len), Some(36));
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).to_string();
-    assert_eq!(value("CPUS"), Some(cpus.as_str()), "all that the node has");
+    assert_eq!(value("CPUS"), Some(cpus.as_str()), "defaults to the node's CPUs");
     assert!(value("DISK").and_then(|disk| disk.parse::<u64>().ok()).is_some_and(|disk| disk > 1));
 }
 
 // spec: META-04
 #[test]
-fn what_is_referred_to_and_never_there_is_said_before_anything_starts() {
+fn missing_reference_fails_before_start() {
     for (container, wanted) in [
         ("    env: [{name: A, valueFrom: {secretKeyRef: {name: key, key: a}}}]\n", "\"key\" not found"),
         ("    envFrom: [{configMapRef: {name: conf}}]\n", "\"conf\" not found"),
@@ -176,7 +176,7 @@ fn what_is_referred_to_and_never_there_is_said_before_anything_starts() {
 }
 
 #[test]
-fn what_is_wrong_with_a_secret_is_said_without_its_words() {
+fn secret_errors_do_not_reveal_values() {
     let secret = "apiVersion: v1\nkind: Secret\nmetadata: {name: key}\ntype: kubernetes.io/dockerconfigjson\n\
                   stringData: {.dockerconfigjson: 'hunter2', 'bad key': hunter2}\n---\n\
                   apiVersion: v1\nkind: Secret\nmetadata: {name: pin}\nstringData: {pin: 12345}\n---\n";
@@ -189,7 +189,7 @@ fn what_is_wrong_with_a_secret_is_said_without_its_words() {
 
 // spec: META-06
 #[test]
-fn a_read_only_root_stays_as_it_is() {
+fn read_only_root_rejects_writes() {
     let container =
         "    securityContext: {readOnlyRootFilesystem: true}\n    volumeMounts: [{name: data, mountPath: /data}]\n";
     let script = "for path in /x /tmp/x /etc/hosts /data/x; do (echo x > $path) 2>/dev/null && echo wrote $path; done; cat /etc/hostname";
@@ -199,8 +199,8 @@ fn a_read_only_root_stays_as_it_is() {
 
 // spec: META-06
 #[test]
-fn who_is_not_to_be_root_may_not_be_said_to_be() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn run_as_non_root_rejects_uid_0() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("pod.yaml");
     for (shared, own, starts) in [
         ("{runAsNonRoot: true, runAsUser: 0}", "{}", false),
@@ -230,12 +230,12 @@ fn who_is_not_to_be_root_may_not_be_said_to_be() {
 
 // spec: META-06
 #[test]
-fn who_drops_all_capabilities_has_its_volumes_and_its_output() {
+fn dropping_all_capabilities_keeps_volumes_and_output() {
     let script =
         "echo up; echo x > /data/x && cat /data/x; wget -q -O - http://localhost:9/ 2>&1 | grep -c refused; true";
     let spec = "  volumes: [{name: data, emptyDir: {}}]\n";
     let mounts = "    volumeMounts: [{name: data, mountPath: /data}]\n";
-    // Refused is what a network says where nobody listens.
+    // "Connection refused" shows that the container has network access, because nothing listens on that port.
     for (context, ports, has_network) in [
         ("{}", "", true),
         ("{capabilities: {drop: [ALL]}}", "", false),

@@ -22,7 +22,7 @@ stringData: {user: edge}
 ---
 ";
 
-/// A pod with these volumes, mounts and script, beside a ConfigMap and a Secret.
+/// Returns a manifest with a ConfigMap, a Secret and a pod that has these volumes, mounts and script.
 fn pod(volumes: &str, mounts: &str, script: &str, more: &str) -> String {
     let script = serde_json::to_string(script).expect("text");
     format!(
@@ -53,7 +53,7 @@ fn said(ended: &Ended) -> Vec<&str> {
 // spec: META-02
 // spec: META-03
 #[test]
-fn files_made_from_objects_are_where_the_spec_wants_them() {
+fn object_volumes_have_the_specified_layout() {
     let volumes = "
   - {name: conf, configMap: {name: conf}}
   - {name: some, configMap: {name: conf, items: [{key: app.yaml, path: deep/er.yaml}], optional: true}}
@@ -146,9 +146,9 @@ rm /conf/other || echo refused; mkdir /all/d || echo refused";
 
 // spec: META-05
 #[test]
-fn modes_and_owners_are_as_asked_for() {
-    let data = tempfile::tempdir().expect("a folder");
-    let seen = tempfile::tempdir().expect("a folder");
+fn volume_modes_and_owners_follow_the_spec() {
+    let data = tempfile::tempdir().expect("a directory");
+    let seen = tempfile::tempdir().expect("a directory");
     let volumes = format!(
         "
   - {{name: conf, configMap: {{name: conf, defaultMode: 0440, items: [{{key: other, path: a}}, {{key: other, path: b, mode: 0600}}]}}}}
@@ -179,7 +179,7 @@ fn modes_and_owners_are_as_asked_for() {
     let volumes = pods[0].path().join("volumes");
     let about = |path: &str| fs::metadata(volumes.join(path)).expect(path);
     let mode = |path: &str| about(path).permissions().mode() & 0o7777;
-    // A group that may use the volume can read what is in it.
+    // `fsGroup` makes the volume's files readable by the group.
     assert_eq!([mode("conf/a"), mode("conf/b"), mode("data")], [0o440, 0o640, 0o2777]);
     assert_eq!(fs::metadata(&volumes).expect("there").permissions().mode() & 0o777, 0o700);
     if about("data").uid() == 0 {
@@ -191,8 +191,8 @@ fn modes_and_owners_are_as_asked_for() {
 
 // spec: META-05, STATE-05
 #[test]
-fn paths_of_the_host_are_what_their_type_says() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn host_path_types_are_enforced() {
+    let folder = tempfile::tempdir().expect("a directory");
     let host = folder.path().display().to_string();
     fs::write(folder.path().join("file"), "of the host\n").expect("written");
     let volumes = format!(
@@ -212,7 +212,7 @@ fn paths_of_the_host_are_what_their_type_says() {
 echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; echo lost > /etc/two/file; true";
     let path = folder.path().join("pod.yaml");
     fs::write(&path, pod(&volumes, mounts, script, "")).expect("written");
-    // On one disk with what is mounted.
+    // The data directory is on the same file system as the mounted files.
     let ended = crate::husk::run(&path, &["--data-dir", folder.path().join("data").to_str().expect("text")]);
     let log: Vec<&str> = said(&ended).into_iter().filter(|line| !line.starts_with("sh:")).collect();
     assert_eq!(log, ["of the host", "of the host", "of the host", "refused"]);
@@ -242,8 +242,8 @@ echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; 
 
 // spec: META-05
 #[test]
-fn a_sub_path_is_part_of_a_volume_by_name_or_by_variables() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn sub_path_and_sub_path_expr_select_part_of_volume() {
+    let folder = tempfile::tempdir().expect("a directory");
     let data = folder.path().join("volume");
     fs::create_dir_all(data.join("here/deep")).expect("made");
     symlink("here", data.join("link")).expect("linked");
@@ -282,8 +282,8 @@ echo more > /by/file; cat /whole/file; echo x > /by/link/y || echo refused",
 
 // spec: META-05
 #[test]
-fn nothing_leaves_a_volume() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn paths_cannot_escape_a_volume() {
+    let folder = tempfile::tempdir().expect("a directory");
     let (volume, outside) = (folder.path().join("volume"), folder.path().join("outside"));
     fs::create_dir(&volume).expect("made");
     fs::create_dir(&outside).expect("made");
@@ -314,12 +314,12 @@ rm -rf /host/absolute/ /host/slashOUTSIDE/secret 2>/dev/null; echo done";
     assert_eq!(left, ["secret"]);
     assert_eq!(fs::read_to_string(outside.join("secret")).expect("there"), "of the host\n");
 
-    // The guest may have moved its links.
+    // The guest may have moved the symlinks, so recreate them.
     for (name, target) in [("relative", "../outside"), ("absolute", outside.to_str().expect("text")), ("slash", "/")] {
         let _ = fs::remove_file(volume.join(name));
         symlink(target, volume.join(name)).expect("linked");
     }
-    // Nor does the host when it looks for a subPath, or for variables, in a volume whose links lead elsewhere.
+    // The host does not follow escaping symlinks either when it resolves a `subPath`.
     for sub_path in ["relative", "absolute", "file", "relative/new", "slash/tmp/new"] {
         let mounts = format!("    - {{name: host, mountPath: /v, subPath: {sub_path}}}");
         let path = folder.path().join("pod.yaml");
@@ -336,9 +336,10 @@ rm -rf /host/absolute/ /host/slashOUTSIDE/secret 2>/dev/null; echo done";
 
 // spec: META-05
 #[test]
-fn a_guest_that_swaps_folders_and_links_leads_no_other_out() {
-    // One container swaps a folder with a link out of the volume while others start, and mount what is there by subPath.
-    let folder = tempfile::tempdir().expect("a folder");
+fn symlink_swap_race_cannot_escape_sub_path() {
+    // One container keeps swapping a directory with a symlink that escapes the volume, while others start and mount
+    // that path as a `subPath`.
+    let folder = tempfile::tempdir().expect("a directory");
     let (volume, outside) = (folder.path().join("volume"), folder.path().join("outside"));
     fs::create_dir_all(volume.join("real/deep")).expect("made");
     fs::create_dir_all(outside.join("deep")).expect("made");
@@ -368,10 +369,10 @@ spec:
             ))
             .collect::<String>()
     );
-    // Some find the link in their way and wait: time is up for them.
+    // Some containers hit the symlink and keep waiting, so the run ends by timeout.
     let ended = run_text(&manifest, &["--timeout", "5s"]);
     for n in 0..40 {
-        assert_eq!(ended.log(&format!("c{n}")).join(""), "", "c{n} read what isn't in the volume");
+        assert_eq!(ended.log(&format!("c{n}")).join(""), "", "c{n} read a file outside the volume");
     }
     let left: Vec<_> = fs::read_dir(outside.join("deep")).expect("there").flatten().map(|e| e.file_name()).collect();
     assert_eq!(left, ["secret"]);
@@ -379,8 +380,8 @@ spec:
 
 // spec: META-05
 #[test]
-fn the_files_of_an_image_can_be_mounted() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn image_volume_is_mounted_read_only() {
+    let folder = tempfile::tempdir().expect("a directory");
     fs::create_dir_all(folder.path().join("site/css")).expect("made");
     fs::write(folder.path().join("site/index.html"), "hello\n").expect("written");
     fs::write(folder.path().join("site/css/a.css"), "css\n").expect("written");
@@ -403,7 +404,7 @@ fn the_files_of_an_image_can_be_mounted() {
 
 // spec: INIT-08
 #[test]
-fn an_init_container_may_read_what_app_containers_can_not() {
+fn init_container_can_read_secret_hidden_from_app() {
     let manifest = pod(
         "
   - {name: key, secret: {secretName: key}}

@@ -1,4 +1,4 @@
-//! Where attacks happen: an agent, somebody beside whom they happen, and what is looked at after each.
+//! Test bed for attacks: an agent, a neighbor pod, and the checks that run after each attack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,34 +9,34 @@ use serde_json::Value;
 use crate::attack::{Attack, End, with_data};
 use crate::world::{World, shell};
 
-/// A minute of looks: nothing takes so long, and what waits longer is stuck.
+/// Maximum number of polls, one minute in total. A test that waits longer is stuck.
 const LOOKS: u32 = 3000;
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
-/// Ticks of the neighbour that have to follow.
+/// Number of ticks that the neighbor must produce after each attack.
 const TICKS: u64 = 3;
-/// Bytes that the agent may have more in the end, for the modules that it keeps compiled, and what the allocator keeps after reading
-/// megabytes of text, of which guests in the field are not.
+/// Allowed growth in bytes of the agent's memory after all attacks. It covers cached compiled modules and memory that
+/// the allocator retains after parsing megabytes of WAT, which production guests do not use.
 const KEPT: u64 = 112 << 20;
-/// Threads that it may have more: those that read files for guests wait for more work for a while, and the busier the machine the more
-/// they are.
+/// Allowed number of additional threads. The threads for guest file I/O linger while idle, and a busier machine has
+/// more of them.
 const IDLE_THREADS: usize = 128;
-/// Bytes that it may write to its own log, whatever a guest does.
+/// Maximum number of bytes that one attack may add to the agent's own log.
 const SAID: usize = 16 << 10;
 
-/// What the memories of a module begin with.
+/// Name of the memfd that holds a module's initial memory image.
 const MEMORY_IMAGE: &str = "/memfd:wasm-memory-image (deleted)";
 
 const CODE: &str = ".cwasm";
 
-/// An agent with a pod that nothing is to happen to.
+/// An agent with a neighbor pod that attacks must not affect.
 pub(crate) struct Arena {
     pub(crate) world: World,
-    /// What the neighbour writes to.
+    /// File that the neighbor appends to.
     ticks: PathBuf,
     before: Held,
 }
 
-/// Lets all attacks happen, in two places at once: most of the time is spent waiting.
+/// Runs all attacks, split across two concurrent agents because most of the time is spent waiting.
 pub(crate) fn withstand(attacks: impl IntoIterator<Item = Attack>) {
     let (here, there): (Vec<_>, Vec<_>) = attacks.into_iter().zip(0..).partition(|(_, n)| n % 2 == 0);
     let happen =
@@ -48,11 +48,11 @@ pub(crate) fn withstand(attacks: impl IntoIterator<Item = Attack>) {
     });
 }
 
-/// What the agent's process holds.
+/// Resources that the agent's process holds.
 #[derive(Debug)]
 struct Held {
     folders: BTreeSet<PathBuf>,
-    /// What its descriptors are of, and how many of each.
+    /// Number of open file descriptors by target.
     files: BTreeMap<PathBuf, usize>,
     threads: usize,
     memory: u64,
@@ -75,7 +75,7 @@ impl Arena {
         Self { world, ticks, before }
     }
 
-    /// Lets all attacks happen, one after the other. A failure doesn't hide those of others.
+    /// Runs the attacks in sequence and reports all failures together.
     pub(crate) fn withstands(&mut self, attacks: impl IntoIterator<Item = Attack>) {
         let mut failures = Vec::new();
         for (number, attack) in attacks.into_iter().enumerate() {
@@ -86,15 +86,15 @@ impl Arena {
         }
         let now = held(&self.world);
         if now.threads > self.before.threads + IDLE_THREADS {
-            failures.push(format!("{} threads are left, {} were there", now.threads, self.before.threads));
+            failures.push(format!("{} threads remain, up from {}", now.threads, self.before.threads));
         }
         if now.memory > self.before.memory + KEPT {
-            failures.push(format!("{} MiB are left, {} were there", now.memory >> 20, self.before.memory >> 20));
+            failures.push(format!("{} MiB remain, up from {}", now.memory >> 20, self.before.memory >> 20));
         }
         assert!(failures.is_empty(), "{}", failures.join("\n"));
     }
 
-    /// One attack, and what is left of it.
+    /// Runs one attack and checks its outcome, its effect on the agent and its cleanup.
     fn happens(&mut self, attack: &Attack, number: usize) -> Result<(), String> {
         let name = format!("attack-{number}");
         let memory = held(&self.world).memory;
@@ -110,7 +110,7 @@ impl Arena {
         let mut failures = Vec::new();
         if ended != Some(true) {
             failures.push(format!(
-                "it ends otherwise: {} {} {}",
+                "unexpected outcome: {} {} {}",
                 last["status"]["phase"], last["status"]["message"], last["status"]["containerStatuses"]
             ));
         }
@@ -120,7 +120,7 @@ impl Arena {
             failures.push(format!("the agent grew by {} MiB", grown >> 20));
         }
         if self.world.log().len() > said + SAID {
-            failures.push("the agent has much to say".into());
+            failures.push("the agent logged too much".into());
         }
         self.world.delete(&name);
         let is_gone = |arena: &Self| {
@@ -131,16 +131,16 @@ impl Arena {
         };
         if self.wait(is_gone).is_none() {
             let now = held(&self.world);
-            failures.push(format!("something is left of it: {:?}, then {now:?}", self.before));
-            // Which is not the fault of those who follow.
+            failures.push(format!("resources leaked: before {:?}, after {now:?}", self.before));
+            // Do not blame later attacks for this leak.
             self.before = now;
         }
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }
 
-    /// The agent answers and its other pod goes on.
+    /// Checks that the agent is ready and the neighbor is still running.
     fn others_go_on(&self) -> Result<(), String> {
-        let answer = self.world.get("/readyz").ok_or("the agent doesn't answer")?;
+        let answer = self.world.get("/readyz").ok_or("the agent does not respond")?;
         if answer.code != 200 {
             return Err(format!("the agent isn't ready: {}", answer.body));
         }
@@ -152,13 +152,13 @@ impl Arena {
         if restarts > 0 { Err(format!("the neighbour ended: {}", neighbour["status"])) } else { Ok(()) }
     }
 
-    /// From now on the peak of the agent's memory is counted anew.
+    /// Resets the peak of the agent's resident memory.
     fn forget_peak(&self) {
         let told = fs::write(format!("/proc/{}/clear_refs", self.world.pid()), "5");
         told.expect("the process is ours");
     }
 
-    /// Waits for something, but not for ever.
+    /// Polls until the closure returns a value. Returns `None` on timeout.
     fn wait<T>(&self, mut look: impl FnMut(&Self) -> Option<T>) -> Option<T> {
         for _ in 0..LOOKS {
             if let Some(seen) = look(self) {
@@ -170,7 +170,7 @@ impl Arena {
     }
 }
 
-/// Whether an attack has ended as it has to; none if it hasn't ended yet.
+/// Returns whether an attack had the expected outcome, or `None` if it has no outcome yet.
 fn is_over(arena: &Arena, pod: &Value, wanted: &End) -> Option<bool> {
     let status = &pod["status"];
     let state = &status["containerStatuses"][0]["state"];
@@ -218,14 +218,14 @@ fn held(world: &World) -> Held {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files = BTreeMap::new();
     for target in entries(process.join("fd")).filter_map(|file| fs::read_link(file).ok()) {
-        // A socket's number says nothing about it.
+        // Strip the inode number of sockets and pipes, which is not meaningful.
         let kind = target.to_string_lossy().split(":[").next().unwrap_or_default().into();
-        // Compiled modules, of which the engine keeps so many: their code, and what their memories begin with.
+        // Ignore the code and memory images of compiled modules, of which the engine caches a limited number.
         if target != Path::new(MEMORY_IMAGE) && !target.to_string_lossy().contains(CODE) {
             *files.entry(kind).or_default() += 1;
         }
     }
-    // The engine has a folder in the second, with those of its containers.
+    // `containers` has one directory per engine, which contains the directories of its containers.
     let engines = entries(world.data.join("containers"));
     let folders = engines.flat_map(entries).chain(entries(world.data.join("pods"))).collect();
     let status = fs::read_to_string(process.join("status")).expect("it runs");

@@ -1,21 +1,21 @@
-//! One attack: a row of a table.
+//! Description of one attack, which is one row in a test's table.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-/// Bytes that the agent may grow by while it is attacked, beyond what the guest itself may have.
+/// Allowed growth in bytes of the agent's memory during an attack, in addition to the guest's own limit.
 const GROWTH: u64 = 64 << 20;
 
-/// What a guest is made of.
+/// Source of a guest's module.
 pub(crate) enum Guest {
-    /// A module or component as text.
+    /// A module or component in text format.
     Text(String),
-    /// What is in the file, whatever that is.
+    /// Arbitrary file content.
     Bytes(Vec<u8>),
-    /// The guest in Rust (`tests/guests/intruder`), with these arguments.
+    /// The Rust guest `tests/guests/intruder`, with these arguments.
     Intruder(Vec<String>),
-    /// The guest in C (`tests/guests/vandal`), with this argument.
+    /// The C guest `tests/guests/vandal`, with this argument.
     Vandal(&'static str),
 }
 
@@ -31,43 +31,43 @@ impl From<Vec<u8>> for Guest {
     }
 }
 
-/// How an attack has to end.
+/// Expected outcome of an attack.
 pub(crate) enum End {
-    /// With this exit code; what attacks a host call exits with the error that it got.
+    /// Exits with this code. An attack on a host call exits with the error number it received.
     Exits(i64),
-    /// With this exit code and this message.
+    /// Exits with this code and a termination message that satisfies the predicate.
     Says(i64, fn(&str) -> bool),
-    /// With reason OOMKilled.
+    /// Terminates with the reason `OOMKilled`.
     OomKilled,
-    /// It never runs: its image is none, for a reason that has this in it.
+    /// Never runs, because its image is rejected with a message that contains this text.
     Refused(&'static str),
-    /// It never runs: no container can be made of its image, for a reason that has this in it.
+    /// Never runs, because creating the container fails with a message that contains this text.
     NotCreated(&'static str),
-    /// It goes on, to no effect.
+    /// Keeps running without doing harm.
     GoesOn,
-    /// It goes on after it has written this.
+    /// Keeps running after it has logged this text.
     Writes(&'static str),
-    /// It is started again, but not at once; it ended with this reason and exit code.
+    /// Enters `CrashLoopBackOff` after terminating with this reason and exit code.
     BacksOff(&'static str, i64),
-    /// Its pod is evicted, with a message that has this in it.
+    /// Has its pod evicted with a message that contains this text.
     Evicted(&'static str),
 }
 
-/// A guest, the limits it runs against, and its end.
+/// A guest, its limits and its expected outcome.
 pub(crate) struct Attack {
     pub(crate) name: &'static str,
     pub(crate) end: End,
-    /// Bytes that the agent may grow by.
+    /// Allowed growth of the agent's memory in bytes.
     pub(crate) growth: u64,
     guest: Guest,
-    /// Others in the same pod.
+    /// Other guests in the same pod.
     beside: Vec<Guest>,
     limits: Value,
     spec: fn(&mut Value),
 }
 
 impl Attack {
-    /// An attack that goes on, unless another end is said.
+    /// Creates an attack that is expected to keep running, unless another outcome is set.
     pub(crate) fn new(name: &'static str, guest: impl Into<Guest>) -> Self {
         let guest = guest.into();
         Self { name, end: End::GoesOn, growth: GROWTH, guest, beside: Vec::new(), limits: json!({}), spec: |_| {} }
@@ -105,42 +105,42 @@ impl Attack {
         Self { end: End::Evicted(message), ..self }
     }
 
-    /// With so many MiB of memory.
+    /// Sets the memory limit in MiB.
     pub(crate) fn memory(mut self, mib: u64) -> Self {
         self.limits["memory"] = format!("{mib}Mi").into();
         self.growth = GROWTH + (mib << 20);
         self
     }
 
-    /// With a device.
+    /// Claims a peripheral.
     pub(crate) fn claims(mut self, device: &str) -> Self {
         self.limits[device] = "1".into();
         self
     }
 
-    /// With so much of a processor.
+    /// Sets the CPU limit.
     pub(crate) fn cpu(mut self, amount: &str) -> Self {
         self.limits["cpu"] = amount.into();
         self
     }
 
-    /// For what the agent itself needs memory for: so many MiB at most.
+    /// Sets the allowed growth of the agent's memory in MiB, for attacks that make the agent itself allocate.
     pub(crate) fn grows(self, mib: u64) -> Self {
         Self { growth: mib << 20, ..self }
     }
 
-    /// Another container of the pod.
+    /// Adds another container to the pod.
     pub(crate) fn beside(mut self, guest: impl Into<Guest>) -> Self {
         self.beside.push(guest.into());
         self
     }
 
-    /// Whatever else its pod is to have.
+    /// Sets a function that customizes the pod spec.
     pub(crate) fn with(self, spec: fn(&mut Value)) -> Self {
         Self { spec, ..self }
     }
 
-    /// The pod's spec; its guests are written into a folder.
+    /// Writes the guests into a directory and returns the pod spec.
     pub(crate) fn pod(&self, folder: &Path, number: usize) -> Value {
         let guests = std::iter::once(&self.guest).chain(&self.beside);
         let containers = guests.zip(0..).map(|(guest, n): (_, usize)| {
@@ -158,7 +158,7 @@ impl Attack {
 }
 
 impl Guest {
-    /// Writes it into a file. Its image and its arguments.
+    /// Writes the guest to a file and returns its image and arguments.
     fn put(&self, file: &Path) -> (String, Vec<String>) {
         let write = |extension: &str, bytes: &[u8]| {
             let file = file.with_extension(extension);
@@ -174,14 +174,14 @@ impl Guest {
     }
 }
 
-/// A module that `cargo xtask guests` compiles next to this test's own target directory.
+/// Returns the path of a module that `cargo xtask guests` has built.
 fn built(name: &str) -> String {
     let module = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(name);
     assert!(module.is_file(), "{} is missing: run `cargo xtask guests` first", module.display());
     module.display().to_string()
 }
 
-/// Gives a pod a volume `data`, which its containers see at `/data`.
+/// Adds the volume `data` to a pod and mounts it at `/data` in every container.
 pub(crate) fn with_data(spec: &mut Value) {
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     for container in spec["containers"].as_array_mut().into_iter().flatten() {

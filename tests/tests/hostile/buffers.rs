@@ -1,4 +1,4 @@
-//! Attacks on memory that is the host's: a small guest has the agent or the kernel keep much for it.
+//! Attacks on host memory: a small guest makes the agent or the kernel hold large buffers on its behalf.
 
 use serde_json::json;
 
@@ -7,29 +7,29 @@ use crate::attack::Attack;
 use crate::sockets::intruder;
 use crate::wat::{forever, guest, times};
 
-/// The guest has lived to see that a connection was closed, for which there was no room.
+/// Exit code of a guest that saw its connection closed for lack of memory.
 const HUNG_UP: i64 = 99;
 
 // spec: RES-04
 #[test]
-fn what_the_host_keeps_for_a_guest_counts_as_its_own() {
-    // Two pages are the guest's own.
+fn host_buffers_count_against_the_guests_limit() {
+    // The guest itself uses two pages.
     let small = |attack: Attack| {
         attack.with(|spec| spec["containers"][0]["resources"] = json!({"limits": {"memory": "192Ki"}}))
     };
     let lines = forever(&format!("(call $say {{{}\n}})", "x".repeat(999)));
     let folder = |files| guest(&format!("{} {LIST}", times(files, MAKE_FILE)));
     withstand([
-        intruder("buffers of connections that nobody reads from", "hoard-buffers").memory(8).exits(HUNG_UP),
-        intruder("a few of them", "deaf").memory(8).writes("full"),
+        intruder("buffers of unread connections", "hoard-buffers").memory(8).exits(HUNG_UP),
+        intruder("a few unread connections", "deaf").memory(8).writes("full"),
         intruder("buffers of sockets", "hoard-sockets").memory(8).oom_killed(),
-        intruder("room for calls to wait in", "hoard-listeners").memory(512).oom_killed(),
-        intruder("a megabyte for a stream to keep", "too-much").says(134, |message| message.contains("check-write")),
-        intruder("output that nobody has permitted", "unasked").says(134, |message| message.contains("check-write")),
+        intruder("listen backlogs", "hoard-listeners").memory(512).oom_killed(),
+        intruder("a 1 MiB write to a stream", "too-much").says(134, |message| message.contains("check-write")),
+        intruder("a write without a permit", "unasked").says(134, |message| message.contains("check-write")),
         intruder("listings that are never closed", "hoard-listings").memory(8).oom_killed(),
         intruder("listings that are closed", "list").memory(8).exits(0),
-        small(Attack::new("the listing of a big folder", folder(2000))).oom_killed(),
-        small(Attack::new("that of a small one", folder(20))).exits(0),
+        small(Attack::new("listing a large directory", folder(2000))).oom_killed(),
+        small(Attack::new("listing a small directory", folder(20))).exits(0),
         small(Attack::new("a log that is bigger than the limit", guest(&lines))).oom_killed(),
     ]);
 }

@@ -1,11 +1,11 @@
-//! Attacks in C, whose programs hold nothing back by themselves.
+//! Attacks written in C, which has no safety checks of its own.
 
 use crate::arena::withstand;
 use crate::attack::{Attack, Guest, with_data};
 
-/// Errors of the guest's C library.
+/// Error number in the guest's C library.
 const NOT_PERMITTED: i64 = 63;
-/// What Linux' signals would be.
+/// Exit code that corresponds to SIGSEGV on Linux.
 const FAULT: i64 = 139;
 
 fn vandal(name: &'static str, way: &'static str) -> Attack {
@@ -15,17 +15,17 @@ fn vandal(name: &'static str, way: &'static str) -> Attack {
 // spec: RES-04
 // spec: RES-06
 #[test]
-fn programs_in_c_break_nothing_but_themselves() {
+fn c_programs_harm_only_themselves() {
     withstand([
-        vandal("a write to where nothing is", "wild-write").exits(FAULT),
-        vandal("a write over everything", "overflow").exits(FAULT),
-        vandal("a call of what is no function", "wild-call").exits(FAULT),
-        vandal("frames on top of frames", "deeper").exits(FAULT),
-        vandal("memory that is never given back", "hoard").memory(32).oom_killed(),
-        vandal("memory that is given back twice", "twice").exits(0),
-        vandal("what Linux shows of others", "snoop").exits(NOT_PERMITTED),
-        vandal("names that come and go", "churn"),
-        vandal("a log without lines", "babble").writes("aaaa"),
-        vandal("waits that are over at once", "impatient"),
+        vandal("an out-of-bounds write", "wild-write").exits(FAULT),
+        vandal("a buffer overflow", "overflow").exits(FAULT),
+        vandal("a call through an invalid pointer", "wild-call").exits(FAULT),
+        vandal("a stack overflow", "deeper").exits(FAULT),
+        vandal("a memory leak", "hoard").memory(32).oom_killed(),
+        vandal("a double free", "twice").exits(0),
+        vandal("reading about other processes", "snoop").exits(NOT_PERMITTED),
+        vandal("endless file creation and removal", "churn"),
+        vandal("output without newlines", "babble").writes("aaaa"),
+        vandal("waits with zero timeout", "impatient"),
     ]);
 }

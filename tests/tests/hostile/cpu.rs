@@ -1,4 +1,4 @@
-//! Attacks on the processor: whoever computes without end takes turns with others, and ends when it is told to.
+//! Attacks on the CPU. A guest that computes forever shares the CPU with others and can still be stopped.
 
 use crate::arena::withstand;
 use crate::attack::Attack;
@@ -6,7 +6,7 @@ use crate::wat::{forever, guest, guest_with, module};
 
 // spec: TERM-04
 #[test]
-fn who_takes_the_processor_shares_it() {
+fn cpu_hogs_are_preempted() {
     let endless = || module("", &forever(""));
     let twenty = (1..20).fold(Attack::new("twenty loops at once", endless()), |attack, _| attack.beside(endless()));
     withstand([
@@ -15,16 +15,16 @@ fn who_takes_the_processor_shares_it() {
         twenty,
         Attack::new("an endless loop of host calls", guest(&forever("(drop (call $sched_yield))"))),
         Attack::new("a start function that never ends", module("(func $s (loop (br 0))) (start $s)", "")),
-        Attack::new("a recursion without end of it in a thousand years", module(TWICE, "(call $twice (i32.const 90))")),
-        Attack::new("a recursion without bottom", module(BOTTOMLESS, "(call $deeper)")).exits(139),
+        Attack::new("exponential recursion", module(TWICE, "(call $twice (i32.const 90))")),
+        Attack::new("infinite recursion", module(BOTTOMLESS, "(call $deeper)")).exits(139),
         Attack::new("two functions that call each other through a table", module(MUTUAL, "(call $ping)")).exits(139),
-        Attack::new("a recursion through a host call's frames", guest_with(2, RANDOM, "(call $deeper)")).exits(139),
+        Attack::new("recursion with host calls", guest_with(2, RANDOM, "(call $deeper)")).exits(139),
         Attack::new("frames of 50,000 values", wide_frames(50_000)).exits(139).grows(160),
-        Attack::new("a branch table of 60,000 ways", branches(60_000)),
-        Attack::new("divisions, square roots and populations", guest_with(1, "", &forever(SLOW))),
-        Attack::new("a fill of 64 MB without end", guest_with(1024, "", &forever(FILL))).memory(80),
-        Attack::new("overlapping copies without end", guest_with(1024, "", &forever(COPY))).memory(80),
-        Attack::new("growth by nothing without end", module("(memory 1)", &forever(GROW_BY_NOTHING))),
+        Attack::new("a branch table of 60,000 targets", branches(60_000)),
+        Attack::new("divisions, square roots and popcounts", guest_with(1, "", &forever(SLOW))),
+        Attack::new("endless 64 MB fills", guest_with(1024, "", &forever(FILL))).memory(80),
+        Attack::new("endless overlapping copies", guest_with(1024, "", &forever(COPY))).memory(80),
+        Attack::new("endless growth by zero pages", module("(memory 1)", &forever(GROW_BY_NOTHING))),
     ]);
 }
 
@@ -44,7 +44,7 @@ const FILL: &str = "(memory.fill (i32.const 65536) (i32.const 7) (i32.const 6704
 const COPY: &str = "(memory.copy (i32.const 65536) (i32.const 65537) (i32.const 67043327))";
 const GROW_BY_NOTHING: &str = "(drop (memory.grow (i32.const 0)))";
 
-/// Few calls fill a stack, if each has so many values that live across it.
+/// Returns a module that overflows the stack in a few calls, because each frame keeps `values` locals live.
 fn wide_frames(values: u32) -> String {
     let keep: String = (0..values).map(|n| format!("(i64.store (i32.const {}) (local.get {n}))", n % 4096)).collect();
     let change: String = (0..values).map(|n| format!("(local.set {n} (i64.load (i32.const {})))", n % 4096)).collect();

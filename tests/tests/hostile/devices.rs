@@ -1,4 +1,4 @@
-//! Attacks on devices: somebody else has one, and who attacks has another.
+//! Attacks on peripherals. Another pod owns one, and the attacker may claim a different one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,12 +10,12 @@ use crate::attack::Attack;
 use crate::world::World;
 
 const OWN: &str = "pwm.husk.dev/own";
-/// What a handle is that is none.
+/// Error code for an invalid handle.
 const INVALID: i64 = 3;
 const NOT_CLAIMED: i64 = 1;
 const ABORTED: i64 = 134;
 
-/// Says what the functions of devices answer, with the other sign, as its exit code.
+/// Returns a guest that imports the peripheral functions and runs `body`.
 fn guest(body: &str) -> String {
     format!(
         r#"(module
@@ -36,7 +36,7 @@ fn guest(body: &str) -> String {
     )
 }
 
-/// One call, and its answer.
+/// Returns a guest that makes one call and exits with its negated result.
 fn call(body: &str) -> String {
     guest(&format!("(call $exit (i32.sub (i32.const 0) {body}))"))
 }
@@ -51,11 +51,11 @@ fn duty(world: &World, chip: &str) -> String {
 
 // spec: RES-14
 #[test]
-fn nobody_reaches_what_somebody_else_claims() {
+fn claimed_peripheral_is_unreachable_for_others() {
     let mut world = World::without_agent(&[]);
     let chip = |name: &str| -> PathBuf {
         let channel = world.path(name).join("pwm0");
-        fs::create_dir_all(&channel).expect("a folder");
+        fs::create_dir_all(&channel).expect("a directory");
         ["duty_cycle", "period", "enable"].iter().for_each(|file| fs::write(channel.join(file), "0").expect("written"));
         world.path(name)
     };
@@ -75,34 +75,37 @@ fn nobody_reaches_what_somebody_else_claims() {
         "resources": {"limits": {"pwm.husk.dev/fan": "1"}},
     }]});
     world.create("owner", &owner);
-    world.until("the fan blows", |world| (duty(world, "fan").len() > 5).then_some(()));
+    world.until("the fan runs", |world| (duty(world, "fan").len() > 5).then_some(()));
     let blows = duty(&world, "fan");
     let mut arena = Arena::of(world);
     arena.withstands([
-        Attack::new("asks for names of others", call("(call $names (i32.const 64) (i32.const 1024))")).exits(0),
-        Attack::new("opens what somebody else has", call("(call $fan)")).exits(NOT_CLAIMED),
-        Attack::new("opens what nobody has", call("(call $own)")).exits(NOT_CLAIMED),
-        Attack::new("opens one and moves the other", call("(call $pwm_set (call $own) (call $fan))"))
+        Attack::new("lists the peripherals of others", call("(call $names (i32.const 64) (i32.const 1024))")).exits(0),
+        Attack::new("opens another pod's peripheral", call("(call $fan)")).exits(NOT_CLAIMED),
+        Attack::new("opens an unclaimed peripheral", call("(call $own)")).exits(NOT_CLAIMED),
+        Attack::new("opens one and sets the other", call("(call $pwm_set (call $own) (call $fan))"))
             .claims(OWN)
             .exits(8),
-        Attack::new("opens what somebody else has, without end", forever("(drop (call $fan))")),
+        Attack::new("opens another pod's peripheral in a loop", forever("(drop (call $fan))")),
         Attack::new("tries all handles", forever(ALL_HANDLES)),
-        Attack::new("tries all handles with one", forever(&format!("(drop (call $own)) {ALL_HANDLES}")))
+        Attack::new("tries all handles with a claim", forever(&format!("(drop (call $own)) {ALL_HANDLES}")))
             .claims(OWN)
             .exits(ABORTED),
-        Attack::new("opens without end", forever("(drop (call $own))")).claims(OWN).exits(ABORTED),
-        Attack::new("opens and closes without end", forever("(drop (call $close (call $own)))")).claims(OWN),
+        Attack::new("opens in a loop", forever("(drop (call $own))")).claims(OWN).exits(ABORTED),
+        Attack::new("opens and closes in a loop", forever("(drop (call $close (call $own)))")).claims(OWN),
         Attack::new("closes twice", guest(CLOSE_TWICE)).claims(OWN).exits(INVALID),
-        Attack::new("moves it without end", forever("(drop (call $pwm_set (global.get $n) (i32.const 1)))"))
-            .claims(OWN),
         Attack::new(
-            "moves it for ever",
+            "sets an invalid handle in a loop",
+            forever("(drop (call $pwm_set (global.get $n) (i32.const 1)))"),
+        )
+        .claims(OWN),
+        Attack::new(
+            "sets its own output in a loop",
             guest("(global.set $n (call $own)) (loop $l (drop (call $pwm_set (global.get $n) (i32.const 1))) (br $l))"),
         )
         .claims(OWN),
     ]);
-    assert_eq!(duty(&arena.world, "fan"), blows, "nobody has touched it");
-    // And what was had is safe.
+    assert_eq!(duty(&arena.world, "fan"), blows, "the fan's duty cycle changed");
+    // The attacker's own peripheral returns to its safe state.
     arena.world.until("it is off", |world| (duty(world, "own") == "0").then_some(()));
 }
 

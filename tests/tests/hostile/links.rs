@@ -1,10 +1,10 @@
-//! Attacks by names: ways out of the folders that a guest was given.
+//! Attacks through paths and links that try to escape a guest's directories.
 
 use crate::arena::withstand;
 use crate::attack::{Attack, with_data};
 use crate::wat::{guest, times};
 
-/// Errors of WASI.
+/// WASI error numbers.
 const EXIST: i64 = 20;
 const ILSEQ: i64 = 25;
 const INVAL: i64 = 28;
@@ -15,11 +15,11 @@ const NOENT: i64 = 44;
 const NOT_DIR: i64 = 54;
 const PERM: i64 = 63;
 
-/// From a volume to the agent's folder.
+/// Relative path from a volume to the agent's directory.
 const TO_AGENT: &str = "../../../../..";
 
 #[test]
-fn nobody_leaves_the_folders_that_he_was_given() {
+fn guests_cannot_escape_their_directories() {
     let opens = |path: &str| guest(&format!("(call $exit (call $open {{{path}}} (i32.const 0)))"));
     let makes = |path: &str| guest(&format!("(call $exit (call $open {{{path}}} (i32.const 1)))"));
     let follows = |target: &str, path: &str| {
@@ -31,38 +31,38 @@ fn nobody_leaves_the_folders_that_he_was_given() {
     let longest = "n".repeat(256);
     let names = [
         Attack::new("up to the host's root", opens("../../../../../../../../../../etc/passwd")).exits(PERM),
-        Attack::new("up by way of a folder", opens("a/../../../../../etc/passwd")).exits(NOENT),
+        Attack::new("up through a directory", opens("a/../../../../../etc/passwd")).exits(NOENT),
         Attack::new("a path from the host's root", opens("/etc/passwd")).exits(PERM),
         Attack::new("the agent's socket", opens(&format!("{TO_AGENT}/husk.sock"))).exits(PERM),
         Attack::new("the agent's state", opens(&format!("{TO_AGENT}/data/state.redb"))).exits(PERM),
         Attack::new("a file beside the agent's", makes(&format!("{TO_AGENT}/mine"))).exits(PERM),
         Attack::new("the memory of its process", opens("proc/self/mem")).exits(NOENT),
         Attack::new("devices", opens("dev/mem")).exits(NOENT),
-        Attack::new("a folder as a file to write", makes(".")).exits(ISDIR),
-        Attack::new("a file as a folder", guest(FILE_AS_FOLDER)).exits(NOT_DIR),
+        Attack::new("writing to a directory", makes(".")).exits(ISDIR),
+        Attack::new("a file as a directory", guest(FILE_AS_FOLDER)).exits(NOT_DIR),
         Attack::new("a name of 256 bytes", makes(&longest)).exits(NAME_TOO_LONG),
-        Attack::new("a name with a zero", makes("a\0b")).exits(INVAL),
-        Attack::new("a name that is no text", guest(NO_TEXT)).exits(ILSEQ),
-        Attack::new("a path without name", makes("")).exits(NOENT),
+        Attack::new("a name with a NUL byte", makes("a\0b")).exits(INVAL),
+        Attack::new("a name that is not UTF-8", guest(NO_TEXT)).exits(ILSEQ),
+        Attack::new("an empty path", makes("")).exits(NOENT),
     ];
     let links = [
         Attack::new("a link to the host's root", follows("/", "link/etc/passwd")).exits(100 + PERM),
         Attack::new("a link upwards", follows("../../../../../../../../etc", "link/passwd")).exits(PERM),
-        Attack::new("a link to a way that leads out", follows("a/../../../../../../../../../etc", "link/passwd"))
+        Attack::new("a link to an escaping path", follows("a/../../../../../../../../../etc", "link/passwd"))
             .exits(NOENT),
         Attack::new("a chain of links", guest(CHAIN)).exits(PERM),
-        Attack::new("links in a circle", guest(CIRCLE)).exits(LOOP),
-        Attack::new("a file made by a link that leads nowhere yet", guest(DANGLING)).exits(PERM),
-        Attack::new("another name of a file outside", guest(LINK_IN)).exits(PERM),
-        Attack::new("another name outside", guest(LINK_OUT)).exits(PERM),
+        Attack::new("a symlink loop", guest(CIRCLE)).exits(LOOP),
+        Attack::new("creation through a dangling link", guest(DANGLING)).exits(PERM),
+        Attack::new("a hard link to an outside file", guest(LINK_IN)).exits(PERM),
+        Attack::new("a hard link created outside", guest(LINK_OUT)).exits(PERM),
         Attack::new("a rename to outside", guest(RENAME_OUT)).exits(PERM),
         Attack::new("a rename from outside", guest(RENAME_IN)).exits(PERM),
         Attack::new(
-            "a folder made outside",
+            "a directory created outside",
             guest("(call $exit (call $path_create_directory (i32.const 3) {../mine}))"),
         )
         .exits(PERM),
-        Attack::new("a folder that goes where it is", guest(INTO_ITSELF)).exits(INVAL),
+        Attack::new("a directory moved into itself", guest(INTO_ITSELF)).exits(INVAL),
         Attack::new("a rename over the volume itself", guest(OVER_VOLUME)).exits(PERM),
         Attack::new(
             "a removal outside",
@@ -71,8 +71,8 @@ fn nobody_leaves_the_folders_that_he_was_given() {
         .exits(PERM),
         Attack::new("the volume itself removed", guest("(call $exit (call $path_remove_directory (i32.const 3) {.}))"))
             .exits(INVAL),
-        Attack::new("a link to where a file is", guest(TWICE)).exits(EXIST),
-        Attack::new("folder and link exchanged while it opens", guest(OPENS)).beside(guest(&swaps())).exits(0),
+        Attack::new("a link over an existing file", guest(TWICE)).exits(EXIST),
+        Attack::new("a directory-symlink swap during open", guest(OPENS)).beside(guest(&swaps())).exits(0),
     ];
     withstand(names.into_iter().chain(links).map(|attack| attack.with(with_data)));
 }
@@ -106,7 +106,8 @@ const OVER_VOLUME: &str = "(call $must (call $path_create_directory (i32.const 3
 const TWICE: &str = "(call $must (call $open {file} (i32.const 1)))
     (call $exit (call $path_symlink {elsewhere} (i32.const 3) {file}))";
 
-/// Opens a path, the first part of which is a folder now and a link to outside then. It ends when it has been the folder often.
+/// Repeatedly opens a path whose first component alternates between a directory and an escaping symlink. Exits after
+/// 300 successful opens.
 const OPENS: &str = "(loop $again
     (if (i32.eqz (call $open {way/passwd} (i32.const 0))) (then
         (call $must (call $read (i32.load (i32.const 0))))
@@ -116,7 +117,7 @@ const OPENS: &str = "(loop $again
         (call $next)))
     (br_if $again (i32.lt_u (global.get $n) (i32.const 300))))";
 
-/// Exchanges the two, a thousand times in each turn of the other at least.
+/// Returns code that swaps the directory and the symlink, at least a thousand times per time slice of the other guest.
 fn swaps() -> String {
     let rename = |from: &str, to: &str| {
         format!("(call $must (call $path_rename (i32.const 3) {{{from}}} (i32.const 3) {{{to}}}))")

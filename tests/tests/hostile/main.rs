@@ -1,21 +1,22 @@
-//! Guests that attack: each tries one thing, through the real agent, and nobody else may notice.
+//! Hostile guests. Each one attempts one attack through the real agent, which must affect nothing else.
 //!
-//! An attack is a row of a table: who attacks, what the pod may have, and how it has to end. What holds for all of them is checked
-//! in one place, [`arena`]: the agent answers and stays small, a neighbour goes on, and nothing is left of who attacked.
+//! An attack is a row in a table: the guest, the pod's limits and the expected outcome. The common checks are in
+//! [`arena`]: the agent responds and its memory stays bounded, a neighbor pod keeps running, and the attacker leaves
+//! nothing behind.
 
 mod arena;
 mod attack;
 mod buffers;
 mod c;
 #[path = "../agent/client.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod client;
 mod cpu;
 mod devices;
 mod files;
 mod host_calls;
 #[path = "../e2e/husk.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
 mod links;
 mod memory;
@@ -26,5 +27,5 @@ mod sockets;
 mod wasm;
 mod wat;
 #[path = "../agent/world.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod world;

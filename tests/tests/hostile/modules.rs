@@ -1,4 +1,4 @@
-//! Attacks on whoever reads and compiles modules: files that are none, or more than anybody needs.
+//! Attacks on the module parser and compiler: invalid files and excessively large modules.
 
 use crate::arena::{Arena, withstand};
 use crate::attack::Attack;
@@ -6,51 +6,51 @@ use crate::wasm::{CODE, CUSTOM, EXPORTS, IMPORTS};
 use crate::wasm::{body, export, functions, module, number, one_type, raw_section, section, sized, start, with_code};
 
 #[test]
-fn files_that_are_no_modules_are_refused() {
+fn invalid_modules_are_rejected() {
     let nothing = with_code(&[]);
     let torn = nothing[..nothing.len() - 3].to_vec();
     let with_section = |bytes: Vec<u8>| [nothing.clone(), bytes].concat();
     withstand([
         Attack::new("an empty file", Vec::new()).refused("it is empty"),
-        Attack::new("64 MB of nothing", vec![0; 64 << 20]).refused("").grows(80),
+        Attack::new("64 MB of zeros", vec![0; 64 << 20]).refused("").grows(80),
         Attack::new("a program for Linux", b"\x7fELF\x02\x01\x01".to_vec()).refused("ELF"),
         Attack::new("the magic number alone", b"\0asm".to_vec()).refused(""),
         Attack::new("a module of version 99", b"\0asm\x63\0\0\0".to_vec()).refused(""),
-        Attack::new("a module that is torn", torn).refused(""),
+        Attack::new("a truncated module", torn).refused(""),
         Attack::new("a section that is longer than the file", with_section(b"\x00\xff\xff\xff\xff\x0f".to_vec()))
             .refused(""),
-        Attack::new("a number without end", with_section([vec![CUSTOM], vec![0xff; 64]].concat())).refused("truncated"),
+        Attack::new("an unterminated LEB128", with_section([vec![CUSTOM], vec![0xff; 64]].concat()))
+            .refused("truncated"),
         Attack::new("a custom section without name", with_section(raw_section(CUSTOM, &[]))).refused("not valid"),
         Attack::new("a custom section with a name of 4 GB", with_section(raw_section(CUSTOM, b"\xff\xff\xff\xff\x0f")))
             .refused(""),
         Attack::new("sections in the wrong order", module(&[functions(1), one_type()])).refused("unknown type 0"),
-        Attack::new("a count of four thousand million", module(&[section(1, u32::MAX as usize, [])]))
-            .refused("exceeds limit"),
-        Attack::new("a component that is torn inside", b"\0asm\x0d\0\x01\0\x01\x09\0asm\x01\0\0\0\xff".to_vec())
+        Attack::new("a count of four billion", module(&[section(1, u32::MAX as usize, [])])).refused("exceeds limit"),
+        Attack::new("a component with a truncated module", b"\0asm\x0d\0\x01\0\x01\x09\0asm\x01\0\0\0\xff".to_vec())
             .refused("not valid"),
-        Attack::new("instructions that are none", with_code(&[0xff; 100])).refused("illegal opcode"),
+        Attack::new("invalid opcodes", with_code(&[0xff; 100])).refused("illegal opcode"),
         Attack::new("no _start", "(module)".to_owned()).refused("_start"),
         Attack::new("a _start with parameters", "(module (func (export \"_start\") (param i32)))".to_owned())
             .refused("_start"),
         Attack::new("a _start that is a memory", "(module (memory (export \"_start\") 1))".to_owned())
             .refused("_start"),
         Attack::new(
-            "an import of nobody's",
+            "an unknown import",
             "(module (import \"host\" \"system\" (func)) (func (export \"_start\")))".to_owned(),
         )
         .refused("host::system"),
         Attack::new(
-            "an import of another type",
+            "an import with the wrong type",
             "(module (import \"wasi_snapshot_preview1\" \"fd_close\" (func (param i64))) (func (export \"_start\")))"
                 .to_owned(),
         )
         .refused("fd_close"),
-        Attack::new("text without end of it", "(".repeat(1 << 20)).refused(""),
+        Attack::new("a million open parentheses", "(".repeat(1 << 20)).refused(""),
     ]);
 }
 
 #[test]
-fn modules_that_are_too_much_are_compiled_in_bounds_or_not_at_all() {
+fn huge_modules_compile_within_limits_or_are_rejected() {
     withstand([
         Attack::new("5,000 functions", many_functions(5_000)).exits(0).grows(200),
         Attack::new("two million functions", many_functions(2_000_000)).refused("").grows(400),
@@ -65,19 +65,19 @@ fn modules_that_are_too_much_are_compiled_in_bounds_or_not_at_all() {
         Attack::new("names of control characters", imports_of("\u{1b}[2J\r\n\0")).refused(""),
         Attack::new("a custom section of 32 MB", custom(32 << 20)).exits(0).grows(256),
         Attack::new("100,000 custom sections", customs(100_000)).exits(0),
-        Attack::new("200 components in each other", components(200)).refused(""),
+        Attack::new("200 nested components", components(200)).refused(""),
         Attack::new("a component with a thousand instances", instances(1000)).refused(""),
-        Attack::new("a type that is twice the one before, thirty times", doubled_types(30)).refused(""),
+        Attack::new("a type that doubles thirty times", doubled_types(30)).refused(""),
     ]);
 }
 
-/// A small module can keep a compiler for hours, or have it take all memory.
+/// A small module can occupy a compiler for hours or make it exhaust memory.
 // spec: TERM-04
 #[test]
-fn modules_that_are_bombs_are_compiled_for_so_long_and_with_so_much_and_no_more() {
-    // Each bound by itself: which of two is met first is a matter of how fast the machine is.
+fn compile_bombs_hit_time_and_memory_limits() {
+    // Test each limit separately, because which one is reached first depends on the speed of the machine.
     let arena = |bound: &str| {
-        // The neighbour's shell is compiled before there is a bound that a slow machine would meet with it.
+        // Compile the neighbor's shell before setting a limit that it could exceed on a slow machine.
         let mut world = Arena::new(&[]).world;
         world.delete("neighbour");
         world.gone("neighbour");
@@ -86,12 +86,12 @@ fn modules_that_are_bombs_are_compiled_for_so_long_and_with_so_much_and_no_more(
         world.start();
         Arena::of(world)
     };
-    let modest = || Attack::new("one who is let wait and asks for nothing more", with_code(&[])).exits(0);
+    let modest = || Attack::new("a trivial module afterwards", with_code(&[])).exits(0);
     let slow = |name| Attack::new(name, with_locals(50_000, 100_000)).not_created("takes more than 2 s of a processor");
-    // Nobody tries the second again.
+    // The second attempt fails without compiling again.
     arena("compileTimeout: 2s").withstands([slow("800 KB that take minutes"), slow("the same once more"), modest()]);
     arena("compileMemory: 72Mi").withstands([
-        Attack::new("3 MB that take hundreds", with_code(&b"\x41\x01\x1a".repeat(1_000_000)))
+        Attack::new("3 MB that need hundreds of MB", with_code(&b"\x41\x01\x1a".repeat(1_000_000)))
             .not_created("takes more than 75497472 bytes of memory"),
         modest(),
     ]);
@@ -145,7 +145,7 @@ fn instances(count: usize) -> String {
     format!("(component (core module $m (memory 1)) {})", "(core instance (instantiate $m))".repeat(count))
 }
 
-/// Written down it is short; what it stands for has 2^n parts.
+/// Returns a short component whose type expands to 2^n elements.
 fn doubled_types(count: usize) -> String {
     let double = |n: usize| format!("(type $t{} (tuple $t{n} $t{n}))", n + 1);
     format!("(component (type $t0 (tuple u8 u8)) {})", (0..count).map(double).collect::<String>())

@@ -1,15 +1,15 @@
-//! Attacks by what guests write: the log, and their last words.
+//! Attacks through a guest's output: its log and its termination message.
 
 use crate::arena::withstand;
 use crate::attack::Attack;
 use crate::wat::{forever, guest, guest_with, times};
 
-/// The most that is kept of the last words of a container.
+/// Maximum length of a termination message.
 const MOST: usize = 4096;
 
 // spec: RES-06
 #[test]
-fn what_guests_write_is_kept_in_bounds() {
+fn guest_output_is_limited() {
     let fill = |byte: u8| format!("(memory.fill (i32.const 65536) (i32.const {byte}) (i32.const 1048576))");
     let flood = |stream: u8| format!("(drop (call $write (i32.const {stream}) (i32.const 65536) (i32.const 1048576)))");
     let say_done = "(call $say {\ndone\n}) (call $sleep)";
@@ -19,27 +19,26 @@ fn what_guests_write_is_kept_in_bounds() {
             guest_with(20, "", &format!("{} {} {say_done}", fill(b'x'), times(100, &flood(1)))),
         )
         .writes("done"),
-        Attack::new("line feeds without end", guest_with(20, "", &format!("{} {}", fill(b'\n'), forever(&flood(1))))),
+        Attack::new("endless line feeds", guest_with(20, "", &format!("{} {}", fill(b'\n'), forever(&flood(1))))),
         Attack::new(
-            "both streams without end",
+            "endless output on both streams",
             guest_with(20, "", &format!("{} {}", fill(b'x'), forever(&[flood(1), flood(2)].concat()))),
         ),
-        Attack::new("bytes one by one without end", guest(&forever("(call $say {x})"))),
-        Attack::new("what is no text", guest_with(20, "", &format!("{} {} {say_done}", fill(0xff), flood(2))))
+        Attack::new("endless one-byte writes", guest(&forever("(call $say {x})"))),
+        Attack::new("invalid UTF-8", guest_with(20, "", &format!("{} {} {say_done}", fill(0xff), flood(2))))
             .writes("done"),
         Attack::new(
-            "orders to a terminal",
+            "terminal escape sequences",
             guest("(call $say {\u{1b}[2J\u{1b}]0;mine\u{7}\u{1b}c\r\0done\n}) (call $sleep)"),
         )
         .writes("done"),
         Attack::new("random bytes", guest_with(20, "", &forever(NOISE))),
-        Attack::new("last words of 10 MB", guest_with(20, "", &last_words()))
+        Attack::new("a 10 MB termination message", guest_with(20, "", &last_words()))
             .says(7, |message| message.len() <= MOST && message.ends_with('x')),
-        Attack::new("last words by a link", guest(BY_LINK)).says(7, |message| message.is_empty()),
-        Attack::new("last words by another name of a file outside", guest(BY_LONG_LINK))
-            .says(7, |message| message.is_empty()),
-        Attack::new("a folder in the place of last words", guest(FOLDER)).says(7, |message| message.is_empty()),
-        Attack::new("last words that are no text", guest(NO_TEXT)).says(7, |message| message.contains('\u{fffd}')),
+        Attack::new("a termination log that is a symlink", guest(BY_LINK)).says(7, |message| message.is_empty()),
+        Attack::new("a termination log below a symlink", guest(BY_LONG_LINK)).says(7, |message| message.is_empty()),
+        Attack::new("a termination log that is a directory", guest(FOLDER)).says(7, |message| message.is_empty()),
+        Attack::new("a non-UTF-8 termination message", guest(NO_TEXT)).says(7, |message| message.contains('\u{fffd}')),
     ]);
 }
 

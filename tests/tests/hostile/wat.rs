@@ -1,6 +1,6 @@
-//! Guests as text: modules with everything of WASI preview 1, and a shorthand for texts in memory.
+//! Builders for guests in text format, with WASI preview 1 imports and a shorthand for strings in memory.
 
-/// What most guests attack with. A call answers with an error number of WASI, 0 for none.
+/// Names and parameters of the imported WASI functions. Each returns a WASI error number, or 0 on success.
 const IMPORTS: &[(&str, &str)] = &[
     ("args_get", "i32 i32"),
     ("args_sizes_get", "i32 i32"),
@@ -36,7 +36,8 @@ const IMPORTS: &[(&str, &str)] = &[
     ("sock_send", "i32 i32 i32 i32 i32"),
 ];
 
-/// Functions that say in a word what guests do often. The first folder is descriptor 3: the volume, if there is one, or else `/`.
+/// Helper functions for common operations. The first preopened directory is descriptor 3: the volume if there is one,
+/// otherwise `/`.
 const SHORTHANDS: &str = r#"
     (global $n (mut i32) (i32.const 0))
     ;; Opens what is at a path in the first folder; 1: makes it, 2: has to be a folder. Its descriptor is at 0.
@@ -78,16 +79,16 @@ const SHORTHANDS: &str = r#"
             (br_if $digits (i32.ge_u (local.get $at) (i32.const 2048))))
         (global.set $n (i32.add (global.get $n) (i32.const 1))))"#;
 
-/// Where texts are put.
+/// Address at which strings are stored.
 const TEXTS: usize = 16 << 10;
 
-/// A guest with this body of `_start`, which may use all calls by their names and every shorthand. `{text}` in it stands for a
-/// text in memory: its place and its length. Memory from 64 KiB on is free.
+/// Returns a guest with this body for `_start`, which may call every import by name and every helper. `{text}` in the
+/// body expands to the address and length of that string. Memory from 64 KiB upwards is free.
 pub(crate) fn guest(body: &str) -> String {
     guest_with(2, "", body)
 }
 
-/// The same with so many pages of memory, and more in the module.
+/// Like `guest`, with the given number of memory pages and additional module fields.
 pub(crate) fn guest_with(pages: u64, more: &str, body: &str) -> String {
     let mut at = TEXTS;
     let mut data = String::new();
@@ -114,22 +115,22 @@ pub(crate) fn guest_with(pages: u64, more: &str, body: &str) -> String {
     )
 }
 
-/// A guest that exits with the error of one call.
+/// Returns a guest that exits with the error number of one call.
 pub(crate) fn call(name: &str, arguments: &str) -> String {
     guest(&format!("(call $exit (call ${name} {arguments}))"))
 }
 
-/// A module with nothing but this, and `_start`.
+/// Returns a module with only these fields and `_start`.
 pub(crate) fn module(fields: &str, body: &str) -> String {
     format!("(module {fields} (func (export \"_start\") {body}))")
 }
 
-/// Without end.
+/// Wraps code in an infinite loop.
 pub(crate) fn forever(body: &str) -> String {
     format!("(loop $forever {body} (br $forever))")
 }
 
-/// So many times.
+/// Wraps code in a loop that runs `count` times.
 pub(crate) fn times(count: u32, body: &str) -> String {
     format!(
         "(global.set $n (i32.const 0)) (loop $again (call $next) {body} (br_if $again (i32.lt_u (global.get $n) (i32.const {count}))))"

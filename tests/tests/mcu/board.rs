@@ -1,4 +1,4 @@
-//! A board under QEMU, and the workstation beside it.
+//! A microcontroller board under QEMU, and the host-side tools for it.
 
 use std::fmt::Debug;
 use std::fs;
@@ -16,21 +16,21 @@ use tempfile::TempDir;
 
 use crate::husk::{self, root};
 
-/// Nothing takes so long; a test that waits longer is stuck.
+/// Timeout for any wait. A test that waits longer is stuck.
 const STUCK: Duration = Duration::from_secs(150);
 
 static DESCRIPTION: LazyLock<PathBuf> =
     LazyLock::new(|| std::env::var_os("HUSK_BOARD").expect("run by `cargo xtask boards test mcu`").into());
-/// Its `machine.toml`.
+/// Content of the board's `machine.toml`.
 pub(crate) static MACHINE: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_slice(&fs::read(&*DESCRIPTION).expect("a description")).expect("JSON"));
 
-/// The kind that is tested.
+/// Returns the type of board under test.
 pub(crate) fn kind() -> &'static husk_mcu_wire::Board {
     MACHINE["board"].as_str().and_then(husk_mcu_wire::Board::named).expect("a board")
 }
 
-/// How its clock goes while it sleeps.
+/// Behavior of the board's clock while it sleeps.
 #[derive(Clone, Copy)]
 pub(crate) enum Sleep {
     Real,
@@ -39,28 +39,28 @@ pub(crate) enum Sleep {
 
 pub(crate) struct Board {
     folder: TempDir,
-    /// Its serial line, which stays over power cuts.
+    /// The board's serial line, which persists across power cuts.
     line: TcpListener,
     qemu: Option<Child>,
 }
 
 impl Board {
-    /// With nothing but keys.
+    /// Creates a board that is not flashed yet, and a signing key.
     pub(crate) fn new() -> Self {
         let line = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let board = Self { folder: tempfile::tempdir().expect("a folder"), line, qemu: None };
+        let board = Self { folder: tempfile::tempdir().expect("a directory"), line, qemu: None };
         board.husk("bundle keygen key").expect("keys");
         fs::copy(root().join("tests/tests/mcu/traps.wat"), board.path("traps.wat")).expect("copied");
         fs::copy(DESCRIPTION.with_file_name("firmware.bin"), board.path("firmware.bin")).expect("firmware");
         board
     }
 
-    /// One that runs these pods.
+    /// Starts a board that runs these pods.
     pub(crate) fn with(pods: &str) -> Self {
         Self::new().start(pods, "", Sleep::Real)
     }
 
-    /// Flashes it with a bundle `first`, built with more options, and switches it on.
+    /// Flashes the board with a bundle named `first`, built with additional options, and powers it on.
     pub(crate) fn start(mut self, pods: &str, options: &str, sleep: Sleep) -> Self {
         self.bundle("first", pods, options).expect("a bundle");
         self.husk("board image --firmware firmware.bin --key key.pub.pem -o flash.bin first").expect("an image");
@@ -72,7 +72,7 @@ impl Board {
         self.folder.path().join(name)
     }
 
-    /// Builds and signs one.
+    /// Builds and signs a bundle.
     pub(crate) fn bundle(&self, name: &str, pods: &str, options: &str) -> Result<Vec<u8>, String> {
         fs::write(self.path("pods.yaml"), pods).expect("written");
         self.husk(&format!(
@@ -98,7 +98,7 @@ impl Board {
         }
     }
 
-    /// Changes its flash while it is off.
+    /// Powers the board off, modifies its flash and powers it on again.
     pub(crate) fn tamper(&mut self, change: impl FnOnce(&mut [u8])) {
         self.cut_power();
         let mut flash = fs::read(self.path("flash.bin")).expect("a flash");
@@ -111,12 +111,12 @@ impl Board {
         self.line.local_addr().expect("bound").to_string()
     }
 
-    /// Nobody else can ask it while this is held.
+    /// Opens the serial link. No other client can connect while it is open.
     pub(crate) fn link(&self) -> Link {
         Link::open(&Address::Tcp(self.address())).expect("a line")
     }
 
-    /// What it writes, or what it says if it fails.
+    /// Runs `husk` and returns its standard output, or its standard error if it fails.
     pub(crate) fn husk(&self, words: &str) -> Result<String, String> {
         let said = husk::command().args(words.split_whitespace()).current_dir(self.path("")).output().expect("husk");
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -132,7 +132,7 @@ impl Board {
         self.try_to_ask(words).expect(words)
     }
 
-    /// Asks until the answer has this text.
+    /// Repeats a command until its output contains the text.
     #[track_caller]
     pub(crate) fn hear(&self, words: &str, text: &str) -> String {
         until(|| self.try_to_ask(words), |said| said.as_ref().is_ok_and(|said| said.contains(text))).expect(words)
@@ -142,25 +142,25 @@ impl Board {
         serde_json::from_str(&self.ask(&format!("get pod {name} -o json"))).expect("JSON")
     }
 
-    /// The status of a container, once it is as wanted.
+    /// Waits until a container's status satisfies the predicate, and returns it.
     #[track_caller]
     pub(crate) fn container(&self, pod: &str, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         until(|| husk::container(&self.pod(pod)["status"], name).clone(), wanted)
     }
 
-    /// How a container has ended, once it has.
+    /// Waits until a container has terminated, and returns its `terminated` state.
     #[track_caller]
     pub(crate) fn end(&self, pod: &str, name: &str) -> Value {
         until(|| husk::ended(&self.pod(pod), name).clone(), Value::is_object)
     }
 
-    /// When the lines in a container's log were written, by all its instances, on the board's clock.
+    /// Returns the board-clock timestamps of a container's log lines, across all its instances.
     pub(crate) fn written(&self, pod: u8, container: u8) -> Vec<u64> {
         let bytes = self.link().read(Subject::Log(pod, container)).expect("a log");
         postcard::from_bytes::<Tail<'_, Line<'_>>>(&bytes).expect("lines").1.iter().map(|line| line.time).collect()
     }
 
-    /// Nothing has happened to the agent.
+    /// Asserts that the agent was not reset and did not fail to write its state.
     #[track_caller]
     pub(crate) fn assert_unharmed(&self) {
         let events = self.ask("get events");
@@ -177,7 +177,7 @@ impl Drop for Board {
     }
 }
 
-/// Looks until it is as wanted.
+/// Polls until the value satisfies the predicate. Panics on timeout.
 #[track_caller]
 pub(crate) fn until<T: Debug>(mut look: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
     let begun = Instant::now();
@@ -191,12 +191,12 @@ pub(crate) fn until<T: Debug>(mut look: impl FnMut() -> T, wanted: impl Fn(&T) -
     }
 }
 
-/// The numbers behind a word in an actor's output.
+/// Returns the numbers that follow a keyword in an actor's output.
 pub(crate) fn numbers(log: &str, word: &str) -> Vec<i64> {
     log.lines().filter_map(|line| line.strip_prefix(word)?.trim().parse().ok()).collect()
 }
 
-/// Numbers below a bound that look drawn, and are the same each time.
+/// Returns a deterministic pseudo-random generator of numbers below a bound.
 pub(crate) fn dice() -> impl FnMut(usize) -> usize {
     let mut state = 1_u64;
     move |bound| {

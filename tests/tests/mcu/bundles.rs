@@ -1,4 +1,4 @@
-//! Bundles: what is built, what a board takes, and what it goes back to.
+//! Bundles for microcontrollers: building, acceptance by the board, and rollback.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::board::{Board, Sleep, kind};
 use crate::manifests::{actor, apps, pod, single};
 
 #[test]
-fn a_new_bundle_stays_if_its_pods_become_ready_and_else_the_old_one_is_back() {
+fn bundle_is_rolled_back_unless_pods_become_ready() {
     let mut board = Board::with(&single("first", "wait"));
     board.bundle("good", &single("good", "wait"), "").expect("a bundle");
     assert_eq!(board.ask("board apply good"), "bundle good runs\n");
@@ -26,14 +26,14 @@ fn a_new_bundle_stays_if_its_pods_become_ready_and_else_the_old_one_is_back() {
     board.link().upload(&bad, &mut |_| {}).expect("uploaded");
     board.link().order(Request::Apply { ready_within: 3600 }).expect("applied");
     board.hear("get pods", "bad");
-    assert!(board.try_to_ask("board apply good").expect_err("its slot is the way back").contains("still changing"));
+    assert!(board.try_to_ask("board apply good").expect_err("that slot holds the rollback").contains("still changing"));
     board.cut_power();
     board.switch_on(Sleep::Real);
     is_back(&board);
 }
 
 #[test]
-fn a_board_verifies_for_itself_and_its_pods_go_on() {
+fn board_rejects_invalid_bundles_and_keeps_pods() {
     let board = Board::with(&single("first", "wait"));
     let pods = apps("new", "Never", &[crate::manifests::trap("code", "")]);
     let good = board.bundle("new", &pods, "").expect("a bundle");
@@ -61,7 +61,7 @@ fn a_board_verifies_for_itself_and_its_pods_go_on() {
 }
 
 #[test]
-fn a_bundle_that_is_damaged_in_flash_is_not_run() {
+fn corrupt_bundle_in_flash_is_not_run() {
     let mut board = Board::with(&single("first", "wait"));
     board.bundle("second", &single("second", "wait"), "").expect("a bundle");
     board.ask("board apply second --ready-within 0");
@@ -75,7 +75,7 @@ fn a_bundle_that_is_damaged_in_flash_is_not_run() {
 }
 
 #[test]
-fn what_a_board_cannot_do_is_said_on_the_workstation() {
+fn unsupported_features_are_rejected_at_build_time() {
     let board = Board::new();
     let with = |more: &str| apps("pod", "Always", &[actor("app", "wait", more)]);
     let image = |name: &str| pod("pod", &format!("containers: [{{name: app, image: {name}}}]"));
@@ -104,12 +104,9 @@ fn what_a_board_cannot_do_is_said_on_the_workstation() {
         let said = board.bundle("pods", &pods, "").expect_err(words);
         assert!(said.contains(words) && said.contains("pods.yaml:") && !board.path("pods").exists(), "{words}: {said}");
     }
-    assert!(
-        board.bundle("pods", &with(""), "") == board.bundle("pods", &with(""), ""),
-        "the same input, the same bytes"
-    );
+    assert!(board.bundle("pods", &with(""), "") == board.bundle("pods", &with(""), ""), "the build is reproducible");
     assert!(board.husk("bundle inspect pods").expect("whole").contains("pod pod (app)"));
     board.husk("bundle verify pods --key key.pub.pem").expect("signed");
     board.husk("bundle keygen stranger").expect("keys");
-    board.husk("bundle verify pods --key stranger.pub.pem").expect_err("not by him");
+    board.husk("bundle verify pods --key stranger.pub.pem").expect_err("wrong key");
 }

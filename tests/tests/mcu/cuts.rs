@@ -1,4 +1,4 @@
-//! Power goes at any time, and the flash wears.
+//! Power cuts at arbitrary times, and flash wear.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ fn restarts(board: &Board) -> u32 {
 }
 
 #[test]
-fn after_two_hundred_cuts_at_any_time_pods_are_themselves() {
+fn pods_survive_two_hundred_power_cuts() {
     let spec = format!(
         "initContainers: [{}], containers: [{}]",
         actor("init", "send=app", ""),
@@ -26,7 +26,7 @@ fn after_two_hundred_cuts_at_any_time_pods_are_themselves() {
     board.end("job", "app");
     let (uid, mut known, mut roll) = (board.pod("web")["metadata"]["uid"].clone(), restarts(&board), dice());
     for _ in 0..20 {
-        // One start is waited for, and the cuts that follow are spread over as long as that took: that is when records are written.
+        // Time one boot, then spread the following cuts over that duration, which is when records are written.
         board.cut_power();
         let (begun, flash) = (Instant::now(), fs::read(board.path("flash.bin")).expect("a flash"));
         board.switch_on(Sleep::Real);
@@ -47,13 +47,13 @@ fn after_two_hundred_cuts_at_any_time_pods_are_themselves() {
     assert_eq!(
         (board.end("job", "app")["exitCode"].as_i64(), &*board.ask("logs job")),
         (Some(0), ""),
-        "it didn't run again"
+        "the job must not run again"
     );
     board.assert_unharmed();
 }
 
 #[test]
-fn a_write_that_is_cut_off_loses_nothing_but_itself() {
+fn torn_write_loses_only_that_record() {
     let mut board = Board::with(&single("web", "wait"));
     let mut states = Vec::new();
     for count in 0..3 {
@@ -68,15 +68,16 @@ fn a_write_that_is_cut_off_loses_nothing_but_itself() {
         assert_eq!(restarts(&board), 2, "cut after {part} bytes");
         board.hear("get events", "power came on");
         board.ask("board reset");
-        assert_eq!(restarts(&board), 3, "the log goes on behind {part} bytes");
+        assert_eq!(restarts(&board), 3, "the log continues after {part} torn bytes");
     }
 }
 
 #[test]
-fn a_full_sector_makes_room() {
+fn full_sector_is_compacted() {
     let mut board = Board::with(&single("web", "wait"));
     assert_eq!(restarts(&board), 0);
-    // Its one record again and again: behind the sector's mark, each has a head of eight bytes with its length.
+    // Fill the sector with copies of its only record. After the sector marker, each record has an eight-byte header
+    // that contains its length.
     board.tamper(|flash| {
         let log = &mut flash[kind().state()][4..SECTOR - 4];
         let record = log[..8 + usize::from(u16::from_le_bytes([log[4], log[5]])).next_multiple_of(4)].to_vec();
@@ -89,7 +90,7 @@ fn a_full_sector_makes_room() {
 }
 
 #[test]
-fn a_log_of_nonsense_is_begun_anew() {
+fn corrupt_log_is_reinitialized() {
     let mut board = Board::with(&single("web", "wait"));
     let mut roll = dice();
     board.tamper(|flash| flash[kind().state()].fill_with(|| roll(256) as u8));
@@ -99,7 +100,7 @@ fn a_log_of_nonsense_is_begun_anew() {
 }
 
 #[test]
-fn a_back_off_goes_on_after_a_cut() {
+fn back_off_resumes_after_power_cut() {
     let mut board = Board::new().start(&single("loop", "exit=1"), "", Sleep::Skipped);
     let count = |status: &serde_json::Value| status["restartCount"].as_u64().expect("a count");
     let before = count(&board.container("loop", "app", |status| count(status) >= 4));
@@ -114,7 +115,7 @@ fn a_back_off_goes_on_after_a_cut() {
 }
 
 #[test]
-fn pods_that_fail_all_the_time_wear_the_flash_no_more_than_is_said() {
+fn crash_loops_stay_within_flash_write_budget() {
     let containers = Vec::from_iter((1..5).map(|at| actor(&format!("c{at}"), &format!("sleep={at}00 exit=1"), "")));
     let board = Board::new().start(&apps("loop", "Always", &containers), "", Sleep::Skipped);
     let now = until(|| board.link().summary().expect("a summary"), |now| now.now > 160_000);

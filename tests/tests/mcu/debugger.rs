@@ -1,4 +1,4 @@
-//! QEMU's debugger, by which the very firmware that is shipped is made to go wrong.
+//! QEMU's GDB stub, used to inject faults into the unmodified release firmware.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
@@ -8,18 +8,18 @@ use husk_mcu_wire::Slot;
 
 use crate::board::{Board, MACHINE, kind};
 
-/// What a processor is made to do.
+/// Fault to inject into the CPU.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mishap {
     IllegalInstruction,
-    /// Pushes on its stack, and then goes wrong in another way.
+    /// Pushes this many bytes onto the stack, then executes an illegal instruction.
     Push {
         bytes: u32,
     },
     Hang,
 }
 
-/// The board stands still while this is held.
+/// A debugger connection. The board is halted while it exists.
 pub(crate) struct Debugger(BufReader<UnixStream>);
 
 fn is_arm() -> bool {
@@ -27,11 +27,11 @@ fn is_arm() -> bool {
 }
 
 impl Debugger {
-    /// Stops the board where its stack pointer is as wanted, and no interrupt is held back or handled.
+    /// Halts the board at a point where its stack pointer satisfies the predicate and no interrupt handler is running.
     pub(crate) fn stop(board: &Board, wanted: impl Fn(u32) -> bool) -> Self {
         let mut debugger = Self(BufReader::new(UnixStream::connect(board.path("debugger")).expect("a debugger")));
         debugger.hear();
-        // Single registers are for who has asked for this.
+        // The stub allows access to single registers only after the client has read the target description.
         debugger.ask("qXfer:features:read:target.xml:0,fff");
         for _ in 0..10_000 {
             let is_handler = is_arm() && debugger.register(25) & 0x1ff != 0;
@@ -43,14 +43,14 @@ impl Debugger {
             debugger.0.get_mut().write_all(&[3]).expect("stopped");
             debugger.hear();
         }
-        panic!("it is never there");
+        panic!("the board never reached the wanted state");
     }
 
     fn stack_pointer(&mut self) -> u32 {
         self.register(if is_arm() { 13 } else { 2 })
     }
 
-    /// It goes on with that, from the slot that is not in use.
+    /// Writes the code for the fault into the unused slot and resumes execution there.
     pub(crate) fn cause(mut self, mishap: Mishap) {
         let code = match (mishap, is_arm()) {
             (Mishap::IllegalInstruction, true) => "00de",
@@ -59,7 +59,7 @@ impl Debugger {
             (Mishap::Push { .. }, true) => "01b40438fcd100de",
             // 1: addi sp, sp, -4; sw a0, (sp); addi a0, a0, -4; bnez a0, 1b; unimp
             (Mishap::Push { .. }, false) => "71112ac071156dfd0000",
-            // Interrupts on; 1: sleep; jump to 1
+            // Enable interrupts; 1: sleep; jump to 1
             (Mishap::Hang, true) => "62b630bffde7",
             (Mishap::Hang, false) => "7360043073005010f5bf",
         };

@@ -1,14 +1,15 @@
-//! Pins, the bus, and mailboxes. QEMU models no pins and no I2C for these firmwares: `husk_mcu_rt::emulated` stands in.
+//! Pins, the I2C bus and mailboxes. QEMU models neither pins nor I2C for these boards, so `husk_mcu_rt::emulated`
+//! replaces them.
 
 use crate::board::{Board, kind, numbers};
 use crate::husk::root;
 use crate::manifests::{actor, apps};
 
 #[test]
-fn the_example_runs_and_is_shown_as_on_a_gateway() {
+fn example_runs_and_displays_like_on_linux() {
     let board =
         Board::with(&std::fs::read_to_string(root().join("examples/mcu/greenhouse.yaml")).expect("the example"));
-    // A driver reads the sensor, a message goes to the heater, its pin is seen by the other pod.
+    // A driver reads the sensor and sends a message to the heater, whose pin the other pod observes.
     board.hear("logs presses -c counter", "000002 presses");
     board.hear("logs thermostat -c heater", "INFO  on for 21 C\nINFO  off for 21 C\n");
     board.hear("get pods", "NAME         READY   STATUS    RESTARTS   AGE\npresses      2/2     Running   0 ");
@@ -21,7 +22,7 @@ fn the_example_runs_and_is_shown_as_on_a_gateway() {
     let both = board.ask("get pods,events");
     assert!(
         both.contains("\npod/presses ") && !both.contains("\nevent/"),
-        "only a name has its kind before it: {both}"
+        "only names are prefixed with their kind: {both}"
     );
     board.hear("top node", kind().name);
     assert!(board.try_to_ask("apply -f pods.yaml").expect_err("not signed").contains("husk board apply"));
@@ -31,7 +32,7 @@ fn the_example_runs_and_is_shown_as_on_a_gateway() {
 }
 
 #[test]
-fn only_what_is_claimed_is_there_and_a_pin_is_safe_when_its_container_is_killed() {
+fn peripherals_need_claims_and_reset_on_kill() {
     let owner = actor(
         "app",
         "raise=led knock=bus0 sleep=100000000",
@@ -48,7 +49,7 @@ fn only_what_is_claimed_is_there_and_a_pin_is_safe_when_its_container_is_killed(
 }
 
 #[test]
-fn a_mailbox_is_bounded_and_within_its_pod() {
+fn mailbox_is_bounded_and_pod_local() {
     let own = apps("own", "Never", &[actor("app", "send=far long=app flood=app receive send=app say=end", "")]);
     let board = Board::with(&(own + &apps("other", "Never", &[actor("far", "receive=300", "")])));
     let log = board.hear("logs own", "end");

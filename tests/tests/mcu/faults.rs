@@ -1,11 +1,11 @@
-//! What goes wrong in the agent resets the board; what goes wrong on a fiber ends its container.
+//! A fault in the agent resets the board. A fault on a fiber terminates only its container.
 
 use crate::board::{Board, Sleep, kind};
 use crate::debugger::{Debugger, Mishap};
 use crate::manifests::{actor, apps, single};
 
 #[test]
-fn a_fault_of_the_agent_is_a_reset_whose_cause_is_told_and_pods_come_back() {
+fn agent_fault_resets_board_and_reports_cause() {
     let board = Board::new().start(&single("web", "lines=1 sleep=2000000000 wait"), "", Sleep::Skipped);
     let causes = [
         (Mishap::IllegalInstruction, "was reset: hard fault"),
@@ -26,7 +26,7 @@ fn a_fault_of_the_agent_is_a_reset_whose_cause_is_told_and_pods_come_back() {
 }
 
 #[test]
-fn a_fault_on_a_fiber_is_the_end_of_its_container_alone() {
+fn fiber_fault_terminates_only_its_container() {
     let causes = [
         (Mishap::Push { bytes: kind().fiber_stack as u32 }, "the stack of its fiber has overflowed"),
         (Mishap::IllegalInstruction, "hard fault"),
@@ -39,7 +39,7 @@ fn a_fault_on_a_fiber_is_the_end_of_its_container_alone() {
         ));
         board.hear("logs pod -c other", "line");
         board.hear("logs pod -c app", "line");
-        // The agent's stack is the first thing in memory, and the second container is well behind it.
+        // The agent's stack is at the start of RAM, and the second container's stack is well above it.
         Debugger::stop(&board, |stack| stack % (1 << 20) > 32 << 10).cause(mishap);
         let end = board.end("pod", "app");
         assert!(end["exitCode"] == 139 && end.to_string().contains(words), "{end}");

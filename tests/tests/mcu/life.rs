@@ -1,4 +1,4 @@
-//! A pod's life is what it is on a gateway.
+//! The pod lifecycle on a microcontroller is the same as on a Linux node.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use crate::board::{Board, Sleep, numbers, until};
 use crate::manifests::{actor, apps, pod, single, trap};
 
 #[test]
-fn init_then_sidecar_then_app_and_the_other_way_round_at_the_end() {
+fn containers_start_in_order_and_stop_in_reverse() {
     let init = actor("init", "sleep=200 send=app say=done", "");
     let startup = "restartPolicy: Always, startupProbe: {exec: {command: [husk, ready]}, periodSeconds: 1}";
     let sidecar = actor("side", "say=begun sleep=300 say=up ready=1 wait exit=4", startup);
@@ -26,7 +26,7 @@ fn init_then_sidecar_then_app_and_the_other_way_round_at_the_end() {
     board.hear("get events", "app of pod web ended with exit code 3");
     board.hear("get events", "side of pod web ended with exit code 4");
     let [side, app] = [1, 2].map(|container| board.written(0, container).pop().expect("a signal"));
-    assert!(side >= app + 300, "the sidecar was told at {side}, the app at {app}");
+    assert!(side >= app + 300, "the sidecar was signalled at {side}, the app at {app}");
     board.ask("board reset");
     assert_eq!(board.ask("get pods -o name"), "", "it stays deleted");
 }
@@ -42,9 +42,9 @@ fn a_crash_loop_backs_off_on_the_virtual_clock() {
 }
 
 #[test]
-fn probes_are_functions_other_modules_or_the_flag_and_liveness_kills() {
+fn all_probe_kinds_work_and_liveness_kills() {
     let board = Board::new();
-    fs::create_dir(board.path("image")).expect("a folder");
+    fs::create_dir(board.path("image")).expect("a directory");
     let endless = "(module (func (export \"_start\") (loop (br 0))))";
     fs::write(board.path("image/main.wasm"), wat::parse_str(endless).expect("a module")).expect("written");
     fs::write(board.path("image/check.wasm"), wat::parse_str("(module (func (export \"_start\")))").expect("a module"))
@@ -75,7 +75,7 @@ fn probes_are_functions_other_modules_or_the_flag_and_liveness_kills() {
 }
 
 #[test]
-fn a_stop_is_hook_then_signal_then_kill() {
+fn stop_runs_hook_then_signal_then_kill() {
     let hooks =
         "lifecycle: {postStart: {exec: {command: [x, send=polite]}}, preStop: {exec: {command: [x, send=polite]}}}";
     let slow = "resources: {limits: {cpu: 100m}}";
@@ -95,7 +95,7 @@ fn a_stop_is_hook_then_signal_then_kill() {
 }
 
 #[test]
-fn restart_rules_go_by_the_exit_code() {
+fn restart_rules_match_exit_codes() {
     let rule = |action| {
         format!(
             "restartPolicy: Never, restartPolicyRules: [{{action: {action}, exitCodes: {{operator: In, values: [42]}}}}]"
@@ -119,7 +119,7 @@ fn restart_rules_go_by_the_exit_code() {
 }
 
 #[test]
-fn a_full_log_keeps_the_newest_lines_and_one_that_is_followed_has_all() {
+fn log_keeps_newest_lines_and_follow_misses_none() {
     let job = apps("job", "Never", &[actor("app", "lines=1 sleep=2000 lines=2", "")]);
     let board = Board::with(&(single("loud", "lines=500 wait") + &job));
     assert_eq!(board.hear("logs job -f", "line"), "line 1\nline 1\nline 2\n");

@@ -1,14 +1,14 @@
-//! Processor and memory: what a guest gets, and how it ends that wants more.
+//! CPU and memory: what a guest gets, and how it terminates when it exceeds a limit.
 
 use husk_mcu_wire::message::Subject;
 
 use crate::board::{Board, Sleep, kind, numbers, until};
 use crate::manifests::{actor, apps, single, trap};
 
-/// Bytes by which the end of a heap moves because blocks change their places.
+/// Tolerance in bytes for growth of the heap peak that is caused by fragmentation.
 const DRIFT: u32 = 1500;
 
-/// Milliseconds of the board that the last pieces of a worker's work took, as the worker itself says it.
+/// Returns the mean duration of a worker's recent work units in board milliseconds, from the timestamps of its log.
 fn pace(board: &Board, pod: u8) -> f64 {
     let times = until(|| board.written(pod, 0), |times| times.len() > 12);
     (times[times.len() - 1] - times[0]) as f64 / (times.len() - 1) as f64
@@ -26,7 +26,7 @@ fn two_endless_guests_share_by_weight() {
 }
 
 #[test]
-fn a_limit_throttles_also_where_nobody_else_computes() {
+fn cpu_limit_throttles_on_idle_board() {
     let free = pace(&Board::with(&worker("free", "{}")), 0);
     let board = Board::with(&worker("held", "{limits: {cpu: 250m}}"));
     let part = free / pace(&board, 0);
@@ -34,7 +34,7 @@ fn a_limit_throttles_also_where_nobody_else_computes() {
 }
 
 #[test]
-fn who_sleeps_costs_nothing_and_the_core_sleeps_with_him() {
+fn sleeping_guest_lets_the_cpu_sleep() {
     let board = Board::with(&single("idle", "lines=1 sleep=100000000"));
     board.hear("logs idle", "line");
     board.hear("top pod", " 0m ");
@@ -96,19 +96,19 @@ fn instances_leave_nothing_behind() {
 }
 
 #[test]
-fn probes_that_never_get_a_turn_do_not_pile_up() {
+fn starved_probes_do_not_accumulate() {
     let probe = "resources: {limits: {cpu: 10m}}, readinessProbe: {exec: {command: [code]}, periodSeconds: 1}";
     let board = Board::new().start(&apps("pod", "Never", &[trap("debt", probe)]), "", Sleep::Skipped);
     board.hear("events", "timed out");
     let early = until(|| board.link().summary().expect("a summary"), |now| now.now > 8000);
-    // Time is cheap on a board without ticks, and it takes that long for two bytes a second to show.
+    // Time passes quickly on a tickless board, and a leak of two bytes per second takes this long to show.
     let wait = if kind().architecture == "riscv32" { 3_000_000 } else { 20_000 };
     let late = until(|| board.link().summary().expect("a summary"), |now| now.now > early.now + wait);
     assert!(late.heap_peak < early.heap_peak + DRIFT, "{early:?} {late:?}");
 }
 
 #[test]
-fn a_pod_that_is_too_much_is_rejected_with_the_reason() {
+fn oversized_pod_is_rejected_with_reason() {
     let many = |count: usize, more: &str| Vec::from_iter((0..count).map(|at| actor(&format!("c{at}"), "wait", more)));
     let probes = ["liveness", "readiness", "startup"]
         .map(|kind| format!("{kind}Probe: {{exec: {{command: [well]}}}}"))
@@ -127,7 +127,7 @@ fn a_pod_that_is_too_much_is_rejected_with_the_reason() {
     pods.extend(wanted.iter().zip(0..).map(|((_, containers), at)| apps(&format!("much{at}"), "Always", containers)));
     pods.extend((0..kind().pods).map(|at| single(&format!("more{at}"), "wait")));
     let board = Board::new();
-    let refused = board.bundle("first", &pods, "").expect_err("it is known beforehand");
+    let refused = board.bundle("first", &pods, "").expect_err("rejected at build time");
     let board = board.start(&pods, "--force", Sleep::Real);
     let table = board.ask("get pods");
     for resource in wanted.iter().map(|it| it.0).chain(["pods"]) {
@@ -140,9 +140,10 @@ fn a_pod_that_is_too_much_is_rejected_with_the_reason() {
     board.assert_unharmed();
 }
 
-/// As many containers as there may be, all failing: with all probes, or without and so with the longest names that are admitted.
+/// Runs the maximum number of containers, all failing: either with all probes, or without probes and with the longest
+/// names that are admitted.
 #[test]
-fn the_agent_has_room_for_the_worst_that_is_admitted() {
+fn agent_fits_the_worst_admitted_workload() {
     for (count, is_probed) in [(1, false), (kind().pods, false), (kind().pods, true)] {
         let pods = |length: usize| -> String {
             let probe = |kind| {

@@ -1,4 +1,4 @@
-//! The serial line: noise, requests that nobody thought of, and a real terminal.
+//! The serial line: noise, unexpected requests and a real terminal.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Read as _, Write as _};
@@ -14,9 +14,9 @@ use crate::board::{Board, dice};
 use crate::husk::root;
 use crate::manifests::single;
 
-/// What the fuzz target `frames` has found on the host, as it is and with bytes changed, in frames that are whole.
+/// Sends the corpus of the `frames` fuzz target in valid frames, first unchanged and then with mutated bytes.
 #[test]
-fn every_frame_is_answered_as_the_host_reads_it_and_noise_is_not() {
+fn board_decodes_frames_like_host_and_ignores_noise() {
     let board = Board::with(&single("web", "wait"));
     board.hear("get pods", "Running");
     let corpus = root().join("tests/fuzz/corpus/frames").read_dir().expect("a corpus");
@@ -54,10 +54,10 @@ fn every_frame_is_answered_as_the_host_reads_it_and_noise_is_not() {
 }
 
 #[test]
-fn a_serial_port_that_damages_bytes_is_good_enough() {
+fn protocol_tolerates_corrupted_bytes() {
     let board = Board::with(&single("web", "wait"));
     let (mut ours, mut theirs) = (0, 0);
-    // SAFETY: it writes two descriptors that are nobody else's.
+    // SAFETY: `openpty` returns two new descriptors that have no other owner.
     let (ours, theirs) = unsafe {
         assert_eq!(libc::openpty(&mut ours, &mut theirs, null_mut(), null(), null()), 0);
         (File::from_raw_fd(ours), File::from_raw_fd(theirs))

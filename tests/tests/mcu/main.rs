@@ -1,10 +1,10 @@
-//! Microcontrollers: an emulated board is flashed, switched on, and asked with `husk --device`.
+//! Microcontroller tests: an emulated board is flashed, powered on and queried with `husk --device`.
 //!
-//! Its clock counts its instructions, so what is said of time here doesn't depend on this machine. `cargo xtask boards test mcu` builds what
-//! these tests need and says where it is.
+//! The board's clock counts instructions, so timing assertions do not depend on the host. `cargo xtask boards test mcu`
+//! builds the firmware and passes its location to these tests.
 
 #[path = "../e2e/husk.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
 
 mod board;
