@@ -130,7 +130,7 @@ spec:
 
 // spec: PROBE-05
 #[test]
-fn an_unready_container_is_not_restarted() {
+fn unready_container_is_not_restarted() {
     let pod = "
 apiVersion: v1
 kind: Pod

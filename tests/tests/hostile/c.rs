@@ -23,7 +23,7 @@ fn c_programs_harm_only_themselves() {
         vandal("a stack overflow", "deeper").exits(FAULT),
         vandal("a memory leak", "hoard").memory(32).oom_killed(),
         vandal("a double free", "twice").exits(0),
-        vandal("reading about other processes", "snoop").exits(NOT_PERMITTED),
+        vandal("opening /proc, /dev and host files", "snoop").exits(NOT_PERMITTED),
         vandal("endless file creation and removal", "churn"),
         vandal("output without newlines", "babble").writes("aaaa"),
         vandal("waits with zero timeout", "impatient"),

@@ -32,7 +32,7 @@ fn containers_start_in_order_and_stop_in_reverse() {
 }
 
 #[test]
-fn a_crash_loop_backs_off_on_the_virtual_clock() {
+fn crash_loop_backs_off_on_virtual_clock() {
     let spec = format!("activeDeadlineSeconds: 100, containers: [{}]", actor("app", "lines=1 exit=1", ""));
     let board = Board::new().start(&pod("loop", &spec), "", Sleep::Skipped);
     let described = board.hear("describe pod loop", "DeadlineExceeded");
