@@ -1,16 +1,16 @@
-//! The page of fields says what the decoder does.
+//! Tests that the generated pages match the decoder.
 
 use husk_api::{decode, field_table_markdown, gate_table_markdown};
 
 #[test]
-fn the_page_is_up_to_date() {
+fn field_page_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/manifest-fields.md");
     let page = std::fs::read_to_string(path).expect("docs/manifest-fields.md is part of the repository");
     let command = "cargo run -p husk-api --example manifest_fields > docs/manifest-fields.md";
-    assert!(page == field_table_markdown(), "docs/manifest-fields.md is out of date; renew it with: {command}");
+    assert!(page == field_table_markdown(), "docs/manifest-fields.md is out of date; regenerate it with: {command}");
 }
 
-/// Reads the pod with one more line in its spec, and gives the paths warned about and refused.
+/// Decodes a pod with one extra line in its spec. Returns the paths of the warnings and of the errors.
 fn verdict(spec: &str) -> (Vec<String>, Vec<String>) {
     let text = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: p}}\nspec:\n  containers: [{{name: c, image: i}}]\n  {spec}\n"
@@ -34,7 +34,7 @@ fn no_field_is_silently_ignored() {
 }
 
 #[test]
-fn the_page_of_gates_says_what_is_so() {
+fn gate_page_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/feature-gates.md");
     let page = std::fs::read_to_string(path).expect("docs/feature-gates.md is part of the repository");
     let remedy = "run `cargo run -p husk-api --example feature_gates > docs/feature-gates.md`";

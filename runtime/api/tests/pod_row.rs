@@ -1,4 +1,4 @@
-//! The table of pods, from a manifest and what the runtime reports.
+//! Pod table rows, built from a manifest and a runtime status.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -22,7 +22,7 @@ spec:
   - {name: app, image: busybox}
 ";
 
-/// The pod of the manifest and what the runtime reports of it.
+/// A pod and its simulated runtime status.
 struct World {
     pod: k8s::Pod,
     runtime: RuntimeStatus,
@@ -35,7 +35,7 @@ impl World {
     fn new() -> Self {
         let decoded = decode(MANIFEST, "pod.yaml");
         let object = decoded.documents.into_iter().next().expect("one document").object;
-        let Object::Pod(pod) = object else { panic!("it is a pod") };
+        let Object::Pod(pod) = object else { panic!("expected a pod") };
         let sandboxes = vec![Sandbox { ready: true, has_ip: true, ..Sandbox::default() }];
         Self {
             pod: *pod,
@@ -99,7 +99,7 @@ impl World {
 
 // spec: INIT-04
 #[test]
-fn while_it_initializes_the_pod_is_pending_and_says_how_far_it_is() {
+fn initializing_pod_is_pending_and_shows_progress() {
     let mut world = World::new();
     assert_eq!(world.row().status, "Init:0/2");
     world.assert_uninitialized("first second");
@@ -131,7 +131,7 @@ fn while_it_initializes_the_pod_is_pending_and_says_how_far_it_is() {
 }
 
 #[test]
-fn a_row_tells_the_restarts_and_how_long_ago_the_last_was() {
+fn row_shows_restart_count_and_age() {
     let mut world = World::new();
     for init in ["first", "second"] {
         world.run(init);

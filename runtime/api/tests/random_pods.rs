@@ -1,4 +1,4 @@
-//! Pods put together at random: nothing panics, defaulting is done after one round, and what is refused is refused again.
+//! Property tests with random pods: nothing panics, defaulting is idempotent, and validation is deterministic.
 
 use husk_api::{Gates, Subresource, check, core_spec, default_pod, pod_from_json, validate_pod, validate_pod_update};
 use proptest::prelude::*;
@@ -33,7 +33,7 @@ fn amount() -> impl Strategy<Value = Value> {
         .prop_map(Value::from)
 }
 
-/// A field that is there or not.
+/// Generates an optional field.
 fn maybe(value: impl Strategy<Value = Value> + 'static) -> BoxedStrategy<Value> {
     prop_oneof![2 => Just(Value::Null), 1 => value].boxed()
 }
@@ -122,7 +122,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn random_pods_get_an_answer(json in pod(), other in pod()) {
+    fn random_pods_are_handled_consistently(json in pod(), other in pod()) {
         let (Ok(mut pod), Ok(mut other)) = (pod_from_json(&json), pod_from_json(&other)) else { return Ok(()) };
         default_pod(&mut pod);
         default_pod(&mut other);
@@ -134,7 +134,7 @@ proptest! {
         for subresource in [Subresource::None, Subresource::EphemeralContainers, Subresource::Resize] {
             validate_pod_update(&pod, &other, subresource, &Gates::default());
         }
-        // The same through the text; every error has a line.
+        // Check the same pod as manifest text. Every error must have a line.
         let checked = check(&json.to_string(), "pod.json");
         prop_assert!(checked.errors.iter().all(|problem| problem.line.is_some()));
     }

@@ -1,8 +1,8 @@
-//! Rows of the contract that are about what a manifest may say.
+//! Tests for the specification rows about manifest validation.
 
 use husk_api::{check, core_spec, default_pod, pod_of};
 
-/// A pod with a container `c` and an init container `i`, whose further fields are given in flow style.
+/// Returns a pod with a container `c` and an init container `i`, with extra fields in flow style.
 fn manifest(container: &str, init: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: p}}\nspec:\n  containers:\n  - {{name: c, image: i{container}}}\n  \
@@ -10,12 +10,12 @@ fn manifest(container: &str, init: &str) -> String {
     )
 }
 
-/// Field and message of each error.
+/// Returns the field and message of each error.
 fn errors(text: &str) -> Vec<(String, String)> {
     check(text, "pod.yaml").errors.into_iter().map(|problem| (problem.path, problem.message)).collect()
 }
 
-/// The fields that are wrong.
+/// Returns the field of each error.
 fn fields(text: &str) -> Vec<String> {
     errors(text).into_iter().map(|(field, _)| field).collect()
 }
@@ -25,7 +25,7 @@ const ACTIONS: [&str; 4] = ["exec: {command: [x]}", "httpGet: {port: 80}", "tcpS
 
 // spec: INIT-03
 #[test]
-fn hooks_and_probes_are_for_containers_that_stay() {
+fn hooks_and_probes_require_long_running_container() {
     let mut table = vec![("lifecycle", ", lifecycle: {preStop: {exec: {command: [x]}}}".to_owned())];
     table.extend(PROBES.map(|probe| (probe, format!(", {probe}: {{exec: {{command: [x]}}}}"))));
     for (field, written) in table {
@@ -61,7 +61,7 @@ fn a_probe_has_exactly_one_action() {
 
 // spec: PROBE-11
 #[test]
-fn http2_is_for_the_clear_only() {
+fn http2_probe_requires_cleartext() {
     let of = |more: &str| errors(&manifest(&format!(", livenessProbe: {{httpGet: {{path: /, port: 80{more}}}}}"), ""));
     let field = "spec.containers[0].livenessProbe.httpGet.protocol";
     for well in ["", ", protocol: HTTP1", ", protocol: HTTP2", ", protocol: HTTP1, scheme: HTTPS"] {

@@ -1,4 +1,4 @@
-//! Pods of a real node, each order answered at once, as their recorders see them.
+//! Timelines recorded from a real core whose actions complete immediately.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use husk_timeline::{Document, Interruption, Kind, LaneState, Recorder, Timeline,
 const BYTES: usize = 8 << 10;
 const UID: &str = "0b1c6f0e-6a3e-4a55-9d8b-2f7f7f0d0a11";
 
-/// A node with one pod, whose containers run until they are told otherwise.
+/// A node with one pod, whose containers run until they are stopped.
 struct World {
     node: Node,
     now: Instant,
     recorder: Recorder,
-    /// How long an instance runs, and with which code it ends.
+    /// Run time and exit code of each instance, if instances exit by themselves.
     runs: Option<(Duration, i32)>,
     ends: Vec<(Instant, InstanceRef)>,
     are_well: bool,
@@ -28,13 +28,13 @@ impl World {
         Self::with(spec, None)
     }
 
-    /// Each instance runs so long, and ends with that code.
+    /// Creates a world in which each instance exits with `code` after the given number of seconds.
     fn ending(spec: &PodSpec, after: u64, code: i32) -> Self {
         Self::with(spec, Some((Duration::from_secs(after), code)))
     }
 
     fn with(spec: &PodSpec, runs: Option<(Duration, i32)>) -> Self {
-        // No whole number of microseconds, as clocks have it.
+        // Like a real clock, start at a fraction of a microsecond.
         let (meta, now) = (meta(), Instant::from_nanos(1_000_000_000_777));
         let recorder = Recorder::bounded(now, &meta, spec, BYTES);
         let node = Node::new(NodeConfig { node_name: "edge-7".into(), ..NodeConfig::default() });
@@ -88,7 +88,7 @@ impl World {
         })
     }
 
-    /// Lets time pass.
+    /// Advances the simulated time.
     fn wait(&mut self, time: Duration) {
         let until = self.now + time;
         loop {
@@ -143,7 +143,7 @@ fn probed(kind: ProbeKind) -> PodSpec {
     spec
 }
 
-/// As a client makes of it what the agent says.
+/// Round-trips a timeline through JSON, as between an agent and a client.
 fn sent(timeline: &Timeline) -> Timeline {
     let json = serde_json::to_string(&Document::of(timeline)).expect("JSON");
     let document: Document = serde_json::from_str(&json).expect("a document");
@@ -151,7 +151,7 @@ fn sent(timeline: &Timeline) -> Timeline {
 }
 
 #[test]
-fn an_idle_pod_takes_less_than_a_kilobyte_however_long_it_idles() {
+fn idle_pod_stays_under_one_kilobyte() {
     let mut world = World::new(&probed(ProbeKind::Liveness));
     world.wait(Duration::from_secs(60));
     let size = world.recorder.size();
@@ -166,20 +166,20 @@ fn an_idle_pod_takes_less_than_a_kilobyte_however_long_it_idles() {
 }
 
 #[test]
-fn a_month_of_crashes_takes_what_is_allowed_and_tells_the_newest() {
+fn month_of_crashes_keeps_newest_within_limit() {
     let mut world = World::ending(&probed(ProbeKind::Readiness), 20, 3);
     world.wait(Duration::from_secs(30 * 24 * 3600));
     let size = world.recorder.size();
     assert!(size <= BYTES + 1024, "{size}");
     let timeline = world.timeline();
-    let since = timeline.complete_since.expect("something was forgotten");
+    let since = timeline.complete_since.expect("the log was compacted");
     assert!(since > timeline.begin);
     let lane = &timeline.lanes[0];
     assert!(lane.restarts > 5_000, "{}", lane.restarts);
     let newest = lane.exits.iter().filter(|exit| exit.code == 3 && exit.at >= since).count();
     assert!(newest >= 8, "{newest}");
     assert!(lane.states.iter().any(|(_, state)| *state == LaneState::BackOff("CrashLoopBackOff".into())));
-    // Since then it has been scheduled and initialized, however much was forgotten.
+    // Conditions that are still in effect survive compaction.
     for kind in ["PodScheduled", "Initialized"] {
         assert!(timeline.conditions.iter().any(|condition| condition.kind == kind), "{kind}");
     }
@@ -187,7 +187,7 @@ fn a_month_of_crashes_takes_what_is_allowed_and_tells_the_newest() {
 }
 
 #[test]
-fn what_is_sent_is_what_was_recorded() {
+fn document_round_trips() {
     let mut world = World::ending(&probed(ProbeKind::Readiness), 50, 3);
     world.wait(Duration::from_secs(300));
     world.are_well = false;
@@ -199,7 +199,7 @@ fn what_is_sent_is_what_was_recorded() {
     let received = sent(&timeline);
     let json = |timeline: &Timeline| serde_json::to_value(Document::of(timeline)).expect("JSON");
     assert_eq!(json(&received), json(&timeline));
-    // In every respect that can be drawn.
+    // A second round trip changes no field.
     assert_eq!(sent(&received), received);
     let lane = (&timeline.lanes[0], &received.lanes[0]);
     assert_eq!(
@@ -213,7 +213,7 @@ fn what_is_sent_is_what_was_recorded() {
 }
 
 #[test]
-fn after_a_restart_the_line_begins_with_what_the_record_says() {
+fn restored_timeline_starts_from_the_record() {
     let mut world = World::ending(&spec(), 20, 3);
     world.wait(Duration::from_secs(75));
     let record = world.node.record(&UID.into()).expect("a record");
@@ -228,13 +228,13 @@ fn after_a_restart_the_line_begins_with_what_the_record_says() {
         assert_eq!(
             received.complete_since,
             Some(received.interruptions[0].0),
-            "it is the same instant for who draws it"
+            "the two instants are equal after the round trip"
         );
         assert_eq!(timeline.interruptions, [(now, what)]);
         assert_eq!((timeline.complete_since, timeline.origin), (Some(now), before.origin));
         let (known, all) = (&timeline.lanes[0], &before.lanes[0]);
         assert_eq!(known.restarts, all.restarts);
-        // Microseconds are enough for people.
+        // Exits are compared at microsecond resolution.
         assert_eq!(known.exits.last(), all.exits.last());
         let reasons = |timeline: &Timeline| {
             let events = rows(timeline).into_iter().filter(|row| row.kind == Kind::Event);
@@ -245,7 +245,7 @@ fn after_a_restart_the_line_begins_with_what_the_record_says() {
 }
 
 #[test]
-fn only_the_end_is_shown_and_what_was_so_then() {
+fn since_keeps_states_in_effect_at_start() {
     let mut world = World::ending(&spec(), 20, 3);
     world.wait(Duration::from_secs(75));
     let begin = Instant::ZERO + (world.now.since_epoch() - Duration::from_secs(15));

@@ -118,7 +118,7 @@ impl Type {
     pub(crate) fn noun(&self) -> &'static str {
         match self {
             Self::Bool => "true or false",
-            Self::Int32 => "a 32-bit integer",
+            Self::Int32 => "an integer that fits in 32 bits",
             Self::Int64 => "an integer",
             Self::Str => "a string",
             Self::Quantity => "a quantity",

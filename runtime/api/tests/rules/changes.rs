@@ -1,4 +1,4 @@
-//! Changes of pods.
+//! Validation of pod updates.
 
 use husk_api::{Gates, Subresource, validate_pod_update};
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ fn check(subresource: Subresource, rows: &[Row<'_>]) {
 }
 
 #[test]
-fn of_the_pod_itself() {
+fn pod_update_rules() {
     let requests = |cpu: &str| container(json!({"resources": {"requests": {"cpu": cpu}}}));
     let gated = |more: Value| {
         let mut spec = more;
@@ -32,7 +32,7 @@ fn of_the_pod_itself() {
     check(
         Subresource::None,
         &[
-            ("Semantic.DeepEqual: an amount is an amount", requests("1e3"), requests("1k"), &[]),
+            ("Semantic.DeepEqual: quantities are compared by value", requests("1e3"), requests("1k"), &[]),
             ("Semantic.DeepEqual", spec(json!({})), spec(json!({"nodeSelector": {}})), &[]),
             (
                 "Semantic.DeepEqual",
@@ -41,7 +41,7 @@ fn of_the_pod_itself() {
                 &[],
             ),
             (
-                "validateOnlyDeletedSchedulingGates: once for a name",
+                "validateOnlyDeletedSchedulingGates: reported once per name",
                 spec(json!({})),
                 spec(json!({"schedulingGates": [{"name": "g"}, {"name": "g"}]})),
                 &[
@@ -68,7 +68,7 @@ fn of_the_pod_itself() {
                 ],
             ),
             (
-                "ValidateObjectMetaUpdate: looked at twice",
+                "ValidateObjectMetaUpdate: checked twice",
                 json!({}),
                 json!({"metadata": {"finalizers": ["x"]}}),
                 &["Invalid metadata.finalizers[0]: name is neither a standard finalizer name nor is it fully qualified";
@@ -84,7 +84,7 @@ fn of_the_pod_itself() {
                 ],
             ),
             (
-                "ValidatePodSpecificAnnotationUpdates: looked at twice",
+                "ValidatePodSpecificAnnotationUpdates: checked twice",
                 annotated(json!({})),
                 annotated(json!({"controller.kubernetes.io/pod-deletion-cost": "x"})),
                 &[cost, cost],
@@ -94,7 +94,7 @@ fn of_the_pod_itself() {
 }
 
 #[test]
-fn of_resources() {
+fn resize_rules() {
     let both = |cpu: &str| json!({"requests": {"cpu": cpu}});
     let names = |first: &str, second: &str| {
         spec(json!({"containers": [{"name": first, "image": "i"}, {"name": second, "image": "i"}]}))
@@ -142,7 +142,7 @@ fn of_resources() {
                 ],
             ),
             (
-                "validateContainerResize: anything that is gone counts",
+                "validateContainerResize: any removed resource is reported",
                 container(json!({"resources": {"requests": {"cpu": "1", "ephemeral-storage": "1Gi"}}})),
                 container(json!({"resources": both("1")})),
                 &[
@@ -168,13 +168,13 @@ fn of_resources() {
             ),
             ("isPodResizeRequestSupported", running(json!({})), running(json!({})), &[]),
             (
-                "GetPodQOS: what the status says counts",
+                "GetPodQOS: the class in the status takes precedence",
                 stated.clone(),
                 stated,
                 &["Invalid spec: Pod QOS Class may not change as a result of resizing"],
             ),
             (
-                "dropCPUMemoryResourcesFromContainer: claims get lost",
+                "dropCPUMemoryResourcesFromContainer: claims are dropped",
                 claims("1"),
                 claims("2"),
                 &["Forbidden spec: only cpu and memory resources are mutable"],

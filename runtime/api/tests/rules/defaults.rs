@@ -1,4 +1,4 @@
-//! What is filled in, where the vectors don't reach.
+//! Defaulting rules that the test vectors do not cover.
 
 use husk_api::{default_json, default_pod, pod_from_json};
 use serde_json::{Value, json};
@@ -29,25 +29,25 @@ fn objects() {
             json!("True"),
         ),
         (
-            "SetDefaults_Job: a CronJob's jobs wait",
+            "SetDefaults_Job: not applied to a CronJob's template",
             json!({"kind": "CronJob", "spec": {"jobTemplate": {"spec": job}}}),
             "/spec/jobTemplate/spec/backoffLimit",
             Value::Null,
         ),
         ("SetDefaults_Service", json!({"kind": "Service"}), "/spec/type", json!("ClusterIP")),
         (
-            "SetDefaults_Service: only None has no configuration",
+            "SetDefaults_Service: only None clears the affinity configuration",
             service(json!({"sessionAffinity": "x", "sessionAffinityConfig": config})),
             "/spec/sessionAffinityConfig",
             config,
         ),
         (
-            "SetDefaults_Service: the mode of addresses",
+            "SetDefaults_Service: ipMode of ingress addresses",
             balancer,
             "/status/loadBalancer/ingress",
             json!([{"ip": "1.2.3.4", "ipMode": "VIP"}, {"hostname": "h"}]),
         ),
-        ("SetDefaults_StatefulSet: a type that is written", set, "/spec/updateStrategy/rollingUpdate", Value::Null),
+        ("SetDefaults_StatefulSet: explicit strategy type", set, "/spec/updateStrategy/rollingUpdate", Value::Null),
         (
             "SetDefaults_PersistentVolumeClaim",
             json!({"kind": "PersistentVolumeClaim", "spec": {}}),
@@ -86,7 +86,7 @@ fn pods() {
             json!({"cpu": "-1m", "memory": "1001e-3"}),
         ),
         (
-            "Convert_core_PodSpec_To_v1_PodSpec is no default",
+            "Convert_core_PodSpec_To_v1_PodSpec is not part of defaulting",
             pod(json!({"containers": [], "serviceAccountName": "a"})),
             "/spec/serviceAccount",
             Value::Null,

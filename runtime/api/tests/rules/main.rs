@@ -1,4 +1,4 @@
-//! Rules of validation, row by row, each with the function upstream that has it: what the vectors don't reach.
+//! Validation rules that the test vectors do not cover. Each row names the upstream function that implements the rule.
 
 mod changes;
 mod defaults;
@@ -8,7 +8,7 @@ mod volumes;
 use husk_api::{FieldError, Gates, default_pod, drop_disabled_fields, k8s, pod_from_json, validate_pod_with};
 use serde_json::{Value, json};
 
-/// A pod that nothing is wrong with, and what is laid over it.
+/// Returns a valid, defaulted pod with `patch` merged into it.
 pub fn pod(patch: &Value) -> k8s::Pod {
     let mut pod = json!({
         "apiVersion": "v1",
@@ -39,7 +39,7 @@ fn merge(onto: &mut Value, patch: &Value) {
     }
 }
 
-/// `TYPE FIELD: DETAIL`, sorted.
+/// Formats errors as `TYPE FIELD: DETAIL`, sorted.
 pub fn lines(errors: &[FieldError]) -> Vec<String> {
     let mut lines: Vec<String> =
         errors.iter().map(|error| format!("{} {}: {}", error.kind.as_str(), error.field, error.detail)).collect();
@@ -47,7 +47,7 @@ pub fn lines(errors: &[FieldError]) -> Vec<String> {
     lines
 }
 
-/// Each row: the function upstream, the patch, and how each error begins.
+/// Checks rows of upstream function name, patch and expected error prefixes.
 pub fn check(rows: &[(&str, Value, &[&str])], gates: &Gates) {
     for (function, patch, expected) in rows {
         let mut pod = pod(patch);
@@ -56,7 +56,7 @@ pub fn check(rows: &[(&str, Value, &[&str])], gates: &Gates) {
     }
 }
 
-/// Each error found begins as one of those expected, and none is left over.
+/// Asserts that the errors correspond one to one with the expected prefixes.
 pub fn assert_begin(function: &str, patch: &Value, found: &[String], expected: &[&str]) {
     let mut expected: Vec<&str> = expected.to_vec();
     expected.sort_unstable();
@@ -65,12 +65,12 @@ pub fn assert_begin(function: &str, patch: &Value, found: &[String], expected: &
     assert!(fits, "{function}\n{patch}\nfound    {found:#?}\nexpected {expected:#?}");
 }
 
-/// A row's patch of the spec.
+/// Returns a patch of the pod spec.
 pub fn spec(spec: Value) -> Value {
     json!({"spec": spec})
 }
 
-/// A row's patch of the only container.
+/// Returns a patch of the pod's only container.
 pub fn container(container: Value) -> Value {
     spec(json!({"containers": [container]}))
 }

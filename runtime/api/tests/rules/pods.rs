@@ -1,4 +1,4 @@
-//! Pods as they are created.
+//! Validation of pods on creation.
 
 use husk_api::{Gate, Gates};
 use serde_json::{Value, json};
@@ -68,7 +68,7 @@ fn containers() {
     check(
         &[
             (
-                "validateInitContainerRestartPolicy: without a policy the rules are not looked at",
+                "validateInitContainerRestartPolicy: without a policy the rules are not checked",
                 init(json!({"restartPolicyRules": [{"action": "X"}]})),
                 &[
                     "Required spec.initContainers[0].restartPolicy: must specify restartPolicy when restart rules are used",
@@ -88,7 +88,7 @@ fn containers() {
                 &["Invalid spec.containers[0].resizePolicy: must be 'NotRequired' when pod `restartPolicy` is 'Never'"],
             ),
             (
-                "validateInitContainers: no name is a name here",
+                "validateInitContainers: empty names count as duplicates",
                 spec(json!({"containers": [{"name": ""}], "initContainers": [{"name": "", "image": "i"}]})),
                 &[
                     "Duplicate spec.initContainers[0].name: ",
@@ -105,7 +105,7 @@ fn containers() {
                 ],
             ),
             (
-                "validateResourceClaimNames: once for each part that was there before",
+                "validateResourceClaimNames: reported once per earlier request",
                 {
                     let claims = json!([{"name": "r", "request": "a"}, {"name": "r", "request": "b"}, {"name": "r"}]);
                     let mut patch = container(json!({"resources": {"claims": claims}}));
@@ -137,12 +137,12 @@ fn resources_of_the_pod() {
     check(
         &[
             (
-                "validatePodResources: an empty list is one",
+                "validatePodResources: an empty list counts as set",
                 spec(json!({"resources": {"claims": []}})),
                 &["Forbidden spec.resources.claims: claims may not be set for Resources at pod-level"],
             ),
             (
-                "validatePodResourceName: names are looked at first",
+                "validatePodResourceName: name format is checked first",
                 spec(json!({"resources": {"requests": {"foo": "1", "pods": "1"}}})),
                 &[
                     "Invalid spec.resources.requests[foo]: must be a standard resource type or fully qualified",
@@ -223,7 +223,7 @@ fn placement() {
     let not_canonical = "Invalid spec.tolerations[0].value: must be a valid decimal integer in canonical form";
     check(
         &[
-            ("ValidateTopologyKey: it only has to be there", spread(json!({"topologyKey": "a b"})), &[]),
+            ("ValidateTopologyKey: only presence is checked", spread(json!({"topologyKey": "a b"})), &[]),
             (
                 "ValidateMatchLabelKeysAndMismatchLabelKeys",
                 spread(json!({"topologyKey": "z", "matchLabelKeys": ["b", "a"], "labelSelector": selector})),

@@ -118,7 +118,7 @@ fn projections() {
                 &["Forbidden spec.volumes[0].projected.sources[0]: may not specify more than 1 volume type per source"],
             ),
             (
-                "validateProjectionSources: a token's path is looked at beside the sources, and compared with nothing",
+                "validateProjectionSources: token paths are reported on the volume and not checked for conflicts",
                 account(json!([
                     {"serviceAccountToken": {"path": "/t"}},
                     {"serviceAccountToken": {"path": ""}},
@@ -184,7 +184,7 @@ fn mounts_and_devices() {
     check(
         &[
             (
-                "GetVolumeDeviceMap: the last of a name hides the others",
+                "GetVolumeDeviceMap: the last device with a name wins",
                 hidden,
                 &[
                     "Invalid spec.containers[0].volumeDevices[0].devicePath: must not already exist as a path in volumeMounts",

@@ -1,4 +1,4 @@
-//! What clients get wrong: an answer that says so, never a lost connection.
+//! Tests that invalid requests get a descriptive error instead of a dropped connection.
 
 use std::io::{Read, Write};
 
@@ -11,7 +11,7 @@ use crate::until::within;
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
 #[tokio::test]
-async fn fields_that_are_unknown_or_repeated() {
+async fn field_validation_handles_unknown_and_duplicate_fields() {
     let server = Server::start().await;
     let client = server.client();
     let mut bogus = pod("web");
@@ -43,7 +43,7 @@ async fn fields_that_are_unknown_or_repeated() {
 }
 
 #[tokio::test]
-async fn fields_that_this_device_cannot_honour() {
+async fn unsupported_fields_warn_or_fail() {
     let server = Server::start().await;
     let client = server.client();
     let mut vain = pod("web");
@@ -64,7 +64,7 @@ async fn fields_that_this_device_cannot_honour() {
 }
 
 #[tokio::test]
-async fn every_broken_rule_is_a_cause() {
+async fn each_validation_error_is_a_cause() {
     let server = Server::start().await;
     let client = server.client();
     let mut broken = pod("Web_");
@@ -92,7 +92,7 @@ async fn every_broken_rule_is_a_cause() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_nothing() {
+async fn malformed_bodies_are_rejected() {
     let server = Server::start().await;
     let client = server.client();
     for (body, kind, code) in [
@@ -130,7 +130,7 @@ async fn bodies_that_are_nothing() {
 }
 
 #[tokio::test]
-async fn paths_methods_and_forms_that_are_not_there() {
+async fn unknown_paths_methods_and_formats_are_rejected() {
     let server = Server::start().await;
     let client = server.client();
     for (method, path, code) in [
@@ -162,9 +162,9 @@ async fn paths_methods_and_forms_that_are_not_there() {
     server.end().await;
 }
 
-/// Most clients send all of a request before they read: one whose body nobody wants must be able to.
+/// Most clients send the whole request before reading the response, so the server must drain a body that it rejects.
 #[tokio::test]
-async fn who_is_refused_before_the_body_was_read_hears_why() {
+async fn error_is_delivered_despite_unread_body() {
     let server = Server::start().await;
     for (method, path, host, code) in [
         ("DELETE", "/version", "localhost", "405"),
@@ -176,7 +176,7 @@ async fn who_is_refused_before_the_body_was_read_hears_why() {
         let address = server.address;
         let asking = tokio::task::spawn_blocking(move || {
             let mut stream = std::net::TcpStream::connect(address)?;
-            // More than the sockets hold, and than the server reads of a body that it wants.
+            // Larger than the socket buffers and the server's body limit.
             let body = vec![b' '; 5 << 20];
             let length = body.len();
             write!(stream, "{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n\r\n")?;
@@ -193,7 +193,7 @@ async fn who_is_refused_before_the_body_was_read_hears_why() {
 }
 
 #[tokio::test]
-async fn patches_that_do_not_apply() {
+async fn invalid_patches_are_rejected() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -220,7 +220,7 @@ async fn patches_that_do_not_apply() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_are_refused() {
+async fn cross_origin_requests_are_rejected() {
     let server = Server::start().await;
     let client = server.client();
     for (host, origin, code) in [

@@ -1,4 +1,4 @@
-//! Changes of objects: replace, patch, server-side apply; by each door what belongs there.
+//! Updates of objects and subresources: replace, patch and server-side apply.
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ fn condition<'a>(pod: &'a Value, kind: &str) -> Option<&'a Value> {
 }
 
 #[tokio::test]
-async fn a_replacement_must_be_of_the_version_that_is_there() {
+async fn replace_requires_current_resource_version() {
     let server = Server::start().await;
     let client = server.client();
     let maps = "/api/v1/namespaces/default/configmaps";
@@ -27,7 +27,7 @@ async fn a_replacement_must_be_of_the_version_that_is_there() {
     let (code, reason, message) = client.put(MAP, &first).await.error();
     assert_eq!((code, reason.as_str()), (409, "Conflict"));
     assert!(message.contains("the object has been modified"), "{message}");
-    // Without a version whatever is there is replaced, and what is the same is not written.
+    // Without a resource version the update is unconditional. An identical object is not written.
     let third = client.put(MAP, &map).await.ok();
     assert_eq!(client.put(MAP, &map).await.ok(), third);
     let mut other = map.clone();
@@ -40,7 +40,7 @@ async fn a_replacement_must_be_of_the_version_that_is_there() {
 }
 
 #[tokio::test]
-async fn each_kind_of_patch_says_the_same_in_its_own_way() {
+async fn all_patch_formats_are_applied() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -80,10 +80,10 @@ async fn server_side_apply_creates_and_changes() {
     wanted["metadata"]["labels"] = json!({"tier": "front"});
     wanted["spec"]["containers"][0]["image"] = "shell:2".into();
     let changed = client.patch(&path, APPLY, &wanted).await.ok();
-    assert_eq!(changed["metadata"]["labels"], json!({"tier": "front"}), "what isn't applied any more goes");
+    assert_eq!(changed["metadata"]["labels"], json!({"tier": "front"}), "omitted fields are removed");
     assert_eq!(changed["spec"]["containers"][0]["image"], "shell:2");
     assert_eq!(client.patch(&path, APPLY, &wanted).await.ok(), changed, "nothing to write");
-    // What somebody else has changed is a conflict, until it is forced.
+    // A field changed by another manager conflicts unless the apply is forced.
     client
         .patch(&format!("{WEB}?fieldManager=editor"), MERGE, &json!({"metadata": {"labels": {"tier": "back"}}}))
         .await
@@ -104,7 +104,7 @@ async fn server_side_apply_creates_and_changes() {
 
 // spec: POD-06
 #[tokio::test]
-async fn what_is_immutable_is_refused_by_name() {
+async fn immutable_fields_cannot_change() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -119,7 +119,7 @@ async fn what_is_immutable_is_refused_by_name() {
     assert_eq!(refused.json()["details"]["causes"][0]["field"], "spec");
     let added = json!({"spec": {"containers": [{"name": "second", "image": "shell"}]}});
     assert_eq!(client.patch(WEB, STRATEGIC, &added).await.error().0, 422);
-    // What the server knows better stays, whatever a client says.
+    // Clients cannot change server-managed metadata.
     let before = client.get(WEB).await.ok();
     let mut changed = before.clone();
     changed["metadata"]["creationTimestamp"] = "2000-01-01T00:00:00Z".into();
@@ -136,7 +136,7 @@ async fn what_is_immutable_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn clients_set_conditions_of_their_own_only() {
+async fn clients_may_set_only_custom_conditions() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -153,14 +153,14 @@ async fn clients_set_conditions_of_their_own_only() {
     let phase = client.patch(&status, MERGE, &json!({"status": {"phase": "Failed"}})).await;
     assert_eq!(phase.ok()["status"]["phase"], "Running");
     assert!(phase.warnings()[0].contains("status: not changed"), "{:?}", phase.warnings());
-    // By the pod's own door the status doesn't change at all.
+    // The main endpoint ignores status changes.
     let by_main = client.patch(WEB, STRATEGIC, &json!({"status": {"phase": "Failed"}})).await.ok();
     assert_eq!(by_main["status"]["phase"], "Running");
     server.end().await;
 }
 
 #[tokio::test]
-async fn each_door_remembers_who_applied_what_by_it() {
+async fn subresources_track_managed_fields() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -176,7 +176,7 @@ async fn each_door_remembers_who_applied_what_by_it() {
     let (code, _, message) = apply("status", "n", ours("False")).await.error();
     assert_eq!(code, 409);
     assert!(message.contains("conflict with \"m\""), "{message}");
-    // What a manager doesn't say any more goes.
+    // A field that its manager omits is removed.
     let nothing = apply("status", "m", json!({"status": {}})).await.ok();
     assert_eq!(condition(&nothing, "example.com/ok"), None);
     let debug = json!({"spec": {"ephemeralContainers": [{"name": "debug", "image": "shell"}]}});
@@ -188,7 +188,7 @@ async fn each_door_remembers_who_applied_what_by_it() {
 
 // spec: EPH-01
 #[tokio::test]
-async fn ephemeral_containers_come_by_their_own_door_and_stay() {
+async fn ephemeral_containers_are_add_only_via_subresource() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -210,17 +210,17 @@ async fn ephemeral_containers_come_by_their_own_door_and_stay() {
 
 // spec: EPH-05
 #[tokio::test]
-async fn static_pods_take_no_ephemeral_containers() {
+async fn static_pods_reject_ephemeral_containers() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
-    // Only the node makes a mirror of it.
+    // Write to the store directly, because only the node can create a mirror pod.
     let key = husk_apiserver::PODS.key("default", "web");
     let marked = server.api.objects().update(&key, |object| {
         object["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
         true
     });
-    marked.await.expect("memory takes it");
+    marked.await.expect("the write succeeds");
     let debug = json!({"spec": {"ephemeralContainers": [{"name": "debug", "image": "shell"}]}});
     let (code, _, message) = client.patch(&format!("{WEB}/ephemeralcontainers"), STRATEGIC, &debug).await.error();
     assert_eq!(code, 422);
@@ -229,7 +229,7 @@ async fn static_pods_take_no_ephemeral_containers() {
 }
 
 #[tokio::test]
-async fn a_resize_changes_resources_and_nothing_else() {
+async fn resize_changes_only_resources() {
     let server = Server::start().await;
     let client = server.client();
     let mut burstable = pod("web");
@@ -255,7 +255,7 @@ async fn a_resize_changes_resources_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn secrets_take_plain_text_and_give_it_encoded() {
+async fn secret_string_data_is_encoded() {
     let server = Server::start().await;
     let client = server.client();
     let secrets = "/api/v1/namespaces/default/secrets";

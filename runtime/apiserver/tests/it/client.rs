@@ -25,7 +25,7 @@ pub(crate) enum Client {
     Unix(PathBuf),
 }
 
-/// What came back.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) code: u16,
@@ -43,14 +43,14 @@ impl Answer {
         values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
     }
 
-    /// The object, which it must be.
+    /// Asserts success and returns the body as JSON.
     #[track_caller]
     pub(crate) fn ok(&self) -> Value {
         assert!(self.code < 300, "{} {:?}", self.code, self.bytes);
         self.json()
     }
 
-    /// The error, which it must be: code, reason and message.
+    /// Asserts that the body is a `Status` and returns its code, reason and message.
     #[track_caller]
     pub(crate) fn error(&self) -> (u16, String, String) {
         let status = self.json();
@@ -66,7 +66,7 @@ impl Client {
         Self::Tcp(address)
     }
 
-    /// Sends a request and gives the answer as it begins.
+    /// Sends a request and returns the response without reading its body.
     pub(crate) async fn open(&self, request: Request<Full<Bytes>>) -> Response<Incoming> {
         async fn over<S>(stream: S, request: Request<Full<Bytes>>) -> Response<Incoming>
         where
@@ -135,28 +135,28 @@ impl Client {
     }
 }
 
-/// Lines as they come.
+/// A line reader for a streamed body.
 pub(crate) struct Lines {
     body: Incoming,
     buffer: Vec<u8>,
 }
 
 impl Lines {
-    /// The next line; none at the end.
+    /// Returns the next line, or `None` at the end of the stream.
     pub(crate) async fn next(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Some(String::from_utf8_lossy(&line[..end]).into_owned());
             }
-            let frame = within("more comes", self.body.frame()).await?.expect("a frame");
+            let frame = within("the next frame", self.body.frame()).await?.expect("a frame");
             if let Ok(data) = frame.into_data() {
                 self.buffer.extend_from_slice(&data);
             }
         }
     }
 
-    /// The next event of a watch: its type and its object.
+    /// Returns the type and object of the next watch event.
     pub(crate) async fn event(&mut self) -> (String, Value) {
         let line = self.next().await.expect("an event");
         let mut event: Value = serde_json::from_str(&line).expect("JSON");

@@ -1,4 +1,4 @@
-//! Deletions: with grace, at once, of many, of what is protected; evictions; namespaces.
+//! Graceful and immediate deletion, collections, finalizers, evictions and namespaces.
 
 use husk_apiserver::{EventTimes, RESOURCES, Resource};
 use husk_core::event::{Event, EventKind};
@@ -27,12 +27,14 @@ async fn running(client: &Client, path: &str) -> Value {
     .await
 }
 
-/// A pod that doesn't mind TERM, once it doesn't.
+/// Creates a pod that ignores SIGTERM, and waits until its trap is installed.
 async fn stubborn(client: &Client) -> Value {
     client.post(PODS, &shell_pod("web", "trap '' TERM; echo deaf; while :; do sleep 0.05; done")).await.ok();
     let pod = running(client, WEB).await;
-    until("it is deaf", async || client.get(&format!("{WEB}/log")).await.bytes.starts_with(b"deaf").then_some(()))
-        .await;
+    until("SIGTERM is ignored", async || {
+        client.get(&format!("{WEB}/log")).await.bytes.starts_with(b"deaf").then_some(())
+    })
+    .await;
     pod
 }
 
@@ -41,7 +43,7 @@ async fn gone(client: &Client, path: &str) {
 }
 
 #[tokio::test]
-async fn a_pod_goes_when_its_node_has_ended_it() {
+async fn pod_is_removed_after_node_terminates_it() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -56,7 +58,7 @@ async fn a_pod_goes_when_its_node_has_ended_it() {
 
 // spec: TERM-06
 #[tokio::test]
-async fn without_grace_the_object_is_gone_at_once_and_its_name_free() {
+async fn zero_grace_deletes_immediately_and_frees_name() {
     let server = Server::start().await;
     let client = server.client();
     let first = stubborn(&client).await;
@@ -66,7 +68,7 @@ async fn without_grace_the_object_is_gone_at_once_and_its_name_free() {
     let second = client.post(PODS, &pod("web")).await.ok();
     assert_ne!(first["metadata"]["uid"], second["metadata"]["uid"]);
     while watch.event().await.0 != "DELETED" {}
-    // The node, which kills the first one, leaves the second alone.
+    // Killing the first pod must not affect the second.
     assert_eq!(running(&client, WEB).await["metadata"]["uid"], second["metadata"]["uid"]);
     server.end().await;
 }
@@ -99,7 +101,7 @@ async fn grace_only_shrinks_and_preconditions_hold() {
 
 // spec: POD-07
 #[tokio::test]
-async fn finalizers_keep_what_is_deleted_and_none_can_be_added_then() {
+async fn finalizers_block_removal_and_cannot_be_added() {
     let server = Server::start().await;
     let client = server.client();
     let mut protected = pod("web");
@@ -107,7 +109,7 @@ async fn finalizers_keep_what_is_deleted_and_none_can_be_added_then() {
     client.post(PODS, &protected).await.ok();
     let deleted = delete_with(&client, WEB, &json!({"gracePeriodSeconds": 0})).await.ok();
     assert!(deleted["metadata"]["deletionTimestamp"].is_string());
-    until("the node has ended it", async || {
+    until("the node has terminated it", async || {
         let pod = client.get(WEB).await.ok();
         ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == **phase).then_some(())
     })
@@ -143,7 +145,7 @@ async fn a_collection_is_deleted_by_selector() {
 
 // spec: DISR-01
 #[tokio::test]
-async fn an_eviction_asks_the_budget() {
+async fn eviction_respects_disruption_budget() {
     let server = Server::start().await;
     let client = server.client();
     let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -162,7 +164,7 @@ async fn an_eviction_asks_the_budget() {
     };
     assert_eq!(evict("a", json!({"dryRun": ["All"]})).await.code, 201);
     assert!(client.get(&format!("{PODS}/a")).await.ok()["metadata"]["deletionTimestamp"].is_null());
-    // What is refused takes nothing from the budget, and nobody is told that the pod goes.
+    // A rejected eviction neither charges the budget nor sets `DisruptionTarget`.
     for other in [json!({"uid": "another"}), json!({"resourceVersion": "1"})] {
         let (code, _, message) = evict("a", json!({"preconditions": other})).await.error();
         assert_eq!(code, 409);
@@ -172,7 +174,7 @@ async fn an_eviction_asks_the_budget() {
         let conditions = client.get(&format!("{PODS}/a")).await.ok()["status"]["conditions"].clone();
         assert!(!conditions.to_string().contains("DisruptionTarget"), "{conditions}");
     }
-    let evicted = until("the pod is evicted as it is", async || {
+    let evicted = until("the eviction's preconditions match", async || {
         let there = client.get(&format!("{PODS}/a")).await.ok()["metadata"].clone();
         let exactly = json!({"uid": there["uid"], "resourceVersion": there["resourceVersion"]});
         Some(evict("a", json!({"preconditions": exactly})).await).filter(|evicted| evicted.code != 409)
@@ -186,7 +188,7 @@ async fn an_eviction_asks_the_budget() {
     let cause = refused.json()["details"]["causes"][0].clone();
     assert_eq!(cause["reason"], "DisruptionBudget");
     assert_eq!(cause["message"], "The disruption budget web needs 1 healthy pods and has 1 currently");
-    assert!(!refused.headers.contains_key("retry-after"), "clients would wait in silence");
+    assert!(!refused.headers.contains_key("retry-after"), "clients would retry silently");
     gone(&client, &format!("{PODS}/a")).await;
     assert_eq!(evict("none", json!(null)).await.error().0, 404);
     server.end().await;
@@ -194,7 +196,7 @@ async fn an_eviction_asks_the_budget() {
 
 // spec: DISR-02
 #[tokio::test]
-async fn a_budgets_status_follows_its_pods() {
+async fn budget_status_follows_its_pods() {
     let server = Server::start().await;
     let client = server.client();
     let path = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -214,7 +216,7 @@ async fn a_budgets_status_follows_its_pods() {
         pod["metadata"]["labels"] = json!({"tier": "front"});
         client.post(PODS, &pod).await.ok();
     }
-    // One that never became ready, and ends.
+    // A pod that never becomes ready and then fails.
     let mut gated = pod("c");
     gated["metadata"]["labels"] = json!({"tier": "front"});
     gated["spec"]["schedulingGates"] = json!([{"name": "example.com/wait"}]);
@@ -224,7 +226,7 @@ async fn a_budgets_status_follows_its_pods() {
         pod["status"]["phase"] = "Failed".into();
         true
     };
-    server.api.objects().update(&resource("Pod").key("default", "c"), ended).await.expect("memory takes it");
+    server.api.objects().update(&resource("Pod").key("default", "c"), ended).await.expect("the write succeeds");
     let good = status([2, 2, 1, 1]).await;
     assert_eq!(good["conditions"][0]["reason"], "SufficientPods");
     delete_with(&client, &format!("{PODS}/a"), &json!({"gracePeriodSeconds": 0})).await.ok();
@@ -237,7 +239,7 @@ async fn a_budgets_status_follows_its_pods() {
 }
 
 #[tokio::test]
-async fn a_namespace_goes_with_what_is_in_it() {
+async fn namespace_is_deleted_with_its_contents() {
     let server = Server::start().await;
     let client = server.client();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}});
@@ -259,7 +261,7 @@ async fn a_namespace_goes_with_what_is_in_it() {
 }
 
 #[tokio::test]
-async fn namespaces_that_are_always_there_stay() {
+async fn system_namespaces_cannot_be_deleted() {
     let server = Server::start().await;
     let client = server.client();
     for name in ["default", "kube-system"] {
@@ -273,7 +275,7 @@ async fn namespaces_that_are_always_there_stay() {
 }
 
 #[tokio::test]
-async fn finalizers_of_a_namespace_keep_it_when_it_is_empty() {
+async fn finalizers_keep_an_empty_namespace() {
     let server = Server::start().await;
     let client = server.client();
     let team = "/api/v1/namespaces/team";
@@ -293,7 +295,7 @@ async fn finalizers_of_a_namespace_keep_it_when_it_is_empty() {
 }
 
 #[tokio::test]
-async fn the_oldest_events_go_whoever_writes_new_ones() {
+async fn oldest_events_are_pruned_for_all_writers() {
     let server = Server::start().await;
     let client = server.client();
     let begun = Timestamp::now().as_second() - 2000;
@@ -310,7 +312,7 @@ async fn the_oldest_events_go_whoever_writes_new_ones() {
             let event = Event { message: n.to_string(), ..killing() };
             let times = EventTimes { first: at, last: at };
             let about = json!({"metadata": {"namespace": "default", "name": "web", "uid": format!("u-{n}")}});
-            server.api.objects().record_event(&about, &event, times, "device").await.expect("memory takes it");
+            server.api.objects().record_event(&about, &event, times, "device").await.expect("the write succeeds");
         }
     }
     let list = client.get("/api/v1/namespaces/default/events").await.ok();
@@ -329,24 +331,24 @@ async fn the_oldest_events_go_whoever_writes_new_ones() {
 
 // spec: NODE-02
 #[tokio::test]
-async fn a_pod_that_says_something_else_each_time_pushes_nobody_s_events_out() {
+async fn noisy_pod_does_not_displace_other_events() {
     let server = Server::start().await;
     let client = server.client();
     let of = |name: &str| json!({"metadata": {"namespace": "default", "name": name, "uid": name}});
     let now = Timestamp::now();
     let times = EventTimes { first: now, last: now };
     let objects = server.api.objects();
-    objects.record_event(&of("quiet"), &killing(), times, "device").await.expect("memory takes it");
+    objects.record_event(&of("quiet"), &killing(), times, "device").await.expect("the write succeeds");
     for n in 0..3000 {
         let event = Event { reason: "Unhealthy".into(), message: format!("probe failed: {n}"), ..killing() };
-        objects.record_event(&of("noisy"), &event, times, "device").await.expect("memory takes it");
+        objects.record_event(&of("noisy"), &event, times, "device").await.expect("the write succeeds");
     }
     let list = client.get("/api/v1/namespaces/default/events").await.ok();
     let events = list["items"].as_array().expect("a list");
     let of = |name: &str| events.iter().filter(|event| event["involvedObject"]["name"] == name).collect::<Vec<_>>();
     assert_eq!((of("quiet").len(), of("noisy").len()), (1, 10));
     let combined: Vec<_> = of("noisy").into_iter().filter(|event| event["count"] != 1).collect();
-    // Of the first 25, nine stand for themselves.
+    // Of the 25 events that pass the rate limit, nine are stored separately and the rest are combined.
     let expected = json!(["(combined from similar events): probe failed: 24", 16]);
     assert_eq!(combined.iter().map(|event| json!([event["message"], event["count"]])).collect::<Vec<_>>(), [expected]);
     server.end().await;
@@ -366,7 +368,7 @@ fn killing() -> Event {
 }
 
 #[tokio::test]
-async fn no_event_comes_to_a_namespace_that_is_gone() {
+async fn events_are_not_recorded_in_deleted_namespace() {
     let server = Server::start().await;
     let client = server.client();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}});
@@ -375,7 +377,7 @@ async fn no_event_comes_to_a_namespace_that_is_gone() {
     let event = killing();
     let times = EventTimes { first: Timestamp::now(), last: Timestamp::now() };
     let record = async || {
-        server.api.objects().record_event(&there, &event, times, "device").await.expect("memory takes it");
+        server.api.objects().record_event(&there, &event, times, "device").await.expect("the write succeeds");
         client.get("/api/v1/namespaces/team/events").await.ok()["items"].as_array().map(Vec::len)
     };
     assert_eq!(record().await, Some(1));

@@ -1,4 +1,4 @@
-//! The real `kubectl`: everything but what needs a running container.
+//! Tests with the real `kubectl` that need no running container.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -18,7 +18,7 @@ pub(crate) struct Kubectl {
     home: TempDir,
 }
 
-/// What it said.
+/// Exit code and output of a `kubectl` run.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) code: i32,
@@ -41,19 +41,19 @@ impl Said {
 }
 
 impl Kubectl {
-    /// Every version that is installed here: beside the one that is found on the path there may be others.
+    /// Returns all installed versions, which may include more than the one on `PATH`.
     pub(crate) fn installed() -> Vec<PathBuf> {
         husk_prerequisites::kubectl::all()
     }
 
-    /// The versions that speak WebSocket.
+    /// Returns the installed versions that support WebSocket.
     pub(crate) fn with_websockets() -> Vec<PathBuf> {
         husk_prerequisites::kubectl::with_websockets()
     }
 
     pub(crate) fn new(program: &Path, server: &Server) -> Self {
         let server = format!("http://{}", server.address);
-        Self { program: program.into(), server, home: tempfile::tempdir().expect("a folder") }
+        Self { program: program.into(), server, home: tempfile::tempdir().expect("a directory") }
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -101,7 +101,7 @@ const MAP: &str =
     "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: settings\n  labels:\n    app: web\ndata:\n  a: '1'\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn objects_are_managed_by_every_version() {
+async fn every_kubectl_version_manages_objects() {
     for program in Kubectl::installed() {
         let server = Server::start().await;
         let kubectl = Kubectl::new(&program, &server);
@@ -141,7 +141,7 @@ async fn objects_are_managed_by_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_there_is_is_found_by_every_version() {
+async fn every_kubectl_version_discovers_and_creates_resources() {
     for program in Kubectl::installed() {
         let server = Server::start().await;
         let kubectl = Kubectl::new(&program, &server);

@@ -1,4 +1,4 @@
-//! The real `kubectl` with pods that run.
+//! Tests with the real `kubectl` and running pods.
 
 use std::process::Stdio;
 
@@ -16,14 +16,14 @@ async fn ready(kubectl: &Kubectl, name: &str) {
     assert_eq!(out, format!("pod/{name} condition met\n"));
 }
 
-/// Reads on until a line says it.
+/// Reads lines until one contains `text` or the stream ends.
 async fn line_with<R: AsyncBufRead + Unpin>(lines: &mut Lines<R>, text: &str) {
     let found = async { while lines.next_line().await.expect("it reads").is_some_and(|line| !line.contains(text)) {} };
     within(&format!("a line with {text:?}"), found).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_lives_and_goes_with_every_version() {
+async fn pod_lifecycle_works_with_every_kubectl_version() {
     for program in Kubectl::installed() {
         let server = Server::start().await;
         let kubectl = Kubectl::new(&program, &server);
@@ -72,7 +72,7 @@ async fn a_pod_lives_and_goes_with_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_is_entered_by_versions_with_websockets() {
+async fn exec_works_with_websocket_kubectl_versions() {
     for program in Kubectl::with_websockets() {
         let server = Server::start().await;
         let kubectl = Kubectl::new(&program, &server);
@@ -92,7 +92,7 @@ async fn a_pod_is_entered_by_versions_with_websockets() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_cordoned_and_drained() {
-    // It waits for seconds before it tries again, so not every version.
+    // `kubectl drain` waits for seconds between retries, so test only the first and last version.
     let versions = Kubectl::installed();
     for program in versions.first().into_iter().chain(versions.last()) {
         let server = Server::start().await;
@@ -107,7 +107,7 @@ async fn a_node_is_cordoned_and_drained() {
         }
         kubectl.run(&["cordon", NODE]).await.ok();
         assert!(kubectl.run(&["get", "nodes"]).await.ok().contains("Ready,SchedulingDisabled"));
-        // One may go, the other is held back until there is a third.
+        // One pod may be evicted. The other is blocked until the budget is deleted.
         let mut drain = kubectl.start(&["drain", NODE, "--force", "--timeout=120s"], Stdio::null());
         let mut lines = BufReader::new(drain.stderr.take().expect("a pipe")).lines();
         line_with(&mut lines, "disruption budget").await;

@@ -1,4 +1,4 @@
-//! Objects: create, read, list, select; and what there is at all.
+//! Create, get, list, selectors and discovery.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ fn map(name: &str, labels: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_pod_that_is_created_has_what_the_server_fills_in() {
+async fn created_pod_has_server_defaults() {
     let server = Server::start().await;
     let client = server.client();
     let made = client.post(PODS, &pod("web")).await;
@@ -44,7 +44,7 @@ async fn a_pod_that_is_created_has_what_the_server_fills_in() {
 }
 
 #[tokio::test]
-async fn the_unix_socket_is_for_this_user_only_and_serves_the_same() {
+async fn unix_socket_is_private_and_serves_the_api() {
     use std::os::unix::fs::PermissionsExt;
 
     let server = Server::start().await;
@@ -57,7 +57,7 @@ async fn the_unix_socket_is_for_this_user_only_and_serves_the_same() {
     let taken = husk_apiserver::Listener::unix(&socket).expect_err("it is served");
     assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
     server.end().await;
-    // What a server left behind is replaced.
+    // A stale socket is replaced.
     drop(std::os::unix::net::UnixListener::bind(&socket));
 }
 
@@ -116,7 +116,7 @@ async fn lists_are_selected_by_labels_and_fields() {
 }
 
 #[tokio::test]
-async fn long_lists_come_in_pages() {
+async fn long_lists_are_paginated() {
     let server = Server::start().await;
     let client = server.client();
     for n in 0..5 {
@@ -130,7 +130,7 @@ async fn long_lists_come_in_pages() {
         versions.push(page["metadata"]["resourceVersion"].clone());
         let Some(next) = page["metadata"]["continue"].as_str() else { break };
         assert_eq!(page["metadata"]["remainingItemCount"], 5 - all.len());
-        // What is written in between changes nothing about where the next page begins.
+        // Objects created in between do not shift the start of the next page.
         client.post(MAPS, &map(&format!("a{}", all.len()), &json!({}))).await.ok();
         path = format!("{MAPS}?limit=2&continue={next}");
     }
@@ -178,7 +178,7 @@ async fn a_table_has_the_columns_of_its_resource() {
 }
 
 #[tokio::test]
-async fn discovery_tells_old_and_new_clients_the_same() {
+async fn legacy_and_aggregated_discovery_agree() {
     let server = Server::start().await;
     let client = server.client();
     let new = client.get_as("/api", AGGREGATED).await;

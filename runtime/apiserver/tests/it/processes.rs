@@ -1,4 +1,4 @@
-//! A small node: containers are processes of this machine.
+//! A minimal test node that runs containers as local processes.
 
 use std::collections::HashMap;
 use std::process::Stdio;
@@ -16,13 +16,13 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
-/// The output of one container so far, and how much there is.
+/// The captured output of one container.
 #[derive(Clone)]
 struct Output(Arc<Kept>);
 
 struct Kept {
     lines: Mutex<Vec<LogLine>>,
-    /// How many there are, and whether there can be more.
+    /// The number of lines, and whether the output is closed.
     grown: watch::Sender<(usize, bool)>,
 }
 
@@ -56,7 +56,7 @@ impl Processes {
         Self { objects, outputs: Mutex::default() }
     }
 
-    /// Takes pods from the objects, as an agent does.
+    /// Watches the pods and runs them, as an agent does.
     pub(crate) async fn run(self: Arc<Self>) {
         let scope = pods();
         let mut changes = self.objects.watch(scope.clone(), 1).expect("a watch");
@@ -90,7 +90,7 @@ impl Processes {
         }
     }
 
-    /// The life of a pod with one container.
+    /// Runs a single-container pod to completion.
     async fn pod(self: Arc<Self>, key: Key, pod: Shared, mut end: watch::Receiver<Option<i64>>) {
         let container = &pod["spec"]["containers"][0];
         let name = container["name"].as_str().expect("a name").to_owned();
@@ -117,7 +117,7 @@ impl Processes {
         let ended =
             json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": second(), "finishedAt": second()}});
         self.status(&key, &pod, if code == 0 { "Succeeded" } else { "Failed" }, &name, &ended).await;
-        // What is being deleted goes now.
+        // Complete a pending deletion.
         let is_deleted = |pod: &Shared| !pod["metadata"]["deletionTimestamp"].is_null();
         if self.objects.get(&key).await.expect("memory").as_ref().is_some_and(is_deleted) {
             self.objects.end(&key, uid(&pod)).await.expect("memory");

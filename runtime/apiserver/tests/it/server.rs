@@ -15,7 +15,7 @@ use crate::until::{until, within};
 
 pub(crate) const NODE: &str = "device";
 
-/// Serves until it is dropped.
+/// A running test server.
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     pub(crate) api: Api,
@@ -25,13 +25,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// With everything in memory, and pods that are processes of this machine.
+    /// Starts a server with in-memory storage whose pods run as local processes.
     pub(crate) async fn start() -> Self {
         Self::with(Memory::default()).await
     }
 
     pub(crate) async fn with(memory: Memory) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let objects = Objects::new(Arc::new(memory)).with("events", Arc::new(Memory::default()));
         let processes = Arc::new(Processes::new(objects.clone()));
         let device = Device { node_name: NODE.into(), agent_version: "0.1.0".into(), ..Device::default() };
@@ -52,14 +52,14 @@ impl Server {
             info: [("kubeletVersion".to_owned(), "v1.33.0+husk".to_owned())].into(),
             ..NodeFacts::default()
         };
-        objects.report_node(&facts).await.expect("memory takes it");
+        objects.report_node(&facts).await.expect("the write succeeds");
         let serving = {
             let api = api.clone();
-            tokio::spawn(async move { serve(api, vec![tcp, unix]).await.expect("memory takes it") })
+            tokio::spawn(async move { serve(api, vec![tcp, unix]).await.expect("the server runs") })
         };
         let running = tokio::spawn(processes.run());
         let server = Self { address, api, folder, serving, running };
-        // The namespaces are made at the start.
+        // Wait until the server has created the system namespaces.
         let client = server.client();
         until("there are namespaces", async || {
             (client.get("/api/v1/namespaces/kube-system").await.code == 200).then_some(())
@@ -76,7 +76,7 @@ impl Server {
         self.folder.path().join("api.sock")
     }
 
-    /// Ends it and waits for that.
+    /// Shuts the server down and waits for it.
     pub(crate) async fn end(self) {
         let Self { api, serving, running, folder, .. } = self;
         api.end();
@@ -86,12 +86,12 @@ impl Server {
     }
 }
 
-/// A pod that sleeps.
+/// Returns a pod that sleeps.
 pub(crate) fn pod(name: &str) -> Value {
     shell_pod(name, "trap 'exit 0' TERM; while :; do sleep 0.05; done")
 }
 
-/// A pod that runs a script.
+/// Returns a pod that runs a shell script.
 pub(crate) fn shell_pod(name: &str, script: &str) -> Value {
     json!({
         "apiVersion": "v1",

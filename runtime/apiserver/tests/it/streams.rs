@@ -1,4 +1,4 @@
-//! Logs, and processes in containers.
+//! Logs, exec and attach.
 
 use std::path::{Path, PathBuf};
 
@@ -24,7 +24,7 @@ async fn phase(client: &Client, path: &str, phase: &str) {
     .await;
 }
 
-/// A file that a script waits for, so that a test says how far the script is.
+/// A file that a script waits for, so that the test controls the script's progress.
 struct Gate(PathBuf);
 
 impl Gate {
@@ -77,7 +77,7 @@ impl Session {
         self.0.write_all(&frame).await.expect("a connection");
     }
 
-    /// The next frame: its opcode and its data.
+    /// Returns the opcode and payload of the next frame.
     async fn next(&mut self) -> (u8, Bytes) {
         within("a frame comes", self.frame()).await
     }
@@ -96,7 +96,7 @@ impl Session {
         (head[0] & 0x0f, data.into())
     }
 
-    /// Everything up to the end: what came on each of the first three channels, and the status.
+    /// Reads until the close frame. Returns stdout, stderr and the status.
     async fn end(&mut self) -> (String, String, Value) {
         let (mut stdout, mut stderr, mut status) = (Vec::new(), Vec::new(), Value::Null);
         loop {
@@ -117,7 +117,7 @@ impl Session {
 }
 
 #[tokio::test]
-async fn logs_are_cut_and_followed() {
+async fn logs_can_be_limited_and_followed() {
     let server = Server::start().await;
     let client = server.client();
     let (code, _, message) = {
@@ -157,7 +157,7 @@ async fn logs_are_cut_and_followed() {
 }
 
 #[tokio::test]
-async fn a_process_has_its_streams_and_its_exit_code() {
+async fn exec_relays_streams_and_exit_code() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
@@ -170,7 +170,7 @@ async fn a_process_has_its_streams_and_its_exit_code() {
     assert_eq!((opcode, &data[..]), (2, &b"\x01hello"[..]));
     session.send(9, b"ping").await;
     assert_eq!(session.next().await, (10, "ping".into()));
-    // The end of input.
+    // Close stdin.
     session.send(2, &[255, 0]).await;
     let (stdout, stderr, status) = session.end().await;
     assert_eq!((stdout.as_str(), stderr.as_str()), ("", "bad\n"));
@@ -187,7 +187,7 @@ async fn a_process_has_its_streams_and_its_exit_code() {
 }
 
 #[tokio::test]
-async fn much_goes_through_and_a_client_may_leave() {
+async fn exec_handles_large_output_and_disconnect() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
@@ -200,20 +200,20 @@ async fn much_goes_through_and_a_client_may_leave() {
     let script: String = script.bytes().map(|byte| format!("%{byte:02x}")).collect();
     let path = format!("{WEB}/exec?command=sh&command=-c&command={script}&stdout=1");
     let session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
-    let pid = until("the process begins", async || {
+    let pid = until("the process starts", async || {
         let said = std::fs::read_to_string(&marker).ok()?;
         said.strip_suffix('\n').map(str::to_owned)
     })
     .await;
     let process = Path::new("/proc").join(pid);
-    assert!(process.exists(), "{process:?} runs while its client is there");
+    assert!(process.exists(), "{process:?} runs while its client is connected");
     drop(session);
-    until("the process goes with its client", async || (!process.exists()).then_some(())).await;
+    until("the process exits after the disconnect", async || (!process.exists()).then_some(())).await;
     server.end().await;
 }
 
 #[tokio::test]
-async fn what_cannot_be_entered_says_so() {
+async fn invalid_exec_requests_are_rejected() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
@@ -238,7 +238,7 @@ async fn what_cannot_be_entered_says_so() {
 }
 
 #[tokio::test]
-async fn an_attached_client_sees_what_follows() {
+async fn attach_streams_new_output() {
     let server = Server::start().await;
     let client = server.client();
     let gate = Gate::new(&server);

@@ -1,12 +1,12 @@
-//! Waiting for what happens soon: a test that waits in vain fails, it doesn't hang.
+//! Waiting with a timeout, so that a test fails instead of hanging.
 
 use std::time::Duration;
 
-/// Far longer than anything here takes on the slowest machine.
+/// Timeout for every wait. It is far longer than any step takes on the slowest machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Asks until there is an answer.
+/// Polls until the closure returns a value.
 pub(crate) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let answered = async {
         loop {
@@ -19,8 +19,8 @@ pub(crate) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>
     within(what, answered).await
 }
 
-/// Waits for something.
+/// Awaits a future and panics on timeout.
 pub(crate) async fn within<T>(what: &str, happens: impl Future<Output = T>) -> T {
     let happened = tokio::time::timeout(PATIENCE, happens).await;
-    happened.unwrap_or_else(|_| panic!("waited {PATIENCE:?} in vain: {what}"))
+    happened.unwrap_or_else(|_| panic!("timed out after {PATIENCE:?}: {what}"))
 }

@@ -1,4 +1,4 @@
-//! Watches: what is there, what changes, what is forgotten.
+//! Watches: initial events, changes and expired revisions.
 
 use husk_apiserver::Memory;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn event(kind: &str, name: &str) -> (String, String) {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_from_a_list() {
+async fn watch_resumes_from_list_revision() {
     let server = Server::start().await;
     let client = server.client();
     make(&client, "a", "1").await;
@@ -36,7 +36,7 @@ async fn a_watch_goes_on_from_a_list() {
     client.delete(&format!("{MAPS}/b")).await.ok();
     let (kind, object) = watch.event().await;
     assert_eq!(kind, "DELETED");
-    // A watch that goes on from here misses nothing and gets nothing twice.
+    // A watch resumed from this revision has no gaps or duplicates.
     let version = object["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
     let mut next = client.follow(&format!("{MAPS}?watch=true&resourceVersion={version}"), "").await;
     make(&client, "c", "1").await;
@@ -47,7 +47,7 @@ async fn a_watch_goes_on_from_a_list() {
 }
 
 #[tokio::test]
-async fn without_a_version_what_is_there_comes_first() {
+async fn watch_without_version_sends_initial_objects() {
     let server = Server::start().await;
     let client = server.client();
     make(&client, "a", "1").await;
@@ -70,7 +70,7 @@ async fn without_a_version_what_is_there_comes_first() {
 
 // spec: POD-12
 #[tokio::test]
-async fn what_leaves_the_selection_is_deleted_to_who_watches_it() {
+async fn object_leaving_selection_is_reported_deleted() {
     let server = Server::start().await;
     let client = server.client();
     make(&client, "a", "1").await;
@@ -103,7 +103,7 @@ async fn a_table_is_watched_row_by_row() {
 }
 
 #[tokio::test]
-async fn what_is_forgotten_is_told() {
+async fn expired_and_future_revisions_are_rejected() {
     let server = Server::with(Memory::new(4)).await;
     let client = server.client();
     let first = make(&client, "a", "1").await["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
@@ -124,7 +124,7 @@ async fn what_is_forgotten_is_told() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_when_its_time_is_over() {
+async fn watch_ends_after_its_timeout() {
     let server = Server::start().await;
     let client = server.client();
     let mut watch = client.follow(&format!("{MAPS}?watch=true&timeoutSeconds=1&allowWatchBookmarks=true"), "").await;
@@ -134,7 +134,7 @@ async fn a_watch_ends_when_its_time_is_over() {
 }
 
 #[tokio::test]
-async fn many_watch_the_same() {
+async fn many_watchers_receive_the_same_event() {
     let server = Server::start().await;
     let client = server.client();
     let mut watches = Vec::new();
