@@ -1,7 +1,8 @@
-//! Random operations on a node, and what must hold whatever happens.
+//! Random operations on a node, and the invariants that must always hold.
 //!
-//! The world here is not scripted: which order is answered next, and how, is drawn. After the drawn operations every pod is
-//! deleted and the world answers at once, but guests ignore their stop signal and hooks hang: the worst that is allowed.
+//! The world here is not scripted: which action is answered next, and how, is random. Afterwards every pod is deleted
+//! and the world responds immediately, but guests ignore their stop signal and hooks hang, which is the worst permitted
+//! behaviour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,7 @@ const PODS: usize = 3;
 const GRACE_SECONDS: i64 = 20;
 const MOST_GRACE_SECONDS: i64 = 40;
 
-/// One drawn operation. Numbers choose among what there is at that moment.
+/// A random operation. Indexes select among the items that exist at that moment.
 #[derive(Clone, Copy, Debug)]
 enum Operation {
     Apply {
@@ -29,12 +30,12 @@ enum Operation {
         pod: usize,
         grace: Option<i64>,
     },
-    /// Answers an order, well or badly.
+    /// Responds to an action with success or failure.
     Answer {
         order: usize,
         well: bool,
     },
-    /// Answers an order with the attempt number of another instance.
+    /// Responds to an action with a wrong attempt number.
     Stale {
         order: usize,
     },
@@ -42,15 +43,15 @@ enum Operation {
         instance: usize,
         code: i32,
     },
-    /// Lets time pass, but not beyond the next wake-up.
+    /// Advances time, but not beyond the next wake-up.
     Wait {
         millis: u64,
     },
-    /// Lets time pass, whatever is due.
+    /// Advances time regardless of wake-ups.
     Jump {
         seconds: u64,
     },
-    /// The agent ends, or the board, and goes on from what was persisted.
+    /// Restarts the agent or reboots the node, and restores from the persisted records.
     Interrupt {
         reboot: bool,
     },
@@ -77,7 +78,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// Pods to draw from: init containers, sidecars, apps with every kind of probe and hook.
+/// The pod specs to choose from: init containers, sidecars, and apps with every kind of probe and hook.
 const SHAPES: [fn() -> PodSpec; 6] = [
     || pod(RestartPolicy::Always, vec![], vec![container("a0"), container("a1")]),
     || pod(RestartPolicy::OnFailure, vec![container("i0"), sidecar("s0"), container("i1")], vec![probed("a0")]),
@@ -144,18 +145,18 @@ fn hooked(name: &str) -> ContainerSpec {
     ContainerSpec { post_start: Some(Handler::Exec), pre_stop: Some(Handler::HttpGet), ..container(name) }
 }
 
-/// What the world knows of one pod, from orders alone.
+/// The state of one pod, as derived from the actions alone.
 #[derive(Debug, Default)]
 struct Seen {
     spec: PodSpec,
-    /// Instances that were ordered to start and haven't ended.
+    /// Instances whose start was requested and that have not exited.
     alive: BTreeMap<String, u32>,
-    /// Last exit code per container, none while it runs.
+    /// Last exit code per container; no entry while it runs.
     ended: BTreeMap<String, i32>,
     started: BTreeMap<String, bool>,
     ever_started: BTreeSet<String>,
     status: PodStatus,
-    /// The latest instant at which its grace is spent, once it ends.
+    /// The latest possible end of the grace period, once the pod is terminating.
     spent: Option<Instant>,
     rebooted: bool,
     gone: bool,
@@ -168,7 +169,7 @@ struct World {
     outputs: Vec<Action>,
     open: Vec<Action>,
     pods: BTreeMap<PodUid, Seen>,
-    /// The records that had to be persisted.
+    /// The persisted records.
     stored: BTreeMap<PodUid, Vec<u8>>,
     names: [u32; PODS],
 }
@@ -187,7 +188,7 @@ impl World {
         }
     }
 
-    /// The uid of the pod that has that name now.
+    /// Returns the uid of the current pod with that name.
     fn uid(&self, pod: usize) -> PodUid {
         PodUid::from(format!("p{pod}-{}", self.names[pod]).as_str())
     }
@@ -250,12 +251,12 @@ impl World {
     fn interrupt(&mut self, after: Interruption) {
         self.open.clear();
         for (uid, seen) in &mut self.pods {
-            // Sidecars that ran come back before what they serve.
+            // Sidecars that were running restart before the containers they serve.
             seen.ever_started.retain(|name| !seen.started.contains_key(name));
             seen.alive.clear();
             seen.started.clear();
             if self.stored.contains_key(uid) {
-                // That it is gone is told again.
+                // The removal is reported again.
                 seen.gone = false;
             }
             if after == Interruption::Reboot {
@@ -325,7 +326,7 @@ impl World {
         }
     }
 
-    /// A fact about an instance that isn't current must change nothing but the log of what was said.
+    /// Sends inputs for a stale instance, which must produce no action.
     fn answer_stale(&mut self, action: Action) {
         let (Action::Start { instance } | Action::Signal { instance, .. } | Action::RunHook { instance, .. }) = action
         else {
@@ -338,7 +339,7 @@ impl World {
         assert_eq!(self.outputs.len(), before, "a stale answer led to {:?}", &self.outputs[before..]);
     }
 
-    /// A start that wasn't answered yet is answered by the failure to start.
+    /// Handles a kill. A pending start is answered with a start failure.
     fn killed(&mut self, at: InstanceRef) {
         let seen = self.pods.get(&at.pod).expect("a known pod");
         if seen.alive.get(&*at.container) != Some(&at.attempt) {
@@ -371,14 +372,14 @@ impl World {
         self.drain();
     }
 
-    /// Nothing is due before the wake-up that was promised.
+    /// Advances to `until` and checks that nothing was due before the announced wake-up.
     fn sleep(&mut self, until: Instant) {
         let before = self.outputs.len();
         self.advance(until);
         assert_eq!(self.outputs.len(), before, "work was due before next_wake: {:?}", &self.outputs[before..]);
     }
 
-    /// Sleeps until the next wake-up: something is due then.
+    /// Advances to the next wake-up and checks that something is due then.
     fn wake_up(&mut self) {
         let Some(wake) = self.node.next_wake() else { return };
         assert!(wake > self.now, "what is due at {wake:?} was not done at {:?}", self.now);
@@ -426,7 +427,7 @@ impl World {
                 if name.starts_with('a') {
                     for init in &seen.spec.init_containers {
                         let done = match init.is_sidecar() {
-                            // It may be down for a moment, but it was up before.
+                            // A sidecar may be down at the moment, but it must have started before.
                             true => seen.ever_started.contains(&init.name),
                             false => seen.ended.get(&init.name) == Some(&0),
                         };
@@ -464,7 +465,7 @@ impl World {
         }
     }
 
-    /// Deletes everything and answers at once, in the worst allowed way.
+    /// Deletes all pods and responds immediately, with the worst permitted behaviour.
     fn finish(&mut self) {
         let uids: Vec<_> = self.pods.iter().filter(|(_, seen)| !seen.gone).map(|(uid, _)| uid.clone()).collect();
         for uid in uids {
@@ -475,7 +476,7 @@ impl World {
         let mut steps = 0;
         loop {
             steps += 1;
-            assert!(steps < 10_000, "the end does not come");
+            assert!(steps < 10_000, "termination does not finish");
             let obeyed = |action: &Action| !matches!(action, Action::Signal { .. } | Action::RunHook { .. });
             if let Some(next) = self.open.iter().position(obeyed) {
                 let action = self.open.remove(next);
@@ -526,7 +527,7 @@ fn pairs<'a>(
     new.filter_map(move |is| Some((*old.iter().find(|was| was.name == is.name)?, is)))
 }
 
-/// A new node with the pods of these records.
+/// Returns a new node restored from these records.
 fn restored(now: Instant, records: impl Iterator<Item = Vec<u8>>, after: Interruption) -> Node {
     let mut records: Vec<_> = records.map(|bytes| PodRecord::from_bytes(&bytes).expect("a valid record")).collect();
     records.sort_by_key(PodRecord::accepted);
@@ -546,14 +547,14 @@ proptest! {
 
     // spec: PHASE-08, SIDE-04, TERM-08
     #[test]
-    fn whatever_happens(operations in prop::collection::vec(operation(), 1..250), every in 1..40_usize) {
+    fn invariants_hold_for_random_operations(operations in prop::collection::vec(operation(), 1..250), every in 1..40_usize) {
         let mut world = World::new();
         for operation in operations {
             world.perform(operation);
         }
         world.finish();
 
-        // Equal inputs give equal outputs, also of a node that hands over to another by records again and again.
+        // The same inputs produce the same outputs, even if the node is repeatedly handed over through its records.
         let mut again = Node::new(NodeConfig::default());
         let mut outputs = Vec::new();
         for (step, (at, input)) in world.inputs.into_iter().enumerate() {
@@ -577,7 +578,7 @@ proptest! {
 
     // spec: STATE-04, TERM-07
     #[test]
-    fn whatever_is_interrupted(operations in prop::collection::vec(operation_or_interruption(), 1..250)) {
+    fn invariants_hold_across_interruptions(operations in prop::collection::vec(operation_or_interruption(), 1..250)) {
         let mut world = World::new();
         for operation in operations {
             world.perform(operation);

@@ -1,5 +1,5 @@
-//! What events cost, in allocations: the same on every machine, and for every number of pods beside. (How many pods an event
-//! looks at is tested where they are kept; `cargo xtask bench core` measures the time.)
+//! The cost of events in allocations, which is independent of the machine and of the number of other pods. The number
+//! of pods that an event accesses is tested in `src/node/pods.rs`, and `cargo xtask bench core` measures the time.
 
 #[path = "counting/mod.rs"]
 mod counting;
@@ -13,17 +13,18 @@ use husk_core::Instant;
 const FEW: usize = 10;
 const MANY: usize = 10_000;
 
-/// Where all pods are probed, timers of different pods change places, and the index of timers gets new leaves now and then.
+/// Minimum number of probes per allocation when all pods are probed. Timers are reordered, so their index occasionally
+/// allocates a leaf.
 const PROBES_FOR_A_LEAF: u64 = 4;
 
-/// What anything else may allocate that happens to one pod, from its creation to its deletion at most.
+/// Maximum allocations for any other event of one pod, up to a whole lifecycle from creation to deletion.
 const FOR_AN_EVENT: u64 = 300;
 
-/// Leaves of indexes that are full at one size and not at another.
+/// Tolerance for B-tree leaves that are full at one node size and not at another.
 const LEAVES: u64 = 10;
 
 #[test]
-fn a_probe_that_changes_nothing_allocates_nothing_however_many_pods_idle() {
+fn unchanged_probe_result_does_not_allocate() {
     for idle in [FEW, MANY] {
         let mut fleet = Fleet::new(idle);
         fleet.probe();
@@ -35,7 +36,7 @@ fn a_probe_that_changes_nothing_allocates_nothing_however_many_pods_idle() {
 }
 
 #[test]
-fn where_all_pods_are_probed_only_the_index_of_timers_allocates() {
+fn probing_all_pods_allocates_only_for_timers() {
     for pods in [FEW, MANY] {
         let mut fleet = Fleet::probed(pods);
         fleet.probe();
@@ -49,7 +50,7 @@ fn where_all_pods_are_probed_only_the_index_of_timers_allocates() {
 
 // spec: PROBE-14
 #[test]
-fn a_week_of_probes_leaves_nothing_behind() {
+fn week_of_probes_leaks_no_memory() {
     let mut fleet = Fleet::probed(10);
     let until = |fleet: &mut Fleet, days: u64| {
         while fleet.now < Instant::from_secs(days * 24 * 3600) {
@@ -59,13 +60,13 @@ fn a_week_of_probes_leaves_nothing_behind() {
     };
     let (first, before) = until(&mut fleet, 1);
     let (last, after) = until(&mut fleet, 8);
-    // Two each every ten seconds: none is late, and none is missing.
+    // Two probes per pod every ten seconds, none late and none missing.
     assert_eq!(last - first, 10 * 2 * 7 * 24 * 360);
     assert!(after <= before, "{before} bytes grew to {after}");
 }
 
 #[test]
-fn an_event_allocates_the_same_however_many_pods_idle() {
+fn event_allocations_are_independent_of_pod_count() {
     let [few, many] = [FEW, MANY].map(|idle| {
         let mut fleet = Fleet::new(idle);
         EVENTS.map(|event| {

@@ -7,7 +7,7 @@ use husk_core::time::Instant;
 
 use crate::world::{Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
-/// Status, reason and message of a condition.
+/// Returns the status, reason and message of a condition.
 fn says(world: &World, kind: &str) -> (ConditionStatus, String, String) {
     let condition = world.condition(kind);
     (condition.status, condition.reason.to_string(), condition.message)
@@ -21,12 +21,12 @@ fn no(reason: &str, message: &str) -> (ConditionStatus, String, String) {
     (ConditionStatus::False, reason.into(), message.into())
 }
 
-/// When a condition's status last changed, in seconds after the pod was applied.
+/// Returns when a condition's status last changed, in seconds after the pod was applied.
 fn since(world: &World, kind: &str) -> f64 {
-    World::seconds(world.condition(kind).last_transition_time.expect("every condition says since when"))
+    World::seconds(world.condition(kind).last_transition_time.expect("transition time is set"))
 }
 
-/// Sandbox after 2 s, init for 3 s, ready 5 s after the start of the app.
+/// Returns a pod whose sandbox takes 2 s and init 3 s, and which is ready 5 s after the app starts.
 fn slow_pod() -> World {
     let late = Probe { initial_delay_seconds: 5, ..probe(Handler::Exec) };
     let a0 = ContainerSpec { readiness_probe: Some(late), ..container("a0") };
@@ -38,7 +38,7 @@ fn slow_pod() -> World {
 
 // spec: COND-01
 #[test]
-fn conditions_come_true_one_after_the_other_and_at_their_time() {
+fn conditions_become_true_in_order() {
     let mut world = slow_pod();
     let order = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
     for (at, reached) in [(0.0, 1), (1.9, 1), (2.0, 2), (4.9, 2), (5.0, 3), (9.9, 3), (10.0, 5)] {
@@ -53,7 +53,7 @@ fn conditions_come_true_one_after_the_other_and_at_their_time() {
 
 // spec: COND-01
 #[test]
-fn a_condition_has_all_its_fields_and_its_place() {
+fn conditions_have_all_fields_in_upstream_order() {
     let mut world = slow_pod();
     world.run_until(1.0);
     let conditions = world.status().conditions;
@@ -66,14 +66,14 @@ fn a_condition_has_all_its_fields_and_its_place() {
 
 // spec: COND-02
 #[test]
-fn the_transition_time_moves_with_the_status_and_with_nothing_else() {
+fn transition_time_changes_only_with_status() {
     let mut world = World::with(
         pod(Always, vec![], vec![container("a0"), container("a1")]),
         &[("a0", lives(&[(10, 1), (5, 1), (1000, 0)])), ("a1", lives(&[(12, 1), (1000, 0)]))],
     );
     world.run_until(9.0);
     assert_eq!((since(&world, "Ready"), since(&world, "PodScheduled")), (0.0, 0.0));
-    // a0 runs again at once; it ends at 15 and waits until 25.
+    // a0 restarts immediately, exits again at 15 and backs off until 25.
     world.run_until(16.0);
     assert_eq!(says(&world, "Ready"), no("ContainersNotReady", "containers with unready status: [a0]"));
     assert_eq!(since(&world, "Ready"), 15.0);
@@ -89,7 +89,7 @@ fn the_transition_time_moves_with_the_status_and_with_nothing_else() {
 
 // spec: COND-02
 #[test]
-fn another_message_does_not_move_the_transition_time() {
+fn message_change_keeps_transition_time() {
     let slow = |seconds| Script { start_delay: secs(seconds), ..Script::default() };
     let spec = pod(Always, vec![], vec![container("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a0", slow(5)), ("a1", slow(9))]);
@@ -104,7 +104,7 @@ fn another_message_does_not_move_the_transition_time() {
 
 // spec: COND-03
 #[test]
-fn what_is_not_ready_is_named() {
+fn message_lists_unready_containers() {
     let a0 = ContainerSpec { readiness_probe: Some(probe(Handler::Exec)), ..container("a0") };
     let s0 = ContainerSpec { readiness_probe: Some(probe(Handler::Exec)), ..sidecar("s0") };
     let not_before = |seconds| Script {
@@ -126,7 +126,7 @@ fn what_is_not_ready_is_named() {
 
 // spec: COND-03
 #[test]
-fn a_pod_that_is_over_is_not_ready_because_of_that() {
+fn terminal_pod_is_unready_with_phase_reason() {
     for (policy, code, phase, reason) in [
         (Never, 0, Phase::Succeeded, "PodCompleted"),
         (OnFailure, 0, Phase::Succeeded, "PodCompleted"),
@@ -148,7 +148,7 @@ fn a_pod_that_is_over_is_not_ready_because_of_that() {
 
 // spec: COND-03
 #[test]
-fn readiness_gates_hold_back_ready_alone() {
+fn readiness_gates_affect_only_ready() {
     let mut spec = pod(Always, vec![], vec![container("a0")]);
     spec.readiness_gates = vec!["example.com/gate".into()];
     let mut world = World::with(spec, &[]);
@@ -158,7 +158,7 @@ fn readiness_gates_hold_back_ready_alone() {
             status,
             reason: "ByHand".into(),
             message: String::new(),
-            // When it changed is for the node to say.
+            // The node sets the transition time and ignores this one.
             last_transition_time: Some(Instant::ZERO),
             observed_generation: 0,
         };
@@ -184,7 +184,7 @@ fn readiness_gates_hold_back_ready_alone() {
 
 // spec: COND-08
 #[test]
-fn without_init_containers_initialized_is_true_before_the_sandbox_is_made() {
+fn initialized_is_immediate_without_init_containers() {
     let mut world = World::empty(Default::default(), &[]);
     world.sandbox_delay = secs(20);
     world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
@@ -196,7 +196,7 @@ fn without_init_containers_initialized_is_true_before_the_sandbox_is_made() {
 
 // spec: COND-08
 #[test]
-fn with_them_it_is_true_after_the_last_succeeded_and_stays_so() {
+fn initialized_stays_true_after_last_init_container() {
     let spec = pod(Always, vec![container("i0"), sidecar("s0"), container("i1")], vec![container("a0")]);
     let scripts = [("i0", exits(2, 0)), ("s0", exits(20, 1)), ("i1", exits(3, 0)), ("a0", exits(10, 1))];
     let mut world = World::with(spec, &scripts);
@@ -205,7 +205,7 @@ fn with_them_it_is_true_after_the_last_succeeded_and_stays_so() {
     world.run_until(5.0);
     assert_eq!(says(&world, "Initialized"), yes());
     world.run_until(300.0);
-    assert_eq!(says(&world, "Initialized"), yes(), "while sidecars and apps crash and come back");
+    assert_eq!(says(&world, "Initialized"), yes(), "while sidecars and apps crash and restart");
     assert_eq!(since(&world, "Initialized"), 5.0);
 }
 
@@ -224,7 +224,7 @@ fn set(world: &mut World, kind: &'static str, status: ConditionStatus) {
 
 // spec: COND-04
 #[test]
-fn ready_follows_what_clients_say_of_the_gate() {
+fn ready_follows_gate_condition() {
     let spec = PodSpec { readiness_gates: vec!["example.com/lb".into()], ..pod(Always, vec![], vec![container("a0")]) };
     let mut world = World::with(spec, &[]);
     world.run_until(5.0);
@@ -250,7 +250,7 @@ fn ready_follows_what_clients_say_of_the_gate() {
 }
 
 #[test]
-fn clients_can_not_overwrite_what_the_node_says() {
+fn clients_cannot_overwrite_built_in_conditions() {
     let slow = Script { start_delay: secs(30), ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", slow)]);
     world.run_until(5.0);
@@ -267,7 +267,7 @@ fn clients_can_not_overwrite_what_the_node_says() {
 
 // spec: COND-04
 #[test]
-fn what_a_client_says_is_shown_at_once_and_again_only_if_it_says_something_else() {
+fn custom_condition_is_published_only_on_change() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[]);
     world.run_until(5.0);
     let shown = world.statuses.len();

@@ -14,7 +14,7 @@ fn plain() -> PodSpec {
     pod(Always, vec![], vec![container("a0")])
 }
 
-/// Phase and reason, by which the end is told.
+/// Returns the pod's phase, reason and message.
 fn end(world: &World) -> (Phase, String, String) {
     let status = world.status();
     (status.phase, status.reason.to_string(), status.message)
@@ -27,7 +27,7 @@ fn exceeded() -> (Phase, String, String) {
 
 // spec: POD-09
 #[test]
-fn the_deadline_counts_from_the_start_of_the_pod_init_included() {
+fn deadline_counts_from_pod_start_including_init() {
     let spec = within(10, pod(Always, vec![container("i0")], vec![container("a0")]));
     let mut world = World::empty(Default::default(), &[("i0", exits(6, 0))]);
     world.sandbox_delay = secs(2);
@@ -39,7 +39,7 @@ fn the_deadline_counts_from_the_start_of_the_pod_init_included() {
     assert_eq!(world.signals("a0"), [10.0]);
     assert_eq!(end(&world), exceeded());
     assert_eq!(world.terminated("a0").exit_code, 143);
-    assert!(!world.is_gone(), "it stays until somebody deletes it");
+    assert!(!world.is_gone(), "the object remains until it is deleted");
     let told: Vec<_> = world.events.iter().filter(|e| e.reason == "DeadlineExceeded").collect();
     assert_eq!(told.len(), 1);
     assert_eq!((told[0].kind, &*told[0].message, &*told[0].field_path), (EventKind::Normal, &*exceeded().2, ""));
@@ -47,20 +47,20 @@ fn the_deadline_counts_from_the_start_of_the_pod_init_included() {
 
 // spec: POD-09
 #[test]
-fn it_ends_init_too() {
+fn deadline_stops_init_containers() {
     let spec = within(10, pod(Always, vec![sidecar("s0"), container("i0")], vec![container("a0")]));
     let mut world = World::with(spec, &[("i0", exits(60, 0))]);
     world.run_until(200.0);
     assert_eq!((world.signals("i0"), world.signals("s0")), (vec![10.0], vec![10.0]));
     assert_eq!(end(&world), exceeded());
     assert!(world.starts("a0").is_empty());
-    assert_eq!(world.waiting("a0").0, "PodInitializing", "it never had its turn");
+    assert_eq!(world.waiting("a0").0, "PodInitializing", "it was never started");
     assert_eq!(world.condition("Initialized").status, ConditionStatus::False);
 }
 
 // spec: POD-09, PHASE-08
 #[test]
-fn containers_are_stopped_with_their_grace_and_failed_is_said_when_all_are_down() {
+fn phase_is_failed_only_after_graceful_stop() {
     let hooked = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
     let spec = within(10, pod(Never, vec![sidecar("s0")], vec![hooked, container("a1")]));
     let hooks = [(Hook::PreStop, (secs(4), Ok(())))].into();
@@ -78,15 +78,15 @@ fn containers_are_stopped_with_their_grace_and_failed_is_said_when_all_are_down(
             assert!(World::seconds(*at) >= 40.0);
             assert!(all().all(|c| matches!(c.state, ContainerState::Terminated(_))), "{status:?}");
         } else {
-            assert_eq!(status.reason, "", "not before it is over");
+            assert_eq!(status.reason, "", "no reason before the terminal phase");
         }
     }
-    assert_eq!(world.terminated("a1").exit_code, 0, "a good end doesn't make the pod succeed");
+    assert_eq!(world.terminated("a1").exit_code, 0, "exit code 0 does not make the pod succeed");
 }
 
 // spec: POD-09
 #[test]
-fn it_ends_pods_that_wait_for_anything() {
+fn deadline_terminates_pods_in_any_waiting_state() {
     let fails = crate::world::Life::StartFails("CreateContainerConfigError", "no such secret");
     for (what, script) in [
         ("image", Script { image_failures: 1000, ..Script::default() }),
@@ -102,7 +102,7 @@ fn it_ends_pods_that_wait_for_anything() {
         world.run_until(5000.0);
         assert_eq!(world.orders.len(), orders, "{what}: nothing more is tried");
         if what == "back-off" {
-            assert_eq!(world.terminated("a0").exit_code, 7, "how it ended stays known");
+            assert_eq!(world.terminated("a0").exit_code, 7, "the last exit code is kept");
             assert_eq!(world.container("a0").restart_count, 2);
         }
     }
@@ -110,7 +110,7 @@ fn it_ends_pods_that_wait_for_anything() {
 
 // spec: POD-09
 #[test]
-fn a_pod_that_was_done_in_time_is_left_alone() {
+fn pod_finished_before_deadline_is_unaffected() {
     for (code, phase) in [(0, Phase::Succeeded), (1, Phase::Failed)] {
         let spec = within(10, pod(Never, vec![], vec![container("a0")]));
         let mut world = World::with(spec, &[("a0", exits(9, code))]);
@@ -122,7 +122,7 @@ fn a_pod_that_was_done_in_time_is_left_alone() {
 
 // spec: POD-09
 #[test]
-fn it_can_be_set_and_lowered_later() {
+fn deadline_can_be_set_and_lowered_later() {
     let mut world = World::with(plain(), &[]);
     world.run_until(20.0);
     world.apply("p", "u1", within(100, plain()));
@@ -132,7 +132,7 @@ fn it_can_be_set_and_lowered_later() {
     assert_eq!(world.phase(), Phase::Running);
     world.run_until(40.0);
     assert_eq!(end(&world), exceeded());
-    // One that is over already ends it at once.
+    // A deadline that has already passed terminates the pod immediately.
     let mut world = World::with(plain(), &[]);
     world.run_until(20.0);
     world.apply("p", "u1", within(5, plain()));
@@ -142,9 +142,9 @@ fn it_can_be_set_and_lowered_later() {
 
 // spec: POD-09
 #[test]
-fn a_deletion_before_or_after_it_ends_the_pod_once() {
+fn deletion_and_deadline_terminate_pod_once() {
     let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
-    // Deleted first: its own end.
+    // Deleted before the deadline: a normal deletion.
     let mut world = World::with(within(20, plain()), &[("a0", stubborn.clone())]);
     world.run_until(10.0);
     world.delete(None);
@@ -152,7 +152,7 @@ fn a_deletion_before_or_after_it_ends_the_pod_once() {
     assert!(world.is_gone());
     assert_eq!(world.signals("a0"), [10.0]);
     assert_eq!(world.status().reason, "");
-    // Deleted while it stops for the deadline: with less grace, and the reason stays.
+    // Deleted while stopping for the deadline: the grace period shrinks and the reason stays.
     let mut world = World::with(within(20, plain()), &[("a0", stubborn)]);
     world.run_until(25.0);
     world.delete(Some(5));

@@ -1,5 +1,5 @@
-//! Cases with a history upstream, by their number in the list of facts. Those that need an agent's restart, the wire, volumes,
-//! resizing or eviction are tested where those are.
+//! Edge cases with a history upstream, by their number in the specification's list. Those that involve an agent
+//! restart, the API, volumes, resizing or eviction are tested with those features.
 
 use husk_core::Action;
 use husk_core::io::{Hook, Outcome, ProbeOutcome};
@@ -32,17 +32,17 @@ fn edge_01_exit_0_under_always_backs_off_too() {
 }
 
 #[test]
-fn edge_02_back_off_begins_after_the_first_restart_and_ends_with_ten_healthy_minutes() {
+fn edge_02_backoff_starts_after_first_restart_and_resets() {
     let script = lives(&[(3, 1), (3, 1), (3, 1), (601, 1), (3, 1)]);
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(660.0);
-    // Ends at 3 (at once), 6 (10 s), 19 (20 s), then runs from 39 to 640 and begins anew.
+    // Exits at 3 (no delay), 6 (10 s) and 19 (20 s), then runs from 39 to 640, which resets the back-off.
     assert_eq!(world.starts("a0"), [0.0, 3.0, 16.0, 39.0, 640.0, 653.0]);
 }
 
 #[test]
-fn edge_03_a_liveness_kill_backs_off_from_its_own_end() {
-    // It crashed at 1; killed at 1 + 20 it takes 30 s to end, at 51. The delay of 10 s counts from there.
+fn edge_03_liveness_kill_backs_off_from_exit_time() {
+    // It crashes at 1, is signalled at 31 and is killed 30 s later, at 61. The 10 s delay counts from then.
     let script = Script {
         lives: vec![Life::Exit(secs(1), Outcome::Code(1)), Life::Forever],
         probes: failing(ProbeKind::Liveness, 5).probes,
@@ -56,7 +56,7 @@ fn edge_03_a_liveness_kill_backs_off_from_its_own_end() {
 }
 
 #[test]
-fn edge_04_the_crash_loop_message_says_delay_and_container() {
+fn edge_04_crash_loop_message_names_delay_and_container() {
     let spec = pod(Always, vec![], vec![container("web")]);
     let mut world = World::with(spec, &[("web", exits(0, 1))]);
     world.run_until(100.0);
@@ -65,10 +65,10 @@ fn edge_04_the_crash_loop_message_says_delay_and_container() {
 }
 
 #[test]
-fn edge_05_failures_that_killed_one_instance_do_not_count_against_the_next() {
+fn edge_05_probe_failures_reset_for_new_instance() {
     let mut world = World::with(with_liveness(probe(Handler::Exec)), &[("a0", failing(ProbeKind::Liveness, 0))]);
     world.run_until(45.0);
-    // The first is killed at 20 and the next begins at once: it has until 40.
+    // The first instance is killed at 20. The next starts immediately and lasts until 40.
     assert_eq!(world.signals("a0"), [20.0, 40.0]);
 }
 
@@ -98,7 +98,7 @@ fn edge_07_startup_does_not_run_again_after_its_verdict() {
 }
 
 #[test]
-fn edge_08_while_a_pod_ends_liveness_and_startup_stop_and_readiness_goes_on() {
+fn edge_08_only_readiness_is_probed_during_termination() {
     let probed = |name| ContainerSpec {
         liveness_probe: Some(Probe { failure_threshold: 1, ..probe(Handler::Exec) }),
         readiness_probe: Some(probe(Handler::Exec)),
@@ -120,7 +120,7 @@ fn edge_08_while_a_pod_ends_liveness_and_startup_stop_and_readiness_goes_on() {
 }
 
 #[test]
-fn edge_16_the_restart_count_never_falls() {
+fn edge_16_restart_count_never_decreases() {
     let spec = pod(OnFailure, vec![sidecar("s0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("s0", exits(40, 0)), ("a0", lives(&[(5, 1), (700, 1), (1, 1), (1, 0)]))]);
     world.run_until(2000.0);
@@ -134,12 +134,12 @@ fn edge_16_the_restart_count_never_falls() {
 }
 
 #[test]
-fn edge_17_pre_stop_runs_runs_once_and_can_not_hold_up_the_end() {
+fn edge_17_pre_stop_runs_once_and_cannot_block_termination() {
     let a0 = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", stubborn())]);
     world.run_until(5.0);
     world.delete(Some(12));
-    // Whatever happens meanwhile.
+    // Repeated delete requests change nothing.
     for _ in 0..5 {
         world.run_for(1.0);
         world.delete(Some(100));
@@ -153,7 +153,7 @@ fn edge_17_pre_stop_runs_runs_once_and_can_not_hold_up_the_end() {
 #[test]
 fn edge_18_no_pre_stop_without_grace() {
     let a0 = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
-    // A pod whose own grace is 0, ended by its deadline: TERM at once, and 2 s to react.
+    // A pod with a grace period of 0 that exceeds its deadline gets TERM immediately and KILL after 2 s.
     let spec = PodSpec {
         termination_grace_period_seconds: Some(0),
         active_deadline_seconds: Some(5),
@@ -166,7 +166,7 @@ fn edge_18_no_pre_stop_without_grace() {
 }
 
 #[test]
-fn edge_19_a_forced_deletion_cuts_a_long_grace() {
+fn edge_19_forced_deletion_cuts_long_grace_period() {
     let a0 = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", stubborn())]);
     world.run_until(5.0);
@@ -183,7 +183,7 @@ fn edge_19_a_forced_deletion_cuts_a_long_grace() {
 }
 
 #[test]
-fn edge_20_sidecars_that_still_initialise_get_their_signal() {
+fn edge_20_initializing_sidecars_are_signalled() {
     let starting = |name| ContainerSpec { startup_probe: Some(probe(Handler::Exec)), ..sidecar(name) };
     let spec = pod(Always, vec![starting("s0"), starting("s1"), starting("s2")], vec![container("a0")]);
     let mut world = World::with(spec, &[("s1", failing(ProbeKind::Startup, 0))]);
@@ -208,7 +208,7 @@ fn edge_21_a_sidecars_exit_code_does_not_fail_a_job() {
 }
 
 #[test]
-fn edge_22_failed_by_the_deadline_is_not_said_while_a_state_says_running() {
+fn edge_22_deadline_failure_waits_for_running_containers() {
     let spec = PodSpec {
         active_deadline_seconds: Some(5),
         ..pod(Always, vec![container("i0")], vec![container("a0"), container("a1")])
@@ -224,8 +224,8 @@ fn edge_22_failed_by_the_deadline_is_not_said_while_a_state_says_running() {
 }
 
 #[test]
-fn edge_23_failed_never_becomes_succeeded_and_no_terminal_phase_while_containers_run() {
-    // The apps end with 1 and 0; the sidecar takes its time and ends well.
+fn edge_23_terminal_phase_waits_for_containers_and_is_final() {
+    // The apps exit with 1 and 0. The sidecar stops slowly and exits with 0.
     let slow = Script { on_signal: OnSignal::Ends(secs(20), Outcome::Code(0)), ..Script::default() };
     let spec = pod(Never, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
     let mut world = World::with(spec, &[("s0", slow), ("a0", exits(2, 1)), ("a1", exits(4, 0))]);
@@ -239,7 +239,7 @@ fn edge_23_failed_never_becomes_succeeded_and_no_terminal_phase_while_containers
 }
 
 #[test]
-fn edge_26_an_ephemeral_container_is_not_made_again() {
+fn edge_26_ephemeral_container_is_not_recreated() {
     let spec = PodSpec { ephemeral_containers: vec![container("e0")], ..pod(Always, vec![], vec![container("a0")]) };
     let mut world = World::with(spec, &[("e0", exits(5, 1)), ("a0", exits(7, 1))]);
     world.run_until(10_000.0);
@@ -262,9 +262,9 @@ fn edge_27_hanging_post_start_blocks_neither_other_pods_nor_deletion() {
 }
 
 #[test]
-fn edge_33_a_probes_timeout_is_handed_on_and_its_failure_counts() {
+fn edge_33_probe_timeout_is_passed_on_and_fails() {
     let strict = Probe { timeout_seconds: 3, period_seconds: 5, failure_threshold: 2, ..probe(Handler::Exec) };
-    // The shell answers a timeout as a failure, after 3 s.
+    // The driver reports a timeout as a failure, after 3 s.
     let script = Script { probe_delay: secs(3), ..failing(ProbeKind::Liveness, 0) };
     let mut world = World::with(with_liveness(strict), &[("a0", script)]);
     world.run_until(8.0);
@@ -290,11 +290,11 @@ fn edge_35_on_failure_a_liveness_kill_restarts_even_after_exit_0() {
 }
 
 #[test]
-fn edge_36_more_than_twenty_restarts_and_a_clock_that_jumps() {
+fn edge_36_backoff_survives_many_restarts_and_clock_jump() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(0, 1))]);
     world.run_until(20_000.0);
     assert!(world.starts("a0").len() > 60);
-    // The shell's clock is monotonic; one that isn't is taken to stand still.
+    // The driver's clock should be monotonic. Time that goes backwards is treated as standing still.
     let next = world.node.next_wake().expect("it is in its back-off");
     world.node.advance(Instant::ZERO);
     assert_eq!((world.node.poll_action(), world.node.next_wake()), (None, Some(next)));

@@ -13,18 +13,18 @@ fn with_debugger(spec: PodSpec) -> PodSpec {
 
 // spec: EPH-02
 #[test]
-fn it_runs_before_init_is_complete_and_beside_whatever_fails() {
+fn runs_while_init_is_still_failing() {
     let spec = with_debugger(pod(Always, vec![container("i0")], vec![container("a0")]));
     let mut world = World::with(spec, &[("i0", exits(1, 1))]);
     world.run_until(200.0);
-    assert!(world.starts("i0").len() > 3, "init is tried again and again");
+    assert!(world.starts("i0").len() > 3, "init is retried repeatedly");
     assert_eq!((world.starts("e0"), world.is_running("e0")), (vec![0.0], true));
     assert_eq!((world.phase(), world.starts("a0")), (Phase::Pending, vec![]));
 }
 
 // spec: EPH-02
 #[test]
-fn it_is_started_once_under_every_policy_however_it_ends() {
+fn is_never_restarted_under_any_policy() {
     for policy in [Always, OnFailure, Never] {
         for code in [0, 1, 137] {
             let spec = with_debugger(pod(policy, vec![], vec![container("a0")]));
@@ -39,7 +39,7 @@ fn it_is_started_once_under_every_policy_however_it_ends() {
 
 // spec: EPH-02
 #[test]
-fn neither_its_run_nor_its_end_changes_phase_or_readiness() {
+fn does_not_affect_phase_or_readiness() {
     for script in [exits(5, 1), Script::default(), Script { image_failures: 1000, ..Script::default() }] {
         let seen = |spec: PodSpec| {
             let mut world = World::with(spec, &[("a0", exits(60, 0)), ("e0", script.clone())]);
@@ -56,7 +56,7 @@ fn neither_its_run_nor_its_end_changes_phase_or_readiness() {
 
 // spec: EPH-02, SIDE-06
 #[test]
-fn it_keeps_no_finished_pod_alive_and_does_not_fail_it() {
+fn neither_keeps_alive_nor_fails_finished_pod() {
     let spec = with_debugger(pod(Never, vec![], vec![container("a0")]));
     let failing = Script { on_signal: OnSignal::Ends(secs(2), Outcome::Code(9)), ..Script::default() };
     let mut world = World::with(spec, &[("a0", exits(10, 0)), ("e0", failing)]);
@@ -68,7 +68,7 @@ fn it_keeps_no_finished_pod_alive_and_does_not_fail_it() {
 
 // spec: EPH-02, TERM-08
 #[test]
-fn it_ends_with_its_pod() {
+fn is_stopped_with_its_pod() {
     let hooked = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
     let spec = with_debugger(pod(Always, vec![], vec![hooked]));
     let stops = Script { hooks: BTreeMap::from([(Hook::PreStop, (secs(3), Ok(())))]), ..Script::default() };

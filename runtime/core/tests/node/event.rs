@@ -15,7 +15,7 @@ const A0: &str = "spec.containers{a0}";
 
 // spec: NODE-02
 #[test]
-fn the_plain_life_of_a_pod() {
+fn normal_lifecycle_events() {
     use EventKind::Normal;
     let spec = pod(Always, vec![container("i0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(2, 0))]);
@@ -43,7 +43,7 @@ fn the_plain_life_of_a_pod() {
 
 // spec: NODE-02
 #[test]
-fn fetching_an_image() {
+fn image_pull_events() {
     let script = Script { image_present: false, pull_delay: secs(3), ..Script::default() };
     let pulled = "Successfully pulled image \"i\" in 3s (3s including waiting). Image size: 4096 bytes.";
     for policy in [PullPolicy::IfNotPresent, PullPolicy::Always] {
@@ -51,7 +51,7 @@ fn fetching_an_image() {
         let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", script.clone())]);
         world.run_until(1.0);
         let early = world.events("Pulling").len();
-        // With IfNotPresent nobody knows before the answer that there is something to fetch.
+        // With `IfNotPresent`, the need to pull is unknown until the driver responds.
         assert_eq!(early, usize::from(policy == PullPolicy::Always));
         world.run_until(5.0);
         assert_eq!(
@@ -63,7 +63,7 @@ fn fetching_an_image() {
 
 // spec: NODE-02
 #[test]
-fn fetching_is_told_when_it_begins_and_waiting_is_told_apart() {
+fn pull_events_separate_download_from_waiting() {
     for (policy, told_at_once) in [(PullPolicy::IfNotPresent, 0), (PullPolicy::Always, 1)] {
         let script = Script { image_present: false, pull_delay: secs(9), ..Script::default() };
         let a0 = ContainerSpec { image_pull_policy: policy, ..container("a0") };
@@ -72,7 +72,7 @@ fn fetching_is_told_when_it_begins_and_waiting_is_told_apart() {
         world.run_until(4.0);
         assert_eq!(world.events("Pulling").len(), told_at_once);
         assert!(world.node.awaits_image(&instance));
-        // Others were before it. That it is said again changes nothing.
+        // The pull was queued behind others. A repeated report changes nothing.
         world.input(Input::ImagePulling { instance: instance.clone() });
         world.run_until(6.0);
         world.input(Input::ImagePulling { instance: instance.clone() });
@@ -95,7 +95,7 @@ fn fetching_is_told_when_it_begins_and_waiting_is_told_apart() {
 
 // spec: NODE-02
 #[test]
-fn an_image_that_can_not_be_had() {
+fn image_failure_events() {
     let script = Script { image_failures: 1, ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(5.0);
@@ -141,7 +141,7 @@ fn an_image_that_can_not_be_had() {
 
 // spec: NODE-02
 #[test]
-fn a_sandbox_or_a_container_that_can_not_be_made() {
+fn sandbox_and_container_creation_failure_events() {
     let fails = Life::StartFails("CreateContainerConfigError", "secret \"s\" not found");
     let script = Script { lives: vec![fails, Life::Forever], ..Script::default() };
     let mut world = World::empty(Default::default(), &[("a0", script)]);
@@ -163,7 +163,7 @@ fn a_sandbox_or_a_container_that_can_not_be_made() {
 
 // spec: NODE-02
 #[test]
-fn a_probe_with_a_remark() {
+fn probe_warning_event() {
     let a0 = ContainerSpec { readiness_probe: Some(probe(Handler::HttpGet)), ..container("a0") };
     let probes = vec![(ProbeKind::Readiness, secs(0), secs(15), ProbeOutcome::Warning)];
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..Script::default() })]);
@@ -174,7 +174,7 @@ fn a_probe_with_a_remark() {
 
 // spec: NODE-02
 #[test]
-fn equal_events_are_a_series() {
+fn identical_events_form_a_series() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(1, 1))]);
     world.run_until(80.0);
     let started: Vec<_> = world.events.iter().filter(|e| e.reason == "Started").collect();
@@ -182,7 +182,7 @@ fn equal_events_are_a_series() {
     assert_eq!(counts, [1, 2, 3, 4, 5]);
     let last = started[4];
     assert_eq!((last.first_seen, last.last_seen), (Instant::from_secs(1000), Instant::from_secs(1074)));
-    // Another container's are another series.
+    // Events of different containers form separate series.
     let mut world = World::with(pod(Never, vec![], vec![container("a0"), container("a1")]), &[]);
     world.run_until(1.0);
     assert!(world.events.iter().all(|e: &Event| e.count == 1));
@@ -190,8 +190,8 @@ fn equal_events_are_a_series() {
 
 // spec: NODE-02
 #[test]
-fn what_is_remembered_of_them_is_bounded() {
-    // A failure with another message each time, and then the first one again.
+fn number_of_event_series_is_limited() {
+    // A sequence of failures with distinct messages, then the first one again.
     let counts = |different: usize| {
         let message = |n: usize| -> &'static str { Box::leak(format!("failure {n}").into_boxed_str()) };
         let mut lives: Vec<_> = (0..different).map(|n| Life::StartFails("CreateContainerError", message(n))).collect();
@@ -204,5 +204,5 @@ fn what_is_remembered_of_them_is_bounded() {
         first.map(|e| e.count).collect::<Vec<_>>()
     };
     assert_eq!(counts(10), [1, 2]);
-    assert_eq!(counts(100), [1, 1], "forgotten meanwhile");
+    assert_eq!(counts(100), [1, 1], "the first series was dropped");
 }

@@ -16,7 +16,7 @@ fn pre_stop(handler: Handler) -> ContainerSpec {
     ContainerSpec { pre_stop: Some(handler), ..container("a0") }
 }
 
-/// The hook takes so long and succeeds.
+/// Returns a script in which the hook succeeds after `seconds`.
 fn takes(hook: Hook, seconds: u64) -> Script {
     Script { hooks: [(hook, (secs(seconds), Ok(())))].into(), ..Script::default() }
 }
@@ -35,7 +35,7 @@ fn cancelled(world: &World, which: Hook) -> Vec<f64> {
 
 // spec: HOOK-01
 #[test]
-fn post_start_runs_right_after_the_start_and_the_container_is_running_once_it_is_over() {
+fn container_is_running_only_after_post_start() {
     for handler in [Handler::Exec, Handler::HttpGet, Handler::Sleep(6)] {
         let script = Script { start_delay: secs(2), ..takes(Hook::PostStart, 6) };
         let mut world = world(Always, post_start(handler), script);
@@ -46,19 +46,19 @@ fn post_start_runs_right_after_the_start_and_the_container_is_running_once_it_is
         world.run_until(8.0);
         assert_eq!(world.container("a0").state, ContainerState::Running { started_at: Instant::from_secs(1002) });
         assert_eq!(world.phase(), Phase::Running);
-        // A sleep is no order: the core times it.
+        // A sleep hook emits no action, because the core times it.
         let orders: &[f64] = if handler == Handler::Sleep(6) { &[] } else { &[2.0] };
         assert_eq!(world.hooks("a0", Hook::PostStart), orders);
     }
 }
 
 #[test]
-fn a_container_that_has_to_be_killed_as_soon_as_it_started_gets_no_post_start() {
+fn post_start_is_skipped_if_kill_is_pending() {
     let mut world = world(Always, post_start(Handler::Exec), Script { start_delay: secs(5), ..Script::default() });
     world.run_until(1.0);
     world.delete(None);
     assert_eq!(world.kills("a0"), [1.0]);
-    // It has started before KILL reached it.
+    // The instance started before KILL reached it.
     let instance = InstanceRef { pod: world.uid.clone(), container: "a0".into(), attempt: 0 };
     world.input(Input::Started { instance, id: "husk://a0-0".into() });
     world.run_until(10.0);
@@ -68,7 +68,7 @@ fn a_container_that_has_to_be_killed_as_soon_as_it_started_gets_no_post_start() 
 
 // spec: HOOK-01
 #[test]
-fn no_probe_runs_before_post_start_is_over() {
+fn no_probe_runs_before_post_start_finishes() {
     let mut a0 = post_start(Handler::Exec);
     a0.readiness_probe = Some(probe(Handler::Exec));
     let mut world = world(Always, a0, takes(Hook::PostStart, 6));
@@ -78,7 +78,7 @@ fn no_probe_runs_before_post_start_is_over() {
 
 // spec: HOOK-01
 #[test]
-fn a_failing_post_start_kills_the_container_and_its_policy_applies() {
+fn failed_post_start_kills_container_and_policy_applies() {
     for (policy, code, again, phase) in [
         (Always, 0, true, Phase::Running),
         (OnFailure, 0, true, Phase::Running),
@@ -101,7 +101,7 @@ fn a_failing_post_start_kills_the_container_and_its_policy_applies() {
             ]
         );
         world.run_until(8.5);
-        // Ends at 4; a second instance fails its hook at 5 and ends at 8.
+        // It exits at 4. A second instance fails its hook at 5 and exits at 8.
         let starts: &[f64] = if again { &[0.0, 4.0] } else { &[0.0] };
         assert_eq!(world.starts("a0"), starts, "{policy:?}, exit {code}");
         assert_eq!(world.phase(), phase, "{policy:?}, exit {code}");
@@ -113,7 +113,7 @@ fn a_failing_post_start_kills_the_container_and_its_policy_applies() {
 
 // spec: HOOK-01
 #[test]
-fn a_container_that_ends_during_its_post_start_ended() {
+fn exit_during_post_start_cancels_hook() {
     let mut world = world(Never, post_start(Handler::Exec), Script { hooks: Default::default(), ..exits(5, 4) });
     world.run_until(6.0);
     assert_eq!(world.terminated("a0").exit_code, 4);
@@ -123,7 +123,7 @@ fn a_container_that_ends_during_its_post_start_ended() {
 
 // spec: HOOK-02
 #[test]
-fn pre_stop_runs_before_the_signal_and_its_time_counts() {
+fn pre_stop_precedes_signal_and_uses_grace_period() {
     for handler in [Handler::Exec, Handler::HttpGet, Handler::Sleep(12)] {
         let script = Script { on_signal: OnSignal::Ignores, ..takes(Hook::PreStop, 12) };
         let mut world = world(Always, pre_stop(handler), script);
@@ -139,7 +139,7 @@ fn pre_stop_runs_before_the_signal_and_its_time_counts() {
 
 // spec: HOOK-02
 #[test]
-fn one_that_still_runs_at_the_end_of_grace_gets_the_container_2_s_more() {
+fn pre_stop_overrun_adds_two_seconds() {
     for handler in [Handler::Exec, Handler::Sleep(3600)] {
         let script = Script { on_signal: OnSignal::Ignores, ..Script::default() };
         let mut world = world(Always, pre_stop(handler), script);
@@ -155,7 +155,7 @@ fn one_that_still_runs_at_the_end_of_grace_gets_the_container_2_s_more() {
 
 // spec: HOOK-02
 #[test]
-fn one_that_ends_just_before_the_end_of_grace_leaves_at_least_2_s() {
+fn late_pre_stop_leaves_at_least_two_seconds() {
     let script = Script { on_signal: OnSignal::Ignores, ..takes(Hook::PreStop, 19) };
     let mut world = world(Always, pre_stop(Handler::Exec), script);
     world.run_until(10.0);
@@ -166,7 +166,7 @@ fn one_that_ends_just_before_the_end_of_grace_leaves_at_least_2_s() {
 
 // spec: HOOK-02
 #[test]
-fn a_failing_pre_stop_is_told_and_the_stop_goes_on() {
+fn failed_pre_stop_is_reported_and_stop_continues() {
     let mut world = world(Always, pre_stop(Handler::Exec), fails(Hook::PreStop, 2));
     world.run_until(10.0);
     world.delete(None);
@@ -203,8 +203,8 @@ fn pre_stop_does_not_run_without_grace() {
 
 // spec: HOOK-02
 #[test]
-fn pre_stop_does_not_run_when_the_container_has_ended() {
-    // In its back-off, and one that ended for good.
+fn pre_stop_is_skipped_for_exited_container() {
+    // One container is in back-off, and the other has exited permanently.
     for (policy, script) in [(Always, exits(1, 1)), (Never, exits(5, 0))] {
         let hooks = takes(Hook::PreStop, 1).hooks;
         let spec = pod(policy, vec![], vec![pre_stop(Handler::Exec), container("a1")]);
@@ -219,7 +219,7 @@ fn pre_stop_does_not_run_when_the_container_has_ended() {
 
 // spec: HOOK-02
 #[test]
-fn a_container_that_ends_during_its_pre_stop_is_done_with() {
+fn exit_during_pre_stop_cancels_hook() {
     let mut world = world(Always, pre_stop(Handler::Exec), Script { hooks: Default::default(), ..exits(15, 0) });
     world.run_until(10.0);
     world.delete(None);
@@ -231,8 +231,8 @@ fn a_container_that_ends_during_its_pre_stop_is_done_with() {
 }
 
 #[test]
-fn the_answer_of_a_hook_that_is_not_waited_for_changes_nothing() {
-    // It says that it failed at 12, when the deletion had let go of it at 5.
+fn result_of_cancelled_hook_is_ignored() {
+    // The hook reports a failure at 12, after the deletion cancelled it at 5.
     let script = Script { on_signal: OnSignal::Ends(secs(20), Outcome::Code(0)), ..fails(Hook::PostStart, 12) };
     let mut world = world(Always, post_start(Handler::Exec), script);
     world.run_until(5.0);

@@ -5,7 +5,7 @@ use crate::world::{Script, World, container, exits, lives, pod, secs, sidecar};
 
 // spec: INIT-01
 #[test]
-fn they_run_one_after_the_other_and_then_the_apps_start_together() {
+fn init_containers_run_sequentially_before_apps() {
     let init = vec![container("i0"), container("i1"), container("i2")];
     let spec = pod(Always, init, vec![container("a0"), container("a1"), container("a2")]);
     let mut world = World::with(spec, &[("i0", exits(3, 0)), ("i1", exits(0, 0)), ("i2", exits(5, 0))]);
@@ -18,11 +18,11 @@ fn they_run_one_after_the_other_and_then_the_apps_start_together() {
 
 // spec: INIT-01
 #[test]
-fn the_next_one_waits_for_exit_0() {
+fn next_init_container_waits_for_exit_0() {
     let spec = pod(OnFailure, vec![container("i0"), container("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", lives(&[(1, 1), (1, 2), (1, 0)])), ("i1", exits(1, 0))]);
     world.run_until(100.0);
-    // Ends at 1, 2 and (10 s later) at 13.
+    // It exits at 1, at 2 and, after a 10 s back-off, at 13.
     assert_eq!(world.starts("i0"), [0.0, 1.0, 12.0]);
     assert_eq!(world.starts("i1"), [13.0]);
     assert_eq!(world.starts("a0"), [14.0]);
@@ -30,7 +30,7 @@ fn the_next_one_waits_for_exit_0() {
 
 // spec: INIT-01
 #[test]
-fn they_do_not_run_again_when_an_app_crashes() {
+fn init_containers_do_not_rerun_after_app_crash() {
     let spec = pod(Always, vec![container("i0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(1, 0)), ("a0", exits(1, 1))]);
     world.run_until(1000.0);
@@ -40,7 +40,7 @@ fn they_do_not_run_again_when_an_app_crashes() {
 
 // spec: INIT-02
 #[test]
-fn a_failing_one_is_retried_with_back_off() {
+fn failing_init_container_is_retried_with_backoff() {
     for policy in [Always, OnFailure] {
         let spec = pod(policy, vec![container("i0")], vec![container("a0")]);
         let mut world = World::with(spec, &[("i0", exits(1, 1))]);
@@ -57,7 +57,7 @@ fn a_failing_one_is_retried_with_back_off() {
 
 // spec: INIT-02
 #[test]
-fn under_never_the_pod_fails() {
+fn failing_init_container_fails_pod_under_never() {
     let spec = pod(Never, vec![container("i0"), container("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(2, 9))]);
     world.run_until(2.0);
@@ -67,11 +67,11 @@ fn under_never_the_pod_fails() {
     world.run_until(600.0);
     assert!(world.starts("i1").is_empty() && world.starts("a0").is_empty());
     for name in ["i1", "a0"] {
-        assert_eq!(world.waiting(name).0, "PodInitializing", "{name} had no turn");
+        assert_eq!(world.waiting(name).0, "PodInitializing", "{name} was never started");
     }
 }
 
-/// Reason and message of Initialized, and whether it holds.
+/// Returns whether `Initialized` is True, and its reason and message.
 fn initialized(world: &World) -> (bool, String, String) {
     let condition = world.condition("Initialized");
     (condition.status == ConditionStatus::True, condition.reason.to_string(), condition.message)
@@ -79,7 +79,7 @@ fn initialized(world: &World) -> (bool, String, String) {
 
 // spec: INIT-04
 #[test]
-fn until_all_succeeded_the_pod_says_which_are_missing() {
+fn initialized_lists_incomplete_containers() {
     let missing =
         |names| (false, "ContainersNotInitialized".to_owned(), format!("containers with incomplete status: [{names}]"));
     let spec = pod(Always, vec![container("i0"), container("i1")], vec![container("a0")]);
@@ -99,11 +99,11 @@ fn until_all_succeeded_the_pod_says_which_are_missing() {
 
 // spec: INIT-04
 #[test]
-fn a_failed_one_shows_its_error_and_then_its_back_off() {
+fn failed_init_container_shows_error_then_backoff() {
     let slow = Script { pull_delay: secs(1), ..exits(1, 7) };
     let spec = pod(Always, vec![container("i0"), container("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", slow)]);
-    // The image takes 1 s; it ends at 2, is tried again at once and ends at 4.
+    // The pull takes 1 s. The container exits at 2, is retried immediately and exits at 4.
     world.run_until(2.5);
     assert_eq!(world.terminated("i0").exit_code, 7, "Init:Error");
     world.run_until(4.5);
@@ -114,7 +114,7 @@ fn a_failed_one_shows_its_error_and_then_its_back_off() {
 
 // spec: INIT-04
 #[test]
-fn an_init_containers_image_that_is_missing_keeps_the_pod_pending() {
+fn missing_init_image_keeps_pod_pending() {
     let missing = Script { image_failures: 2, ..exits(1, 0) };
     let spec = pod(Never, vec![container("i0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", missing)]);
@@ -128,7 +128,7 @@ fn an_init_containers_image_that_is_missing_keeps_the_pod_pending() {
 
 // spec: INIT-05
 #[test]
-fn their_statuses_are_in_spec_order() {
+fn init_statuses_are_in_spec_order() {
     let init = vec![container("z"), sidecar("m"), container("b")];
     let spec = pod(Always, init, vec![container("y"), container("c")]);
     let mut world = World::with(spec, &[("z", exits(1, 0)), ("b", exits(1, 0)), ("m", exits(10, 1))]);
@@ -141,7 +141,7 @@ fn their_statuses_are_in_spec_order() {
 }
 
 #[test]
-fn a_running_one_is_not_disturbed_by_anything() {
+fn running_init_container_survives_sidecar_crashes() {
     for policy in [RestartPolicy::Always, OnFailure, Never] {
         let spec = pod(policy, vec![sidecar("s0"), container("i0")], vec![container("a0")]);
         let mut world = World::with(spec, &[("s0", exits(7, 1)), ("i0", exits(300, 0))]);

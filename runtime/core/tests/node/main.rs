@@ -1,4 +1,4 @@
-//! Whole pods in virtual time, through the node's public surface: the rows of the core.
+//! Tests of whole pods in virtual time, through the node's public API. They cover the specification rows of the core.
 
 mod condition;
 mod deadline;

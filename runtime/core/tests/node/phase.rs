@@ -9,7 +9,7 @@ use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, 
 
 const POLICIES: [RestartPolicy; 3] = [Always, OnFailure, Never];
 
-/// The phases that were published, without repetitions.
+/// Returns the published phases, without consecutive duplicates.
 fn phases(world: &World) -> Vec<Phase> {
     let mut phases: Vec<_> = world.statuses.iter().map(|(_, status)| status.phase).collect();
     phases.dedup();
@@ -18,7 +18,7 @@ fn phases(world: &World) -> Vec<Phase> {
 
 // spec: PHASE-01
 #[test]
-fn a_pod_that_lives_and_dies_in_any_way_has_one_of_four_phases() {
+fn only_four_phases_are_ever_reported() {
     let mut seen = BTreeSet::new();
     for policy in POLICIES {
         for code in [0, 1] {
@@ -36,7 +36,7 @@ fn a_pod_that_lives_and_dies_in_any_way_has_one_of_four_phases() {
 
 // spec: PHASE-02
 #[test]
-fn pending_while_the_sandbox_the_images_and_init_are_under_way() {
+fn pending_during_sandbox_setup_pulls_and_init() {
     let slow = Script { pull_delay: secs(4), start_delay: secs(2), ..Script::default() };
     let mut world = World::empty(Default::default(), &[("i0", exits(3, 0)), ("a0", slow), ("a1", Script::default())]);
     world.sandbox_delay = secs(5);
@@ -55,7 +55,7 @@ fn pending_while_the_sandbox_the_images_and_init_are_under_way() {
 
 // spec: PHASE-02
 #[test]
-fn pending_while_the_image_cannot_be_had() {
+fn pending_while_image_is_unavailable() {
     let script = Script { image_failures: 3, ..Script::default() };
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(69.9);
@@ -77,7 +77,7 @@ fn running_through_every_crash_and_back_off() {
 
 // spec: PHASE-04
 #[test]
-fn succeeded_once_the_last_app_container_ended_with_0() {
+fn succeeded_when_all_apps_exit_with_0() {
     for policy in [OnFailure, Never] {
         let spec = pod(policy, vec![], vec![container("a0"), container("a1")]);
         let mut world = World::with(spec, &[("a0", exits(3, 0)), ("a1", exits(7, 0))]);
@@ -90,7 +90,7 @@ fn succeeded_once_the_last_app_container_ended_with_0() {
 
 // spec: PHASE-04
 #[test]
-fn succeeded_after_a_failure_that_was_made_good() {
+fn succeeded_after_successful_retry() {
     let spec = pod(OnFailure, vec![], vec![container("a0")]);
     let mut world = World::with(spec, &[("a0", lives(&[(1, 9), (1, 0)]))]);
     world.run_until(5.0);
@@ -100,7 +100,7 @@ fn succeeded_after_a_failure_that_was_made_good() {
 
 // spec: PHASE-05
 #[test]
-fn failed_if_one_of_them_failed_and_none_will_restart() {
+fn failed_if_any_app_failed_without_restart() {
     for bad in [Outcome::Code(3), Outcome::Trap(Trap::OutOfMemory), Outcome::Signal(9)] {
         let spec = pod(Never, vec![], vec![container("a0"), container("a1")]);
         let failing = Script { lives: vec![Life::Exit(secs(2), bad)], ..Script::default() };
@@ -112,7 +112,7 @@ fn failed_if_one_of_them_failed_and_none_will_restart() {
     }
 }
 
-/// How one container of the table ends, after so many seconds.
+/// How a container in the table exits.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum End {
     Well,
@@ -127,7 +127,7 @@ impl End {
             Self::Badly => Outcome::Code(1),
             Self::OutOfMemory => Outcome::Trap(Trap::OutOfMemory),
         };
-        // It runs on if it is restarted.
+        // It keeps running if it is restarted.
         Script { lives: vec![Life::Exit(secs(after), outcome), Life::Forever], ..Script::default() }
     }
 
@@ -138,7 +138,7 @@ impl End {
 
 // spec: PHASE-06
 #[test]
-fn the_table_of_one_container() {
+fn phase_table_for_one_container() {
     use Phase::{Failed, Running, Succeeded};
     for (end, expected) in [
         (End::Well, [Running, Succeeded, Succeeded]),
@@ -160,7 +160,7 @@ fn the_table_of_one_container() {
 
 // spec: PHASE-06
 #[test]
-fn the_table_of_two_containers() {
+fn phase_table_for_two_containers() {
     use Phase::{Failed, Running, Succeeded};
     let ends = [End::Well, End::Badly, End::OutOfMemory];
     for (first, second) in ends.iter().flat_map(|first| ends.map(|second| (*first, second))) {
@@ -185,7 +185,7 @@ fn the_table_of_two_containers() {
     }
 }
 
-/// The events that the table names: completion, failure, out of memory.
+/// Checks the events that the table specifies: completion, failure, out of memory.
 fn check_end_events(world: &World, name: &str, end: End) {
     let path = format!("spec.containers{{{name}}}");
     let told: Vec<_> = world
@@ -210,7 +210,7 @@ fn check_end_events(world: &World, name: &str, end: End) {
 
 // spec: PHASE-07
 #[test]
-fn how_a_sidecar_ended_does_not_decide_the_phase() {
+fn sidecar_exit_code_does_not_affect_phase() {
     for (code, expected) in [(0, Phase::Succeeded), (1, Phase::Failed)] {
         let spec = pod(Never, vec![sidecar("s0")], vec![container("a0")]);
         let signal = OnSignal::Ends(secs(1), Outcome::Code(1 - code));
@@ -226,7 +226,7 @@ fn how_a_sidecar_ended_does_not_decide_the_phase() {
 
 // spec: PHASE-07
 #[test]
-fn a_sidecar_that_crashes_leaves_the_pod_running() {
+fn crashing_sidecar_leaves_pod_running() {
     let spec = pod(Never, vec![sidecar("s0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("s0", exits(4, 1))]);
     world.run_until(100.0);
@@ -236,7 +236,7 @@ fn a_sidecar_that_crashes_leaves_the_pod_running() {
 
 // spec: PHASE-07
 #[test]
-fn an_init_container_that_failed_for_good_fails_the_pod() {
+fn permanent_init_failure_fails_pod() {
     for (policy, own) in [(Never, None), (Always, Some(Never)), (OnFailure, Some(Never))] {
         let mut init = container("i0");
         init.restart_policy = own;
@@ -246,13 +246,13 @@ fn an_init_container_that_failed_for_good_fails_the_pod() {
         assert_eq!(world.phase(), Phase::Failed, "{policy:?} {own:?}");
         assert_eq!(world.starts("i0"), [0.0]);
         assert!(world.starts("a0").is_empty());
-        assert_eq!(world.signals("s0"), [3.0], "what ran beside it is stopped");
+        assert_eq!(world.signals("s0"), [3.0], "the sidecar is stopped");
     }
 }
 
 // spec: PHASE-08
 #[test]
-fn a_terminal_phase_is_never_left_and_comes_when_nothing_runs() {
+fn terminal_phase_is_final_and_waits_for_containers() {
     let spec = || pod(Never, vec![sidecar("s0")], vec![container("a0")]);
     let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
     let mut world = World::with(spec(), &[("s0", stubborn), ("a0", exits(5, 1))]);
@@ -265,7 +265,7 @@ fn a_terminal_phase_is_never_left_and_comes_when_nothing_runs() {
         let runs = all.any(|c| matches!(c.state, ContainerState::Running { .. }));
         assert!(!(status.phase.is_terminal() && runs), "{status:?}");
     }
-    // Neither another definition nor a deletion changes it.
+    // Neither a spec change nor a deletion changes the phase.
     let mut changed = spec();
     changed.containers[0].hash = 2;
     world.apply("p", "u1", changed);
@@ -280,7 +280,7 @@ fn a_terminal_phase_is_never_left_and_comes_when_nothing_runs() {
 
 // spec: PHASE-09
 #[test]
-fn a_deleted_pod_shows_how_it_ended_before_it_disappears() {
+fn deleted_pod_reports_final_status_before_removal() {
     for (outcome, phase, code) in [
         (Outcome::Code(0), Phase::Succeeded, 0),
         (Outcome::Code(3), Phase::Failed, 3),
@@ -301,7 +301,7 @@ fn a_deleted_pod_shows_how_it_ended_before_it_disappears() {
 
 // spec: PHASE-09
 #[test]
-fn a_pod_that_is_deleted_before_it_ran_has_failed() {
+fn pod_deleted_before_running_is_failed() {
     let mut world = World::empty(Default::default(), &[]);
     world.sandbox_delay = secs(5);
     world.apply("p", "u1", pod(Always, vec![container("i0")], vec![container("a0")]));

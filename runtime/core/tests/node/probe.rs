@@ -48,7 +48,7 @@ fn is_ready(world: &World) -> bool {
 
 // spec: PROBE-03
 #[test]
-fn startup_gates_the_others_and_is_over_with_its_verdict() {
+fn startup_gates_other_probes_until_it_succeeds() {
     let script = fails(Startup, 0, 15);
     let mut world = world(Always, plain(&[Liveness, Readiness, Startup]), script);
     world.run_until(19.9);
@@ -62,7 +62,7 @@ fn startup_gates_the_others_and_is_over_with_its_verdict() {
 
 // spec: PROBE-03
 #[test]
-fn the_others_initial_delays_begin_once_startup_succeeded() {
+fn initial_delays_start_after_startup_succeeds() {
     let delayed = Probe { initial_delay_seconds: 7, ..probe(Handler::Exec) };
     let a0 = probed(&[(Startup, probe(Handler::Exec)), (Liveness, delayed.clone()), (Readiness, delayed)]);
     let mut world = world(Always, a0, fails(Startup, 0, 15));
@@ -97,7 +97,7 @@ fn every_instance_has_its_own_initial_delays() {
 
 // spec: PROBE-04
 #[test]
-fn enough_failures_in_a_row_kill_the_container() {
+fn consecutive_failures_kill_the_container() {
     for (kind, from, killed, word) in [(Liveness, 15, 40.0, "liveness"), (Startup, 0, 20.0, "startup")] {
         let mut world = world(Always, plain(&[kind]), fails(kind, from, 1000));
         world.run_until(killed - 0.1);
@@ -117,7 +117,7 @@ fn enough_failures_in_a_row_kill_the_container() {
 
 // spec: PROBE-04
 #[test]
-fn under_never_the_kill_says_why_and_the_pod_fails() {
+fn probe_kill_fails_pod_under_never() {
     let mut world = world(Never, plain(&[Liveness]), fails(Liveness, 15, 1000));
     world.run_until(60.0);
     assert_eq!(world.events("Killing"), ["Container a0 failed liveness probe"]);
@@ -127,7 +127,7 @@ fn under_never_the_kill_says_why_and_the_pod_fails() {
 
 // spec: PROBE-04
 #[test]
-fn the_probes_own_grace_holds_for_its_kill() {
+fn probe_grace_period_applies_to_its_kill() {
     for (own, policy, grace) in [
         (None, Always, 30.0),
         (Some(5), Always, 5.0),
@@ -149,7 +149,7 @@ fn the_probes_own_grace_holds_for_its_kill() {
 
 // spec: PROBE-04
 #[test]
-fn failures_that_are_not_in_a_row_kill_nobody() {
+fn nonconsecutive_failures_do_not_kill() {
     let script = answers(&[
         (Liveness, 5, 25, ProbeOutcome::Failure),
         (Liveness, 35, 55, ProbeOutcome::Failure),
@@ -164,12 +164,12 @@ fn failures_that_are_not_in_a_row_kill_nobody() {
 
 // spec: PROBE-05
 #[test]
-fn readiness_takes_out_of_service_and_back_and_restarts_nothing() {
+fn readiness_toggles_ready_without_restart() {
     let mut world = world(Always, plain(&[Readiness]), fails(Readiness, 15, 65));
     world.run_until(0.0);
     assert!(is_ready(&world));
     world.run_until(39.9);
-    assert!(is_ready(&world), "two failures are not three");
+    assert!(is_ready(&world), "two failures are below the threshold");
     world.run_until(40.0);
     assert!(!is_ready(&world));
     let ready = world.condition("Ready");
@@ -197,7 +197,7 @@ fn success_needs_its_threshold_too() {
 
 // spec: PROBE-05
 #[test]
-fn while_the_pod_ends_readiness_goes_on_and_the_others_stop() {
+fn only_readiness_is_probed_after_deletion() {
     let script = Script {
         on_signal: OnSignal::Ignores,
         ..answers(&[(Readiness, 25, 1000, ProbeOutcome::Failure), (Liveness, 25, 1000, ProbeOutcome::Failure)])
@@ -221,7 +221,7 @@ fn while_the_pod_ends_readiness_goes_on_and_the_others_stop() {
 
 // spec: PROBE-05
 #[test]
-fn that_holds_for_a_pod_that_its_deadline_ends_too() {
+fn only_readiness_is_probed_after_deadline() {
     let mut spec = pod(Always, vec![], vec![plain(&[Liveness, Readiness])]);
     spec.active_deadline_seconds = Some(22);
     let script = Script { on_signal: OnSignal::Ignores, ..Script::default() };
@@ -233,7 +233,7 @@ fn that_holds_for_a_pod_that_its_deadline_ends_too() {
 
 // spec: PROBE-05
 #[test]
-fn startup_stops_when_the_pod_ends() {
+fn startup_probe_stops_on_termination() {
     let script = Script { on_signal: OnSignal::Ignores, ..fails(Startup, 0, 1000) };
     let mut world = world(Always, plain(&[Startup]), script);
     world.run_until(5.0);
@@ -245,7 +245,7 @@ fn startup_stops_when_the_pod_ends() {
 
 // spec: PROBE-06
 #[test]
-fn before_the_first_probe_readiness_has_failed_liveness_succeeded_and_startup_is_unknown() {
+fn initial_verdicts_depend_on_probe_kind() {
     let late = Probe { initial_delay_seconds: 20, ..probe(Handler::Exec) };
     let a0 = probed(&[(Liveness, late.clone()), (Readiness, late.clone())]);
     let mut one = world(Always, a0, Script::default());
@@ -263,14 +263,14 @@ fn before_the_first_probe_readiness_has_failed_liveness_succeeded_and_startup_is
     assert_eq!(other.node.probe_verdict(&other.uid, "a0", Startup), None);
     assert!(!other.container("a0").started && !is_ready(&other));
     assert!(other.is_running("a0"));
-    assert!(other.signals("a0").is_empty(), "Unknown kills nobody");
+    assert!(other.signals("a0").is_empty(), "Unknown does not kill the container");
     other.run_until(20.0);
     assert!(other.container("a0").started && is_ready(&other));
 }
 
 // spec: PROBE-06
 #[test]
-fn a_probe_that_can_not_be_carried_out_changes_nothing() {
+fn probe_error_does_not_change_verdict() {
     let broken = |kind| answers(&[(kind, 5, 1000, ProbeOutcome::Error)]);
     let mut readiness = world(Always, plain(&[Readiness]), broken(Readiness));
     readiness.run_until(100.0);
@@ -288,18 +288,18 @@ fn a_probe_that_can_not_be_carried_out_changes_nothing() {
 
 // spec: PROBE-07
 #[test]
-fn after_a_kill_the_next_instance_has_all_its_chances() {
+fn failure_count_resets_after_kill() {
     let strict = Probe { period_seconds: 5, ..probe(Handler::Exec) };
     let mut world = world(Always, probed(&[(Liveness, strict)]), fails(Liveness, 0, 1000));
     world.run_until(21.0);
-    // Probes at 0, 5, 10 kill the first; the second begins at 10 and has its own three.
+    // The probes at 0, 5 and 10 kill the first instance. The second starts at 10 and gets three probes of its own.
     assert_eq!(world.signals("a0"), [10.0, 20.0]);
     assert_eq!(world.probes("a0", Liveness), [0.0, 5.0, 10.0, 10.0, 15.0, 20.0]);
 }
 
 // spec: PROBE-07
 #[test]
-fn a_verdict_holds_until_there_is_another_instance() {
+fn verdict_holds_until_next_instance() {
     let script = Script { on_signal: OnSignal::Ignores, ..fails(Liveness, 15, 1000) };
     let mut world = world(Always, plain(&[Liveness]), script);
     world.run_until(69.9);
@@ -313,7 +313,7 @@ fn a_verdict_holds_until_there_is_another_instance() {
 
 // spec: PROBE-07
 #[test]
-fn readiness_begins_anew_with_the_next_instance() {
+fn readiness_resets_for_next_instance() {
     let late = Probe { initial_delay_seconds: 3, ..probe(Handler::Exec) };
     let script = Script { lives: vec![Life::Exit(secs(20), Outcome::Code(1)), Life::Forever], ..Script::default() };
     let mut world = world(Always, probed(&[(Readiness, late)]), script);
@@ -328,7 +328,7 @@ fn readiness_begins_anew_with_the_next_instance() {
 
 // spec: PROBE-07
 #[test]
-fn a_container_that_does_not_run_has_failed_its_probes_and_is_not_probed() {
+fn stopped_container_is_not_probed_and_fails_probes() {
     let mut world = world(Always, plain(&[Liveness, Readiness]), exits(3, 1));
     world.run_until(7.0);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
@@ -352,7 +352,7 @@ fn without_a_probe_a_running_container_is_started_and_ready() {
 
 // spec: PROBE-08
 #[test]
-fn each_kind_stands_for_itself() {
+fn liveness_probe_does_not_affect_readiness() {
     let mut world = world(Always, plain(&[Liveness]), Script::default());
     world.run_until(0.0);
     assert!(is_ready(&world), "a liveness probe does not hold back readiness");
@@ -361,7 +361,7 @@ fn each_kind_stands_for_itself() {
 
 // spec: PROBE-15
 #[test]
-fn readiness_is_probed_at_once_after_the_start_and_once_started() {
+fn readiness_is_probed_immediately_once_started() {
     let mut one = world(Always, plain(&[Readiness]), Script { start_delay: secs(2), ..Script::default() });
     one.run_until(2.0);
     assert_eq!(one.probes("a0", Readiness), [2.0]);
@@ -377,7 +377,7 @@ fn readiness_is_probed_at_once_after_the_start_and_once_started() {
 
 // spec: PROBE-14
 #[test]
-fn what_begins_together_with_the_node_is_not_probed_all_at_once() {
+fn probes_are_spread_at_node_start() {
     let delayed = Probe { initial_delay_seconds: 3, ..probe(Handler::Exec) };
     let names: Vec<_> = (0..40).map(|number| format!("a{number}")).collect();
     let containers = |spec: &ContainerSpec| {
@@ -391,13 +391,14 @@ fn what_begins_together_with_the_node_is_not_probed_all_at_once() {
         world.run_until(60.0);
         let mut firsts: Vec<f64> = names.iter().map(|name| world.probes(name, Readiness)[0] - delay).collect();
         firsts.sort_by(f64::total_cmp);
-        // Somewhere in the first period, and in each quarter of it as many as there may be if they are spread evenly.
+        // The first probes fall within the first period, and each quarter of it gets a plausible share for an even
+        // spread.
         assert!(firsts[0] >= 0.0 && firsts[39] < 10.0, "{firsts:?}");
         for quarter in [0.0, 2.5, 5.0, 7.5] {
             let there = firsts.iter().filter(|at| (quarter..quarter + 2.5).contains(*at)).count();
             assert!((3..=20).contains(&there), "{there} in the quarter after {quarter}");
         }
-        // Each keeps its own place.
+        // Each probe keeps its offset.
         for name in &names {
             let all = world.probes(name, Readiness);
             assert!(all.windows(2).all(|pair| (pair[1] - pair[0] - 10.0).abs() < 1e-6), "{all:?}");
@@ -407,7 +408,7 @@ fn what_begins_together_with_the_node_is_not_probed_all_at_once() {
 
 // spec: PROBE-14
 #[test]
-fn what_begins_later_is_probed_at_once() {
+fn later_containers_are_probed_immediately() {
     let config = NodeConfig { spread_probes_after: Some(Instant::from_secs(990)), ..NodeConfig::default() };
     let mut world = World::configured(config, pod(Always, vec![], vec![plain(&[Readiness])]), &[]);
     world.run_until(1.0);
@@ -415,7 +416,7 @@ fn what_begins_later_is_probed_at_once() {
 }
 
 #[test]
-fn probes_keep_their_period_to_the_second() {
+fn probe_period_does_not_drift() {
     let timing = Probe { initial_delay_seconds: 2, period_seconds: 3, ..probe(Handler::Exec) };
     for (takes, expected) in [(0, [2.0, 5.0, 8.0, 11.0]), (1, [2.0, 5.0, 8.0, 11.0]), (4, [2.0, 6.0, 10.0, 14.0])] {
         let script = Script { probe_delay: secs(takes), ..Script::default() };
@@ -426,7 +427,7 @@ fn probes_keep_their_period_to_the_second() {
 }
 
 #[test]
-fn the_initial_delay_counts_from_the_start_of_the_instance_and_not_from_the_end_of_its_hook() {
+fn initial_delay_counts_from_start_not_post_start() {
     let late = Probe { initial_delay_seconds: 5, ..probe(Handler::Exec) };
     let mut a0 = probed(&[(Liveness, late)]);
     a0.post_start = Some(Handler::Exec);
@@ -440,7 +441,7 @@ fn the_initial_delay_counts_from_the_start_of_the_instance_and_not_from_the_end_
 }
 
 #[test]
-fn a_probe_is_told_its_timeout() {
+fn probe_action_carries_timeout() {
     let patient = Probe { timeout_seconds: 7, ..probe(Handler::Exec) };
     let mut world = world(Always, probed(&[(Readiness, patient)]), Script::default());
     world.run_until(1.0);
@@ -452,7 +453,7 @@ fn a_probe_is_told_its_timeout() {
 }
 
 #[test]
-fn what_a_probe_says_of_an_earlier_instance_or_too_late_changes_nothing() {
+fn stale_probe_results_are_ignored() {
     let script = Script { probe_delay: secs(1000), ..exits(30, 1) };
     let mut a0 = plain(&[Liveness]);
     a0.liveness_probe.as_mut().expect("it has one").failure_threshold = 1;
@@ -468,17 +469,17 @@ fn what_a_probe_says_of_an_earlier_instance_or_too_late_changes_nothing() {
     assert_eq!(say(0, 0), 0, "another instance");
     assert_eq!(say(1, 0), 0, "another run");
     assert_eq!(say(1, 1), 1);
-    assert_eq!(say(1, 1), 1, "said once");
+    assert_eq!(say(1, 1), 1, "a duplicate result is ignored");
 }
 
 // spec: TERM-06
 #[test]
-fn an_instance_that_is_killed_is_not_probed_any_more() {
+fn killed_instance_is_not_probed() {
     let every = Probe { period_seconds: 1, ..probe(Handler::Exec) };
     let a0 = probed(&[(Readiness, every)]);
     let mut world = world(Always, a0, Script { on_signal: OnSignal::Ignores, ..Script::default() });
     world.run_until(4.5);
-    // Its next probe is due at this very instant.
+    // The next probe is due at exactly this instant.
     let delete = Input::DeleteRequested { pod: world.uid.clone(), grace_seconds: Some(0) };
     world.node.handle(Instant::from_secs(1005), delete);
     let orders: Vec<_> = std::iter::from_fn(|| world.node.poll_action()).collect();

@@ -21,7 +21,7 @@ fn with_rules(name: &str, policy: RestartPolicy, rules: &[RestartRule]) -> Conta
     ContainerSpec { restart_policy_rules: rules.to_vec(), ..own_policy(name, policy) }
 }
 
-/// How often a container that exits like that is started within an hour.
+/// Returns how often a container that always exits with `code` is started within an hour.
 fn starts_of(policy: RestartPolicy, container: ContainerSpec, code: i32) -> usize {
     let name = container.name.clone();
     let mut world = World::with(pod(policy, vec![], vec![container]), &[(name.as_str(), exits(1, code))]);
@@ -58,11 +58,11 @@ fn for_init_containers_always_means_on_failure() {
 
 // spec: RESTART-02
 #[test]
-fn delays_double_from_10_s_to_300_s_and_count_from_the_end() {
+fn backoff_doubles_from_10_to_300_seconds() {
     for code in [0, 1] {
         let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(5, code))]);
         world.run_until(1300.0);
-        // Ends 5 s after each start; then 0, 10, 20, 40, 80, 160, 300, 300 s.
+        // It exits 5 s after each start. The delays are 0, 10, 20, 40, 80, 160, 300 and 300 s.
         let expected = [0.0, 5.0, 20.0, 45.0, 90.0, 175.0, 340.0, 645.0, 950.0, 1255.0];
         assert_eq!(world.starts("a0"), expected, "exit {code}");
     }
@@ -80,7 +80,7 @@ fn each_container_has_its_own_back_off() {
 
 // spec: RESTART-03
 #[test]
-fn more_than_ten_minutes_of_running_reset_the_back_off() {
+fn backoff_resets_after_ten_minutes_of_running() {
     for (healthy, next) in [(600, 40.0), (601, 0.0)] {
         let script = lives(&[(0, 1), (0, 1), (0, 1), (healthy, 1), (0, 1)]);
         let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
@@ -88,7 +88,7 @@ fn more_than_ten_minutes_of_running_reset_the_back_off() {
         let ended = 30.0 + healthy as f64;
         let mut expected = vec![0.0, 0.0, 10.0, 30.0, ended + next];
         if next == 0.0 {
-            // It begins anew: at once, then 10 s, 20 s.
+            // The back-off is reset: no delay, then 10 s and 20 s.
             expected.extend([ended + 10.0, ended + 30.0]);
         }
         assert_eq!(world.starts("a0"), expected, "{healthy} s");
@@ -97,7 +97,7 @@ fn more_than_ten_minutes_of_running_reset_the_back_off() {
 
 // spec: RESTART-04
 #[test]
-fn while_it_waits_the_status_says_for_how_long_and_why() {
+fn status_reports_backoff_delay_and_last_exit() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(1, 3))]);
     world.run_until(5.0);
     let says = |delay| format!("back-off {delay} restarting failed container=a0 pod=p_d(u1)");
@@ -122,7 +122,7 @@ fn while_it_waits_the_status_says_for_how_long_and_why() {
 
 // spec: RESTART-05
 #[test]
-fn the_nodes_maximum_caps_every_delay_the_first_too() {
+fn node_maximum_caps_every_delay() {
     for (max, expected) in [
         (1, [0.0, 0.0, 1.0, 2.0, 3.0]),
         (5, [0.0, 0.0, 5.0, 10.0, 15.0]),
@@ -139,7 +139,7 @@ fn the_nodes_maximum_caps_every_delay_the_first_too() {
 
 // spec: RESTART-07
 #[test]
-fn a_containers_own_policy_overrides_the_pods() {
+fn container_policy_overrides_pod_policy() {
     for (pods, own, code, again) in [
         (Always, Never, 1, false),
         (Always, OnFailure, 0, false),
@@ -154,7 +154,7 @@ fn a_containers_own_policy_overrides_the_pods() {
 
 // spec: RESTART-07
 #[test]
-fn the_phase_goes_by_the_containers_own_policies() {
+fn phase_follows_container_policies() {
     let spec = pod(Always, vec![], vec![own_policy("a0", Never), own_policy("a1", OnFailure)]);
     let mut world = World::with(spec, &[("a0", exits(2, 0)), ("a1", exits(4, 0))]);
     world.run_until(4.0);
@@ -169,7 +169,7 @@ fn the_phase_goes_by_the_containers_own_policies() {
 
 // spec: RESTART-08
 #[test]
-fn the_first_rule_that_matches_decides_and_else_the_policy() {
+fn first_matching_rule_wins_else_policy_applies() {
     use ExitCodeOperator::{In, NotIn};
     let container = |policy, rules: &[RestartRule]| with_rules("a0", policy, rules);
     let retriable = [restart_on(In, &[42, 43])];
@@ -186,7 +186,7 @@ fn the_first_rule_that_matches_decides_and_else_the_policy() {
 
 // spec: RESTART-08
 #[test]
-fn rules_without_a_policy_of_the_container_do_not_count() {
+fn rules_are_ignored_without_container_policy() {
     let rules = vec![restart_on(ExitCodeOperator::In, &[1])];
     let bare = ContainerSpec { restart_policy_rules: rules, ..container("a0") };
     assert_eq!(starts_of(Never, bare, 1), 1);
@@ -194,7 +194,7 @@ fn rules_without_a_policy_of_the_container_do_not_count() {
 
 // spec: RESTART-08, RESTART-02
 #[test]
-fn a_restart_by_a_rule_backs_off_and_keeps_the_pod_running() {
+fn rule_restart_backs_off_and_keeps_pod_running() {
     let spec = pod(Never, vec![], vec![with_rules("a0", Never, &[restart_on(ExitCodeOperator::In, &[42])])]);
     let script = lives(&[(1, 42), (1, 42), (1, 42), (1, 0)]);
     let mut world = World::with(spec, &[("a0", script)]);
@@ -208,7 +208,7 @@ fn a_restart_by_a_rule_backs_off_and_keeps_the_pod_running() {
 
 // spec: RESTART-08
 #[test]
-fn rules_hold_for_init_containers_too() {
+fn rules_apply_to_init_containers() {
     let init = with_rules("i0", Never, &[restart_on(ExitCodeOperator::In, &[42])]);
     for (code, starts, phase) in [(42, 2, Phase::Running), (1, 1, Phase::Failed)] {
         let spec = pod(Never, vec![init.clone()], vec![container("a0")]);
@@ -218,7 +218,7 @@ fn rules_hold_for_init_containers_too() {
     }
 }
 
-/// A pod whose container fails that probe for good after 15 s, and exits on TERM as told.
+/// Returns a pod whose container fails the probe permanently (liveness after 15 s) and exits with `code` on TERM.
 fn probed(policy: RestartPolicy, kind: ProbeKind, code: i32) -> World {
     let mut a0 = container("a0");
     match kind {
@@ -236,7 +236,7 @@ fn probed(policy: RestartPolicy, kind: ProbeKind, code: i32) -> World {
 
 // spec: RESTART-10, PROBE-04
 #[test]
-fn a_container_that_a_probe_killed_follows_its_policy_and_under_on_failure_comes_back_even_with_exit_0() {
+fn probe_kill_counts_as_failure_for_restart_policy() {
     for kind in [ProbeKind::Liveness, ProbeKind::Startup] {
         // Probes at 0, 10, 20, …: the third failure is at 40 (liveness) or 20 (startup).
         let killed = if kind == ProbeKind::Startup { 20.0 } else { 40.0 };
@@ -265,9 +265,9 @@ fn a_container_that_a_probe_killed_follows_its_policy_and_under_on_failure_comes
 
 // spec: RESTART-10
 #[test]
-fn in_the_back_off_after_a_probes_kill_the_pod_is_not_over() {
+fn pod_is_running_during_backoff_after_probe_kill() {
     let mut world = probed(OnFailure, ProbeKind::Startup, 0);
-    // Killed at 20, 41 (from 21), …; the second time it has to wait for 10 s.
+    // It is signalled at 20, restarts at 21 and is signalled again at 41, after which it backs off for 10 s.
     world.run_until(45.0);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
     assert_eq!(world.phase(), Phase::Running);
@@ -278,7 +278,7 @@ fn in_the_back_off_after_a_probes_kill_the_pod_is_not_over() {
 
 // spec: RESTART-11
 #[test]
-fn it_never_gives_up() {
+fn restarts_are_unlimited() {
     let spec = pod(Always, vec![sidecar("s0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("s0", exits(0, 1)), ("a0", exits(0, 1))]);
     let days = 3.0 * 24.0 * 3600.0;
@@ -293,12 +293,12 @@ fn it_never_gives_up() {
 
 // spec: RESTART-12
 #[test]
-fn time_that_is_handed_in_too_early_stands_still_and_changes_no_delay() {
+fn backwards_time_does_not_change_delays() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(1, 1))]);
     world.run_until(5.0);
     let (wake, status) = (world.node.next_wake(), world.status());
     assert_eq!(wake, Some(Instant::from_secs(1012)));
-    // A clock that was set back by a day, as far as anybody can hand that in.
+    // Simulates a clock that was set back.
     for now in [Instant::ZERO, Instant::from_secs(900)] {
         world.node.advance(now);
         assert_eq!(world.node.poll_action(), None);
@@ -312,7 +312,7 @@ fn time_that_is_handed_in_too_early_stands_still_and_changes_no_delay() {
 
 // spec: RESTART-02
 #[test]
-fn a_node_that_slept_through_the_end_of_a_back_off_starts_the_container_when_it_wakes() {
+fn overdue_backoff_restarts_container_on_wake() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(1, 1))]);
     world.run_until(5.0);
     world.oversleep(4000.0);
@@ -321,7 +321,7 @@ fn a_node_that_slept_through_the_end_of_a_back_off_starts_the_container_when_it_
 }
 
 #[test]
-fn a_container_that_can_not_be_started_is_tried_again_under_its_policy() {
+fn start_failure_is_retried_according_to_policy() {
     let fails = Life::StartFails("RunContainerError", "no entry point");
     let script = Script { lives: vec![fails, Life::Forever], ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script.clone())]);
@@ -331,7 +331,7 @@ fn a_container_that_can_not_be_started_is_tried_again_under_its_policy() {
     assert!(world.is_running("a0"));
     assert_eq!(world.container("a0").restart_count, 1);
 
-    // Under Never that was its end, and another container goes on.
+    // Under Never the start failure is final, and the other container keeps running.
     let spec = pod(Never, vec![], vec![container("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a0", script), ("a1", exits(60, 0))]);
     world.run_until(30.0);
@@ -343,7 +343,7 @@ fn a_container_that_can_not_be_started_is_tried_again_under_its_policy() {
 
 // spec: RESTART-06
 #[test]
-fn in_reduced_mode_delays_go_from_one_second_to_sixty_and_the_nodes_maximum_wins() {
+fn reduced_backoff_delays_and_node_maximum() {
     let starts = |max: Option<u64>, until| {
         let config = NodeConfig { crash_loop: BackoffConfig::reduced(max.map(secs)), ..NodeConfig::default() };
         let mut world = World::configured(config, pod(Always, vec![], vec![container("a0")]), &[("a0", exits(0, 1))]);
@@ -352,12 +352,12 @@ fn in_reduced_mode_delays_go_from_one_second_to_sixty_and_the_nodes_maximum_wins
     };
     assert_eq!(starts(None, 190.0), [0.0, 0.0, 1.0, 3.0, 7.0, 15.0, 31.0, 63.0, 123.0, 183.0]);
     assert_eq!(starts(Some(3), 12.0), [0.0, 0.0, 1.0, 3.0, 6.0, 9.0, 12.0]);
-    assert_eq!(starts(Some(300), 260.0)[8..], [127.0, 255.0], "above 60 s if the node says so");
+    assert_eq!(starts(Some(300), 260.0)[8..], [127.0, 255.0], "above 60 s with a higher node maximum");
 }
 
 // spec: RESTART-08
 #[test]
-fn a_rule_holds_for_an_end_by_the_liveness_probe_too() {
+fn rules_apply_after_liveness_kill() {
     let world = |apps: &[&str], signal| {
         let watched = ContainerSpec {
             liveness_probe: Some(probe(Handler::Exec)),

@@ -9,7 +9,7 @@ use husk_core::time::Instant;
 
 use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
-/// A container whose exit with 88 restarts the whole pod.
+/// Returns a container whose exit code 88 restarts all containers.
 fn asking(name: &str) -> ContainerSpec {
     let values = vec![88];
     let rule = RestartRule { action: RestartAction::RestartAllContainers, operator: ExitCodeOperator::In, values };
@@ -26,7 +26,7 @@ fn stubborn() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
-/// i0 takes 2 s, a2 3 s; a0 asks for the restart after 10 s, once.
+/// Returns a world in which i0 runs for 2 s and a2 for 3 s, and a0 triggers one restart after 10 s.
 fn whole_world(policy: RestartPolicy) -> World {
     let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
     let scripts = [("i0", exits(2, 0)), ("s0", stubborn()), ("a0", a0), ("a1", stubborn()), ("a2", exits(3, 0))];
@@ -35,7 +35,7 @@ fn whole_world(policy: RestartPolicy) -> World {
 
 // spec: RESTART-09
 #[test]
-fn every_container_is_killed_at_once_and_begins_anew_init_first() {
+fn all_containers_are_killed_and_restart_from_init() {
     for policy in [Never, OnFailure] {
         let mut world = whole_world(policy);
         world.run_until(60.0);
@@ -65,7 +65,7 @@ fn restart_counts_rise_for_all() {
 
 // spec: RESTART-09
 #[test]
-fn the_sandbox_the_uid_and_the_address_stay() {
+fn sandbox_uid_and_address_are_kept() {
     let mut world = whole_world(Never);
     world.run_until(10.0);
     let (ips, start) = (world.status().pod_ips, world.status().start_time);
@@ -78,7 +78,7 @@ fn the_sandbox_the_uid_and_the_address_stay() {
 
 // spec: RESTART-09
 #[test]
-fn a_condition_under_two_names_tells_it() {
+fn condition_is_published_under_both_names() {
     let mut world = whole_world(Never);
     world.run_until(60.0);
     for kind in ["AllContainersRestarting", "PodRestartInPlace"] {
@@ -98,7 +98,7 @@ fn a_condition_under_two_names_tells_it() {
 
 // spec: RESTART-09
 #[test]
-fn the_pod_is_pending_meanwhile() {
+fn pod_is_pending_during_restart() {
     let mut world = whole_world(Never);
     world.run_until(13.0);
     assert_eq!(world.phase(), Phase::Pending);
@@ -136,14 +136,14 @@ fn a_pod_of_one_container_restarts_in_place_too() {
     let status = world.container("a0");
     assert_eq!(status.restart_count, 1);
     assert_eq!(status.last_state.map(|end| end.reason), Some("RestartingAllContainers".into()));
-    // There was nothing to kill, so it was True for no time at all.
+    // There was nothing to kill, so the condition was True only momentarily.
     let since = world.condition("PodRestartInPlace").last_transition_time;
     assert_eq!(since, Some(Instant::from_secs(1005)));
 }
 
 // spec: RESTART-09
 #[test]
-fn an_init_container_can_ask_for_it() {
+fn init_container_can_trigger_restart() {
     let spec = pod(Never, vec![container("i0"), asking("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(2, 0)), ("i1", lives(&[(3, 88), (1, 0)]))]);
     world.run_until(60.0);
@@ -153,13 +153,13 @@ fn an_init_container_can_ask_for_it() {
 
 // spec: RESTART-09, RESTART-02
 #[test]
-fn it_can_not_loop_without_back_off_and_the_innocent_do_not_wait() {
+fn only_the_trigger_backs_off() {
     let spec = pod(Never, vec![container("i0")], vec![asking("a0"), container("a1")]);
     let mut world = World::with(spec, &[("i0", exits(0, 0)), ("a0", exits(0, 88))]);
     world.run_until(200.0);
     assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0, 70.0, 150.0]);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
-    // Each time all begin anew at once, and only who asked for it has to wait.
+    // All containers restart immediately each time. Only the trigger backs off.
     assert_eq!(world.starts("a1"), [0.0, 0.0, 0.0, 10.0, 30.0, 70.0, 150.0]);
     assert_eq!(world.starts("i0"), [0.0, 0.0, 0.0, 10.0, 30.0, 70.0, 150.0]);
     assert!(world.is_running("a1"));
@@ -167,21 +167,21 @@ fn it_can_not_loop_without_back_off_and_the_innocent_do_not_wait() {
 
 // spec: RESTART-09, RESTART-02
 #[test]
-fn those_who_ask_in_turns_are_each_held_back() {
+fn alternating_triggers_each_back_off() {
     let spec = pod(Never, vec![], vec![asking("a0"), asking("a1"), container("a2")]);
     let mut world = World::with(spec, &[("a0", exits(1, 88)), ("a1", exits(2, 88))]);
     world.run_until(100.0);
-    // Each waits for itself: 0 s, 10 s, 20 s, 40 s after it ended, whatever the other one asks for meanwhile.
+    // Each has its own back-off of 0, 10, 20 and 40 s after its exit, regardless of restarts that the other triggers.
     assert_eq!(world.starts("a0"), [0.0, 1.0, 12.0, 33.0, 74.0]);
     assert_eq!(world.starts("a1"), [0.0, 1.0, 2.0, 4.0, 16.0, 38.0, 80.0]);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
-    // With each restart of all.
+    // a2 starts with every restart of all containers.
     assert_eq!(world.starts("a2"), [0.0, 1.0, 2.0, 4.0, 6.0, 13.0, 18.0, 34.0, 40.0, 75.0, 82.0]);
 }
 
 // spec: RESTART-09
 #[test]
-fn other_exit_codes_ask_for_nothing() {
+fn other_exit_codes_do_not_trigger() {
     let spec = pod(Always, vec![], vec![asking("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a0", exits(5, 1))]);
     world.run_until(60.0);
@@ -191,7 +191,7 @@ fn other_exit_codes_ask_for_nothing() {
 
 // spec: RESTART-09
 #[test]
-fn it_takes_along_what_is_being_stopped_started_or_held_back() {
+fn restart_includes_starting_and_waiting_containers() {
     let slow_start = Script { start_delay: secs(30), ..Script::default() };
     let slow_pull = Script { pull_delay: secs(30), ..Script::default() };
     for (what, script) in [("starting", slow_start), ("pulling", slow_pull), ("back-off", exits(1, 1))] {
@@ -208,12 +208,12 @@ fn it_takes_along_what_is_being_stopped_started_or_held_back() {
 
 // spec: RESTART-09, TERM-08
 #[test]
-fn a_deletion_half_way_wins() {
+fn deletion_cancels_restart_in_progress() {
     let mut world = whole_world(Never);
     world.run_until(11.0);
     let instance = InstanceRef { pod: world.uid.clone(), container: "a0".into(), attempt: 0 };
     world.input(Input::Exited { instance, outcome: Outcome::Code(88), message: String::new() });
-    assert_eq!((world.kills("s0"), world.kills("a1")), (vec![11.0], vec![11.0]), "ordered, not answered yet");
+    assert_eq!((world.kills("s0"), world.kills("a1")), (vec![11.0], vec![11.0]), "requested, not confirmed yet");
     world.delete(None);
     world.run_until(60.0);
     assert!(world.is_gone());
@@ -224,7 +224,7 @@ fn a_deletion_half_way_wins() {
 
 // spec: RESTART-09
 #[test]
-fn an_end_by_the_liveness_probe_that_asks_for_it_backs_off_as_well() {
+fn trigger_after_liveness_kill_backs_off() {
     let quick = Probe { period_seconds: 1, failure_threshold: 1, ..probe(Handler::Exec) };
     let watched = ContainerSpec { liveness_probe: Some(quick), ..asking("a0") };
     let failing = Script {
@@ -242,8 +242,8 @@ fn an_end_by_the_liveness_probe_that_asks_for_it_backs_off_as_well() {
 
 // spec: STATE-04
 #[test]
-fn in_a_pod_that_the_node_ends_nothing_counts_as_restarted() {
-    // It ends by its stop signal with the code that would restart all, when a1 hasn't started yet.
+fn eviction_does_not_increment_restart_counts() {
+    // On its stop signal, a0 exits with the code that would restart all containers, before a1 has started.
     let a0 = Script { on_signal: OnSignal::Ends(secs(1), Outcome::Code(88)), ..Script::default() };
     let a1 = Script { pull_delay: secs(100), ..Script::default() };
     let spec = pod(Always, vec![], vec![asking("a0"), container("a1")]);

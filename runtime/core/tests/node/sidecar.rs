@@ -19,7 +19,7 @@ fn fails(kind: ProbeKind, from: u64, to: u64) -> Script {
 
 // spec: SIDE-01
 #[test]
-fn it_starts_in_its_place_and_the_next_one_as_soon_as_it_runs() {
+fn next_container_starts_once_sidecar_runs() {
     let init = vec![container("i0"), sidecar("s0"), container("i1"), sidecar("s1")];
     let slow = Script { start_delay: secs(4), ..Script::default() };
     let spec = pod(Always, init, vec![container("a0")]);
@@ -35,7 +35,7 @@ fn it_starts_in_its_place_and_the_next_one_as_soon_as_it_runs() {
 
 // spec: SIDE-01
 #[test]
-fn one_with_a_startup_probe_holds_back_the_next_until_that_succeeds() {
+fn startup_probe_delays_next_container() {
     let s0 = ContainerSpec { startup_probe: Some(probe(Handler::Exec)), ..sidecar("s0") };
     let spec = pod(Always, vec![s0, container("i0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("s0", fails(ProbeKind::Startup, 0, 15)), ("i0", exits(1, 0))]);
@@ -51,7 +51,7 @@ fn one_with_a_startup_probe_holds_back_the_next_until_that_succeeds() {
 
 // spec: SIDE-01
 #[test]
-fn one_with_a_post_start_hook_holds_back_the_next_until_that_is_over() {
+fn post_start_hook_delays_next_container() {
     let s0 = ContainerSpec { post_start: Some(Handler::Exec), ..sidecar("s0") };
     let script = Script { hooks: [(Hook::PostStart, (secs(6), Ok(())))].into(), ..Script::default() };
     let mut world = World::with(pod(Always, vec![s0], vec![container("a0")]), &[("s0", script)]);
@@ -61,7 +61,7 @@ fn one_with_a_post_start_hook_holds_back_the_next_until_that_is_over() {
 
 // spec: SIDE-02
 #[test]
-fn it_is_always_restarted_and_nobody_else_with_it() {
+fn sidecar_always_restarts_independently() {
     for policy in [Always, OnFailure, Never] {
         for code in [0, 1] {
             let spec = pod(policy, vec![sidecar("s0"), sidecar("s1")], vec![container("a0")]);
@@ -76,7 +76,7 @@ fn it_is_always_restarted_and_nobody_else_with_it() {
 
 // spec: SIDE-02
 #[test]
-fn it_is_restarted_while_init_goes_on_too() {
+fn sidecar_restarts_during_init() {
     let spec = pod(Never, vec![sidecar("s0"), container("i0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("s0", lives(&[(3, 1), (3, 0), (100, 0)])), ("i0", exits(30, 0))]);
     world.run_until(29.0);
@@ -88,7 +88,7 @@ fn it_is_restarted_while_init_goes_on_too() {
 
 // spec: SIDE-03
 #[test]
-fn its_readiness_counts_for_the_pod() {
+fn sidecar_readiness_affects_pod() {
     let s0 = ContainerSpec { readiness_probe: Some(probe(Handler::HttpGet)), ..sidecar("s0") };
     let script = fails(ProbeKind::Readiness, 0, 5);
     let mut world = World::with(pod(Always, vec![s0], vec![container("a0")]), &[("s0", script)]);
@@ -102,7 +102,7 @@ fn its_readiness_counts_for_the_pod() {
 
 // spec: SIDE-03
 #[test]
-fn its_liveness_and_startup_probes_restart_it() {
+fn liveness_and_startup_probes_restart_sidecar() {
     for (kind, killed) in [(ProbeKind::Liveness, 40.0), (ProbeKind::Startup, 20.0)] {
         let mut s0 = sidecar("s0");
         let (from, word) = match kind {
@@ -123,7 +123,7 @@ fn its_liveness_and_startup_probes_restart_it() {
 
 // spec: SIDE-03
 #[test]
-fn its_hooks_run() {
+fn sidecar_hooks_run() {
     let s0 = ContainerSpec { post_start: Some(Handler::Exec), pre_stop: Some(Handler::HttpGet), ..sidecar("s0") };
     let hooks = [(Hook::PostStart, (secs(1), Ok(()))), (Hook::PreStop, (secs(2), Ok(())))].into();
     let spec = pod(Always, vec![s0], vec![container("a0")]);
@@ -144,7 +144,7 @@ fn three_sidecars(scripts: &[(&str, Script)]) -> World {
 
 // spec: SIDE-04, TERM-02
 #[test]
-fn they_stop_after_the_last_app_in_reverse_order() {
+fn sidecars_stop_after_apps_in_reverse_order() {
     let mut world = three_sidecars(&[
         ("a0", ends_after(2)),
         ("a1", ends_after(5)),
@@ -165,7 +165,7 @@ fn they_stop_after_the_last_app_in_reverse_order() {
 
 // spec: SIDE-04, TERM-02
 #[test]
-fn when_the_grace_is_used_up_all_that_remain_are_stopped_together_with_2_s_each() {
+fn expired_grace_signals_remaining_sidecars_together() {
     let mut world = three_sidecars(&[
         ("a0", stubborn()),
         ("a1", ends_after(1)),
@@ -186,7 +186,7 @@ fn when_the_grace_is_used_up_all_that_remain_are_stopped_together_with_2_s_each(
 
 // spec: SIDE-04
 #[test]
-fn a_slow_sidecar_makes_those_before_it_share_what_is_left() {
+fn slow_sidecar_consumes_grace_of_earlier_ones() {
     let mut world = three_sidecars(&[("a0", ends_after(4)), ("s2", stubborn()), ("s1", stubborn())]);
     world.run_until(10.0);
     world.delete(Some(10));
@@ -199,14 +199,14 @@ fn a_slow_sidecar_makes_those_before_it_share_what_is_left() {
 
 // spec: SIDE-04
 #[test]
-fn one_that_does_not_run_has_had_its_turn() {
-    // s1 is in its back-off when the pod ends.
+fn stopped_sidecar_is_skipped_in_stop_order() {
+    // s1 is in back-off when the pod is deleted.
     let mut world = three_sidecars(&[("a0", ends_after(4)), ("s1", exits(1, 1)), ("s2", ends_after(3))]);
     world.run_until(5.0);
     assert_eq!(world.waiting("s1").0, "CrashLoopBackOff");
     world.delete(None);
     world.run_until(60.0);
-    assert_eq!((world.signals("s0"), world.signals("s2")), (vec![9.0], vec![9.0]), "neighbours of neighbours");
+    assert_eq!((world.signals("s0"), world.signals("s2")), (vec![9.0], vec![9.0]), "s0 does not wait for s2");
     assert!(world.signals("s1").is_empty());
     assert_eq!(world.starts("s1"), [0.0, 1.0], "and it is not started again");
     assert!(world.is_gone());
@@ -214,7 +214,7 @@ fn one_that_does_not_run_has_had_its_turn() {
 
 // spec: SIDE-04
 #[test]
-fn one_that_ends_before_its_turn_is_not_waited_for() {
+fn sidecar_that_exits_early_is_not_waited_for() {
     let mut world = three_sidecars(&[("a0", ends_after(6)), ("s2", exits(12, 0)), ("s1", ends_after(1))]);
     world.run_until(10.0);
     world.delete(None);
@@ -226,7 +226,7 @@ fn one_that_ends_before_its_turn_is_not_waited_for() {
 
 // spec: SIDE-05
 #[test]
-fn all_pre_stop_hooks_start_at_once_and_only_the_signal_waits() {
+fn pre_stop_hooks_start_together_and_signals_wait() {
     let hooked = |c: ContainerSpec| ContainerSpec { pre_stop: Some(Handler::Exec), ..c };
     let spec = pod(Always, vec![hooked(sidecar("s0")), hooked(sidecar("s1"))], vec![hooked(container("a0"))]);
     let script = |hook, end| Script { hooks: [(Hook::PreStop, (secs(hook), Ok(())))].into(), ..ends_after(end) };
@@ -244,7 +244,7 @@ fn all_pre_stop_hooks_start_at_once_and_only_the_signal_waits() {
 
 // spec: SIDE-06
 #[test]
-fn a_finished_pod_is_not_kept_alive() {
+fn sidecars_do_not_keep_finished_pod_alive() {
     for (policy, code, phase) in
         [(Never, 0, Phase::Succeeded), (Never, 1, Phase::Failed), (OnFailure, 0, Phase::Succeeded)]
     {
@@ -256,14 +256,14 @@ fn a_finished_pod_is_not_kept_alive() {
         assert_eq!(world.phase(), phase, "{policy:?}, exit {code}");
         assert_eq!((world.terminated("s0").exit_code, world.terminated("s1").exit_code), (5, 5));
         assert_eq!((world.starts("s0"), world.starts("s1")), (vec![0.0], vec![0.0]), "and they stay down");
-        assert!(!world.is_gone(), "until somebody deletes it");
+        assert!(!world.is_gone(), "the object remains until it is deleted");
     }
 }
 
 // spec: SIDE-06
 #[test]
-fn not_even_by_a_sidecar_that_crashes_or_has_just_been_asked_for() {
-    // a0 ends while s0 is in its back-off; while s0 is being started; while its image is being looked for.
+fn restarting_sidecar_does_not_keep_pod_alive() {
+    // a0 exits while s0 is in back-off, being started, or waiting for its image.
     let slow_start = Script { start_delay: secs(8), ..exits(1, 1) };
     let slow_pull = Script { pull_delay: secs(4), ..exits(1, 1) };
     for (script, ends) in [(exits(0, 1), 5), (slow_start, 12), (slow_pull, 7)] {

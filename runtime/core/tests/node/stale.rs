@@ -1,4 +1,4 @@
-//! Answers that come twice or too late change nothing: every order carries its attempt number.
+//! Duplicate and late responses are ignored, because every action carries its attempt number.
 
 use husk_core::io::{Hook, Input, InstanceRef, Outcome, ProbeOutcome};
 use husk_core::spec::RestartPolicy::{Always, OnFailure};
@@ -6,18 +6,18 @@ use husk_core::spec::{ContainerSpec, Handler, ProbeKind};
 
 use crate::world::{Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
-/// Everything that was answered so far is answered again.
+/// Replays all responses so far and checks that nothing changes.
 fn repeat_all(world: &mut World) {
     let (status, wake) = (world.status(), world.node.next_wake());
     for said in world.said.clone() {
         world.node.handle(world.now, said.clone());
-        assert_eq!(world.node.poll_action(), None, "after {said:?} was said again");
+        assert_eq!(world.node.poll_action(), None, "after replaying {said:?}");
     }
     assert_eq!((world.status(), world.node.next_wake()), (status, wake));
 }
 
 #[test]
-fn what_was_said_already_is_not_heard_again() {
+fn duplicate_responses_are_ignored() {
     let a0 = ContainerSpec {
         liveness_probe: Some(probe(Handler::Exec)),
         readiness_probe: Some(probe(Handler::Exec)),
@@ -54,7 +54,7 @@ fn what_was_said_already_is_not_heard_again() {
 }
 
 #[test]
-fn an_answer_with_another_attempt_number_is_not_heard() {
+fn response_with_wrong_attempt_is_ignored() {
     let slow = Script { pull_delay: secs(10), start_delay: secs(10), ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", slow)]);
     for at in [5.0, 15.0, 25.0] {
@@ -77,7 +77,7 @@ fn an_answer_with_another_attempt_number_is_not_heard() {
             world.input(Input::HookDone { instance: instance(), hook: Hook::PostStart, result: Err(none()) });
             world.input(Input::SandboxReady { pod: "u1".into(), attempt, ips: vec!["127.9.9.9".into()] });
         }
-        // And what nobody knows.
+        // Inputs for an unknown container or pod are ignored too.
         let instance = InstanceRef { pod: "u1".into(), container: "nobody".into(), attempt: 0 };
         world.input(Input::Started { instance, id: "x".into() });
         let instance = InstanceRef { pod: "nowhere".into(), container: "a0".into(), attempt: 0 };

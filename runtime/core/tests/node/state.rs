@@ -7,7 +7,7 @@ use crate::world::{Life, Script, World, container, exits, lives, pod, secs};
 
 // spec: STATE-01
 #[test]
-fn a_state_has_what_belongs_to_it() {
+fn each_state_has_its_fields() {
     let slow = Script { start_delay: secs(2), ..lives(&[(5, 3)]) };
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", slow)]);
     world.run_until(1.0);
@@ -29,7 +29,7 @@ fn a_state_has_what_belongs_to_it() {
 
 // spec: STATE-01
 #[test]
-fn a_signal_that_ended_it_is_told_and_so_is_its_last_message() {
+fn terminated_state_has_signal_and_message() {
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[]);
     world.run_until(1.0);
     let instance = husk_core::io::InstanceRef { pod: world.uid.clone(), container: "a0".into(), attempt: 0 };
@@ -39,7 +39,7 @@ fn a_signal_that_ended_it_is_told_and_so_is_its_last_message() {
     assert_eq!((end.exit_code, end.signal, &*end.reason, &*end.message), (137, 9, "Error", "out of paper"));
 }
 
-/// Why a container waits that can't be started.
+/// Runs a container that cannot be started, and returns the world and the waiting reason.
 fn waits_for(script: Script) -> (World, String) {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(0.5);
@@ -49,7 +49,7 @@ fn waits_for(script: Script) -> (World, String) {
 
 // spec: STATE-02
 #[test]
-fn before_its_first_start_it_waits_to_be_created_or_for_init() {
+fn waiting_reason_before_first_start() {
     let slow = Script { pull_delay: secs(5), ..Script::default() };
     assert_eq!(waits_for(slow).1, "ContainerCreating");
 
@@ -62,7 +62,7 @@ fn before_its_first_start_it_waits_to_be_created_or_for_init() {
 
 // spec: STATE-02
 #[test]
-fn an_image_that_can_not_be_pulled_backs_off() {
+fn failed_image_pull_backs_off() {
     let script = Script { image_failures: 4, ..Script::default() };
     let (mut world, reason) = waits_for(script);
     assert_eq!(reason, "ErrImagePull");
@@ -83,11 +83,11 @@ fn an_image_that_can_not_be_pulled_backs_off() {
 
 // spec: STATE-02
 #[test]
-fn an_image_that_was_had_meanwhile_backs_off_from_the_beginning() {
+fn successful_pull_resets_image_backoff() {
     let script = Script { image_failures: 2, failing_pulls: vec![4], ..exits(5, 1) };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(50.0);
-    // Fails at 0 and 10, runs from 30 to 35, fails again and is tried 10 s later.
+    // The pull fails at 0 and 10. The container runs from 30 to 35. The next pull fails and is retried 10 s later.
     let pulls = world.ordered(|action| matches!(action, husk_core::Action::PullImage { .. }));
     assert_eq!(pulls, [0.0, 10.0, 30.0, 35.0, 45.0]);
     assert_eq!(world.starts("a0"), [30.0, 45.0]);
@@ -95,7 +95,7 @@ fn an_image_that_was_had_meanwhile_backs_off_from_the_beginning() {
 
 // spec: STATE-02
 #[test]
-fn an_image_that_no_trying_will_bring_keeps_its_reason() {
+fn permanent_image_error_keeps_its_reason() {
     for (reason, said) in [
         ("InvalidImageName", "Failed to apply default image tag \"i\": not there"),
         ("ErrImageNeverPull", "Container image \"i\" is not present with pull policy of Never"),
@@ -113,7 +113,7 @@ fn an_image_that_no_trying_will_bring_keeps_its_reason() {
 
 // spec: STATE-02
 #[test]
-fn a_container_that_can_not_be_made_says_why_and_is_tried_again_after_10_s() {
+fn creation_failure_is_retried_after_10_seconds() {
     for reason in ["CreateContainerConfigError", "CreateContainerError", "RunContainerError"] {
         let fails = Life::StartFails(reason, "configmap \"m\" not found");
         let script = Script { lives: vec![fails, fails, Life::Forever], ..Script::default() };
@@ -130,7 +130,7 @@ fn a_container_that_can_not_be_made_says_why_and_is_tried_again_after_10_s() {
 
 // spec: STATE-02
 #[test]
-fn what_waits_for_an_object_is_tried_at_once_when_there_are_others() {
+fn try_again_retries_config_errors_immediately() {
     let again = |world: &World| husk_core::Input::TryAgain { pod: world.uid.clone() };
     for (reason, starts) in [("CreateContainerConfigError", vec![4.0, 4.5]), ("CreateContainerError", vec![4.0, 14.0])]
     {
@@ -139,7 +139,7 @@ fn what_waits_for_an_object_is_tried_at_once_when_there_are_others() {
         let mut world = World::empty(Default::default(), &[("a0", script)]);
         world.sandbox_failures = 2;
         world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
-        // A sandbox that failed, too.
+        // A failed sandbox setup is retried immediately too.
         for seconds in [2.0, 4.0, 4.5] {
             world.run_until(seconds);
             let input = again(&world);
@@ -147,7 +147,7 @@ fn what_waits_for_an_object_is_tried_at_once_when_there_are_others() {
         }
         world.run_until(20.0);
         assert_eq!(world.starts("a0"), starts, "{reason}");
-        // What runs is left alone.
+        // A running container is unaffected.
         let input = again(&world);
         world.input(input);
         world.run_until(30.0);
@@ -165,7 +165,7 @@ fn a_crashing_container_waits_in_crash_loop_back_off() {
 
 // spec: STATE-03
 #[test]
-fn reasons_of_an_end() {
+fn terminated_reason_follows_outcome() {
     for (outcome, reason) in [
         (Outcome::Code(0), "Completed"),
         (Outcome::Code(1), "Error"),
@@ -182,7 +182,7 @@ fn reasons_of_an_end() {
 
 // spec: STATE-03
 #[test]
-fn one_that_could_not_be_started_ended_with_start_error() {
+fn start_failure_terminates_with_start_error() {
     let script = Script { lives: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(1.0);
@@ -195,7 +195,7 @@ fn one_that_could_not_be_started_ended_with_start_error() {
 
 // spec: STATE-03
 #[test]
-fn each_start_that_failed_counts_as_a_restart_as_any_end_does() {
+fn failed_starts_count_as_restarts() {
     let script = Script { lives: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(60.0);
@@ -206,7 +206,7 @@ fn each_start_that_failed_counts_as_a_restart_as_any_end_does() {
 
 // spec: STATE-03, POD-09
 #[test]
-fn one_that_the_deadline_stopped_says_so_unless_it_ended_well() {
+fn deadline_sets_reason_unless_exit_code_is_0() {
     for (outcome, code, reason) in [(Outcome::Signal(15), 143, "DeadlineExceeded"), (Outcome::Code(0), 0, "Completed")]
     {
         let mut spec = pod(Always, vec![], vec![container("a0")]);
@@ -220,7 +220,7 @@ fn one_that_the_deadline_stopped_says_so_unless_it_ended_well() {
 
 // spec: STATE-03
 #[test]
-fn one_that_never_ran_in_a_pod_that_ended_has_an_unknown_end() {
+fn unstarted_container_of_terminated_pod_is_unknown() {
     let slow = Script { pull_delay: secs(100), ..Script::default() };
     let spec = pod(Always, vec![], vec![container("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a1", slow)]);
@@ -236,7 +236,7 @@ fn one_that_never_ran_in_a_pod_that_ended_has_an_unknown_end() {
 
 // spec: STATE-04
 #[test]
-fn the_last_end_is_kept_through_waiting_and_running() {
+fn last_state_is_kept_while_waiting_and_running() {
     let mut world =
         World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", lives(&[(2, 5), (3, 6), (60, 0)]))]);
     let last = |world: &World| world.container("a0").last_state.map(|end| (end.exit_code, end.container_id));
@@ -258,7 +258,7 @@ fn the_last_end_is_kept_through_waiting_and_running() {
 
 // spec: STATE-04
 #[test]
-fn the_restart_count_never_falls() {
+fn restart_count_never_decreases() {
     let spec = pod(Always, vec![container("i0")], vec![container("a0")]);
     let script = lives(&[(1, 1), (1, 0), (0, 3), (700, 1)]);
     let mut world = World::with(spec, &[("i0", lives(&[(1, 1), (1, 1), (1, 0)])), ("a0", script)]);
@@ -280,7 +280,7 @@ fn the_restart_count_never_falls() {
 
 // spec: STATE-07
 #[test]
-fn exit_codes_reach_the_status_unchanged_and_traps_become_signal_style_codes() {
+fn exit_codes_pass_through_and_traps_are_mapped() {
     for (outcome, code, signal) in [
         (Outcome::Code(0), 0, 0),
         (Outcome::Code(1), 1, 0),

@@ -24,7 +24,7 @@ fn gone_at(world: &World) -> Vec<f64> {
 
 // spec: TERM-01
 #[test]
-fn deleting_says_when_the_grace_is_over() {
+fn deletion_sets_grace_period_and_timestamp() {
     for (spec_grace, asked, seconds) in [
         (None, None, 30),
         (Some(45), None, 45),
@@ -42,7 +42,7 @@ fn deleting_says_when_the_grace_is_over() {
         let timestamp = Instant::from_secs(1010 + seconds);
         let expected = Deletion { grace_seconds: seconds as i64, timestamp };
         assert_eq!(world.node.deletion(&world.uid), Some(expected), "{spec_grace:?} {asked:?}");
-        assert!(world.statuses.len() > published, "people are shown that it ends");
+        assert!(world.statuses.len() > published, "the deletion is published");
         world.run_for(100.0);
         assert_eq!(gone_at(&world), [10.0 + seconds.max(2) as f64]);
     }
@@ -50,7 +50,7 @@ fn deleting_says_when_the_grace_is_over() {
 
 // spec: TERM-01
 #[test]
-fn nothing_is_started_again_once_a_pod_is_deleted() {
+fn deleted_pod_restarts_no_container() {
     let spec = pod(Always, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
     let mut world = World::with(spec, &[("s0", exits(15, 1)), ("a0", exits(12, 1)), ("a1", stubborn())]);
     world.run_until(10.0);
@@ -64,7 +64,7 @@ fn nothing_is_started_again_once_a_pod_is_deleted() {
 
 // spec: TERM-02
 #[test]
-fn pre_stop_of_all_then_term_to_the_apps_then_to_sidecars_and_kill_at_the_end() {
+fn termination_order_is_hooks_apps_sidecars_kill() {
     let hooked = |c: ContainerSpec| ContainerSpec { pre_stop: Some(Handler::Exec), ..c };
     let spec = pod(Always, vec![hooked(sidecar("s0")), hooked(sidecar("s1"))], vec![hooked(container("a0"))]);
     let hooks = |seconds| Script { hooks: [(Hook::PreStop, (secs(seconds), Ok(())))].into(), ..stubborn() };
@@ -92,7 +92,7 @@ fn pre_stop_of_all_then_term_to_the_apps_then_to_sidecars_and_kill_at_the_end() 
         (10.0, "preStop", "a0"),
         (13.0, "TERM", "a0"),
         (18.0, "TERM", "s1"),
-        // The end of grace: s1 is killed, and s0 gets the least that everybody gets.
+        // The grace period ends: s1 is killed, and s0 gets the 2 s minimum.
         (40.0, "TERM", "s0"),
         (40.0, "KILL", "s1"),
         (42.0, "KILL", "s0"),
@@ -103,7 +103,7 @@ fn pre_stop_of_all_then_term_to_the_apps_then_to_sidecars_and_kill_at_the_end() 
 
 // spec: TERM-03
 #[test]
-fn the_stop_signal_is_the_containers_own_or_term() {
+fn stop_signal_is_configurable_and_defaults_to_term() {
     let own = ContainerSpec { stop_signal: Some("SIGUSR1".into()), ..container("a0") };
     let mut world = World::with(pod(Always, vec![], vec![own, container("a1")]), &[]);
     world.run_until(10.0);
@@ -114,21 +114,21 @@ fn the_stop_signal_is_the_containers_own_or_term() {
         _ => None,
     });
     assert_eq!(Vec::from_iter(signals), [("a0", "SIGUSR1"), ("a1", "SIGTERM")]);
-    // The default disposition: ended at once, by the signal.
+    // Default disposition: the signal terminates the container immediately.
     assert_eq!(gone_at(&world), [10.0]);
     assert_eq!((world.terminated("a1").exit_code, world.terminated("a1").signal), (143, 15));
 }
 
 // spec: TERM-05
 #[test]
-fn a_second_delete_can_only_shorten_and_counts_from_the_first() {
+fn second_delete_only_shortens_and_counts_from_first() {
     for (seconds, killed) in [
         (Some(30), 40.0),
         (Some(11), 22.0),
         (Some(90), 70.0),
         (Some(60), 70.0),
         (None, 70.0),
-        // Over already: the least that everybody gets.
+        // The new deadline has already passed, so the 2 s minimum applies.
         (Some(5), 22.0),
         (Some(1), 22.0),
         (Some(-5), 22.0),
@@ -146,7 +146,7 @@ fn a_second_delete_can_only_shorten_and_counts_from_the_first() {
 
 // spec: TERM-05
 #[test]
-fn the_shortest_of_many_holds() {
+fn shortest_grace_period_wins() {
     let mut world = one(stubborn());
     world.run_until(10.0);
     for seconds in [60, 30, 45, 20, 25] {
@@ -160,7 +160,7 @@ fn the_shortest_of_many_holds() {
 
 // spec: TERM-05
 #[test]
-fn a_shorter_grace_cuts_hooks_and_waiting_for_a_turn() {
+fn shorter_grace_cuts_hooks_and_sidecar_wait() {
     let hooked = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
     let mut world = World::with(pod(Always, vec![sidecar("s0")], vec![hooked]), &[("a0", stubborn())]);
     world.run_until(10.0);
@@ -175,8 +175,9 @@ fn a_shorter_grace_cuts_hooks_and_waiting_for_a_turn() {
 
 // spec: TERM-05
 #[test]
-fn a_delete_with_less_cuts_the_stop_of_a_pod_that_ends_anyway() {
-    // Its apps are done, the sidecar has 30 s; and one that a probe is killing with a grace of its own.
+fn delete_shortens_stop_in_progress() {
+    // First a pod whose apps have finished and whose sidecar has 30 s, then one that a probe is killing with its own
+    // grace period.
     let spec = pod(Never, vec![sidecar("s0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("a0", exits(5, 0)), ("s0", stubborn())]);
     world.run_until(10.0);
@@ -201,7 +202,7 @@ fn a_delete_with_less_cuts_the_stop_of_a_pod_that_ends_anyway() {
 
 // spec: TERM-05
 #[test]
-fn a_deletion_does_not_prolong_the_stop_that_a_probe_has_begun() {
+fn deletion_does_not_extend_probe_kill() {
     let liveness = husk_core::spec::Probe {
         failure_threshold: 1,
         termination_grace_period_seconds: Some(5),
@@ -213,14 +214,14 @@ fn a_deletion_does_not_prolong_the_stop_that_a_probe_has_begun() {
     world.run_until(2.0);
     world.delete(Some(600));
     world.run_until(60.0);
-    // Its preStop hook hangs until the 5 s are over.
+    // The `preStop` hook hangs until the 5 s have passed.
     assert_eq!((world.signals("a0"), world.kills("a0")), (vec![5.0], vec![7.0]));
     assert!(world.is_gone());
 }
 
 // spec: TERM-06
 #[test]
-fn a_forced_deletion_removes_the_object_at_once_and_then_kills() {
+fn forced_deletion_removes_object_then_kills() {
     for already_ending in [false, true] {
         let spec = pod(Always, vec![sidecar("s0")], vec![container("a0")]);
         let mut world = World::with(spec, &[("a0", stubborn())]);
@@ -247,7 +248,7 @@ fn a_forced_deletion_removes_the_object_at_once_and_then_kills() {
 
 // spec: TERM-06
 #[test]
-fn the_name_can_be_used_again_while_the_old_one_is_cleaned_up() {
+fn name_is_reusable_during_cleanup() {
     let mut world = one(stubborn());
     world.teardown_delay = secs(5);
     world.run_until(10.0);
@@ -264,7 +265,7 @@ fn the_name_can_be_used_again_while_the_old_one_is_cleaned_up() {
 }
 
 #[test]
-fn a_pod_of_the_same_name_waits_for_the_end_of_the_one_before() {
+fn pod_waits_for_predecessor_with_same_name() {
     let mut world = one(stubborn());
     world.run_until(10.0);
     world.delete(None);
@@ -278,7 +279,7 @@ fn a_pod_of_the_same_name_waits_for_the_end_of_the_one_before() {
     world.run_until(50.0);
     assert_eq!(world.starts("b0"), [40.0]);
     assert!(world.starts("c0").is_empty());
-    // The one that waits can be deleted, and so can the one it waits for.
+    // Both a waiting pod and the pod it waits for can be deleted.
     let delete = |pod: &str| husk_core::Input::DeleteRequested { pod: pod.into(), grace_seconds: None };
     world.input(delete("u3"));
     world.run_until(51.0);
@@ -306,7 +307,7 @@ fn restart_all_pod() -> PodSpec {
     pod(Never, vec![container("i0"), sidecar("s0")], vec![a0, container("a1")])
 }
 
-/// Pods in every state that a deletion can meet, at 15 s.
+/// Returns pods that are, at 15 s, in every state in which a deletion can find them.
 fn in_all_states() -> Vec<(&'static str, World)> {
     let plain = || pod(Always, vec![], vec![container("a0")]);
     let with_init = || pod(Always, vec![container("i0")], vec![container("a0")]);
@@ -370,7 +371,7 @@ fn in_all_states() -> Vec<(&'static str, World)> {
 
 // spec: TERM-08
 #[test]
-fn a_pod_in_any_state_ends_in_bounded_time_and_leaves_nothing() {
+fn deletion_completes_in_time_from_any_state() {
     for grace in [None, Some(7), Some(1), Some(0)] {
         for (what, mut world) in in_all_states() {
             world.run_until(15.0);
@@ -379,7 +380,7 @@ fn a_pod_in_any_state_ends_in_bounded_time_and_leaves_nothing() {
             let limit = grace.unwrap_or(30) as f64 + 2.0 * 3.0 + 2.0;
             world.run_for(limit);
             assert!(world.is_gone(), "{what}, {grace:?}");
-            // A forced deletion may be cleaned up later; nothing answers here later than after 100 s.
+            // Cleanup after a forced deletion may finish later. No response here takes longer than 100 s.
             world.run_for(200.0);
             assert_eq!(world.node.pods().count(), others, "{what}, {grace:?}");
             assert_eq!(world.running_of("u1"), 0, "{what}, {grace:?}");
@@ -394,7 +395,7 @@ fn a_pod_in_any_state_ends_in_bounded_time_and_leaves_nothing() {
 
 // spec: TERM-08
 #[test]
-fn in_any_state_a_second_shorter_delete_is_heard() {
+fn shorter_second_delete_applies_in_any_state() {
     for (what, mut world) in in_all_states() {
         world.run_until(15.0);
         world.delete(Some(1000));
@@ -409,7 +410,7 @@ fn in_any_state_a_second_shorter_delete_is_heard() {
 
 // spec: TERM-08
 #[test]
-fn during_init_only_what_runs_is_stopped_and_gracefully() {
+fn deletion_during_init_stops_running_containers_gracefully() {
     let spec = pod(Always, vec![sidecar("s0"), container("i0"), container("i1")], vec![container("a0")]);
     let ending = |seconds| Script { on_signal: OnSignal::Ends(secs(seconds), Outcome::Code(0)), ..Script::default() };
     let mut world = World::with(spec, &[("s0", ending(1)), ("i0", ending(4))]);
@@ -418,13 +419,13 @@ fn during_init_only_what_runs_is_stopped_and_gracefully() {
     world.run_until(60.0);
     assert_eq!((world.signals("i0"), world.signals("s0")), (vec![10.0], vec![10.0]), "no app to wait for");
     assert_eq!(gone_at(&world), [14.0]);
-    assert!(world.starts("i1").is_empty(), "i0 exited with 0, but nothing goes on");
+    assert!(world.starts("i1").is_empty(), "i0 exited with 0, but init does not continue");
     assert_eq!(world.phase(), Phase::Failed);
 }
 
 // spec: TERM-08
 #[test]
-fn a_start_that_is_not_answered_yet_is_killed_once() {
+fn pending_start_is_killed_once() {
     let hooked = ContainerSpec {
         post_start: Some(Handler::Exec),
         liveness_probe: Some(probe(Handler::Exec)),
@@ -443,7 +444,7 @@ fn a_start_that_is_not_answered_yet_is_killed_once() {
 
 // spec: TERM-08
 #[test]
-fn during_post_start_the_hook_is_let_go_and_the_stop_is_graceful() {
+fn deletion_cancels_post_start_and_stops_gracefully() {
     let a0 = ContainerSpec { post_start: Some(Handler::Exec), pre_stop: Some(Handler::Exec), ..container("a0") };
     let hooks = [(Hook::PreStop, (secs(3), Ok(())))].into();
     let script = Script { hooks, on_signal: OnSignal::Ends(secs(1), Outcome::Code(0)), ..Script::default() };
@@ -451,14 +452,14 @@ fn during_post_start_the_hook_is_let_go_and_the_stop_is_graceful() {
     world.run_until(10.0);
     world.delete(None);
     assert_eq!(world.ordered(|a| matches!(a, Action::CancelHook { hook: Hook::PostStart, .. })), [10.0]);
-    assert!(world.is_running("a0"), "it runs, whatever its hook would have said");
+    assert!(world.is_running("a0"), "it is running despite the cancelled hook");
     world.run_until(60.0);
     assert_eq!((world.hooks("a0", Hook::PreStop), world.signals("a0")), (vec![10.0], vec![13.0]));
     assert_eq!(gone_at(&world), [14.0]);
 }
 
 #[test]
-fn what_is_said_of_a_pod_that_is_gone_is_not_heard() {
+fn inputs_for_removed_pod_are_ignored() {
     let mut world = one(Script::default());
     world.run_until(5.0);
     world.delete(None);
@@ -472,7 +473,7 @@ fn what_is_said_of_a_pod_that_is_gone_is_not_heard() {
 }
 
 #[test]
-fn the_end_is_shown_before_the_object_disappears() {
+fn final_status_is_published_before_removal() {
     let mut world = one(Script::default());
     world.teardown_delay = secs(3);
     world.run_until(5.0);
@@ -484,14 +485,14 @@ fn the_end_is_shown_before_the_object_disappears() {
     assert_eq!(world.terminated("a0").exit_code, 143);
     let sandbox = world.condition("PodReadyToStartContainers");
     assert_eq!(sandbox.status, ConditionStatus::False, "the very last status can be read as well");
-    let (last, _) = world.orders.last().expect("there were orders");
+    let (last, _) = world.orders.last().expect("there were actions");
     assert_eq!(World::seconds(*last), 8.0);
     assert!(matches!(world.orders.last(), Some((_, Action::Gone { .. }))), "and nothing comes after it");
 }
 
 // spec: TERM-06
 #[test]
-fn of_a_pod_that_is_gone_nothing_more_is_shown_whoever_asks() {
+fn removed_pod_publishes_no_status() {
     let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", stubborn)]);
     world.run_until(5.0);

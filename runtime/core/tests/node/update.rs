@@ -1,4 +1,4 @@
-//! Changed definitions of a pod that is known (POD-08), as far as the core is concerned.
+//! The core's handling of spec updates to an existing pod (POD-08).
 
 use husk_core::Action;
 use husk_core::io::Outcome;
@@ -7,10 +7,10 @@ use husk_core::spec::{ContainerSpec, PodSpec};
 
 use crate::world::{Life, OnSignal, Script, World, container, exits, pod, secs, sidecar};
 
-/// The same pod with another definition of that container.
+/// Returns the spec with a changed definition of the named container.
 fn changed(mut spec: PodSpec, name: &str) -> PodSpec {
     let all = spec.init_containers.iter_mut().chain(&mut spec.containers);
-    let container = all.into_iter().find(|c| c.name == name).expect("it has one of that name");
+    let container = all.into_iter().find(|c| c.name == name).expect("the container exists");
     (container.hash, container.image) = (container.hash + 1, "j".into());
     spec
 }
@@ -21,7 +21,7 @@ fn stubborn() -> Script {
 
 // spec: POD-08
 #[test]
-fn a_changed_container_is_restarted_alone_whatever_its_policy() {
+fn changed_container_restarts_alone_under_any_policy() {
     for policy in [Always, Never] {
         let spec = pod(policy, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
         let mut world = World::with(spec.clone(), &[("a0", stubborn())]);
@@ -38,7 +38,7 @@ fn a_changed_container_is_restarted_alone_whatever_its_policy() {
 }
 
 #[test]
-fn a_spec_with_other_containers_is_none_of_this_pod() {
+fn update_with_different_containers_is_ignored() {
     let with = |init: Vec<ContainerSpec>, apps: Vec<ContainerSpec>| pod(Always, init, apps);
     let ephemeral = |spec: PodSpec, names: &[&str]| PodSpec {
         ephemeral_containers: names.iter().map(|name| container(name)).collect(),
@@ -63,13 +63,13 @@ fn a_spec_with_other_containers_is_none_of_this_pod() {
         assert_eq!(world.orders[before..], [], "nothing of it changed");
         world.apply("p", "u1", ephemeral(changed(spec.clone(), "a0"), &["e0", "e1"]));
         world.run_until(110.0);
-        assert_eq!((world.starts("e1"), world.starts("a0")[1..].len()), (vec![100.0], 1), "what may change does");
+        assert_eq!((world.starts("e1"), world.starts("a0")[1..].len()), (vec![100.0], 1), "a valid update is applied");
     }
 }
 
 // spec: POD-08
 #[test]
-fn what_a_container_did_by_its_old_definition_does_not_hold_back_the_new_one() {
+fn changed_definition_resets_backoff() {
     let crash = Life::Exit(secs(0), Outcome::Code(1));
     let script = Script { lives: vec![crash, crash, crash, Life::Forever], ..Script::default() };
     let spec = pod(Always, vec![], vec![container("a0")]);
@@ -83,7 +83,7 @@ fn what_a_container_did_by_its_old_definition_does_not_hold_back_the_new_one() {
 
 // spec: POD-08
 #[test]
-fn a_changed_init_container_restarts_nothing_in_a_started_pod() {
+fn changed_init_container_restarts_nothing() {
     let spec = pod(Always, vec![container("i0")], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[("i0", exits(2, 0))]);
     world.run_until(10.0);
@@ -107,7 +107,7 @@ fn a_changed_sidecar_is_restarted_alone() {
 
 // spec: POD-08
 #[test]
-fn the_same_definition_again_changes_nothing() {
+fn identical_update_changes_nothing() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[]);
     world.run_until(10.0);
@@ -118,7 +118,7 @@ fn the_same_definition_again_changes_nothing() {
 }
 
 #[test]
-fn another_image_is_tried_at_once_after_one_that_could_not_be_had() {
+fn new_image_skips_pull_backoff() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let script = Script { image_failures: 4, ..Script::default() };
     let mut world = World::with(spec.clone(), &[("a0", script)]);
@@ -131,7 +131,7 @@ fn another_image_is_tried_at_once_after_one_that_could_not_be_had() {
 }
 
 #[test]
-fn a_crashing_container_with_another_definition_starts_at_once_and_with_a_clean_slate() {
+fn update_restarts_crash_looping_container_immediately() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[("a0", exits(0, 1))]);
     world.run_until(100.0);
@@ -142,7 +142,7 @@ fn a_crashing_container_with_another_definition_starts_at_once_and_with_a_clean_
 }
 
 #[test]
-fn what_is_being_fetched_or_started_by_the_old_definition_is_replaced() {
+fn update_replaces_pending_pull_or_start() {
     let pulling = Script { pull_delay: secs(5), ..Script::default() };
     let starting = Script { start_delay: secs(5), ..Script::default() };
     for (what, script, starts, pulls) in
@@ -160,7 +160,7 @@ fn what_is_being_fetched_or_started_by_the_old_definition_is_replaced() {
 }
 
 #[test]
-fn an_ephemeral_container_that_is_added_runs_at_once_and_never_again() {
+fn added_ephemeral_container_runs_immediately_and_once() {
     let spec = pod(Always, vec![container("i0")], vec![container("a0")]);
     let debugging =
         PodSpec { ephemeral_containers: vec![ContainerSpec { hash: 9, ..container("e0") }], ..spec.clone() };
@@ -168,7 +168,7 @@ fn an_ephemeral_container_that_is_added_runs_at_once_and_never_again() {
     world.run_until(5.0);
     world.apply("p", "u1", debugging);
     world.run_until(100.0);
-    assert_eq!(world.starts("e0"), [5.0], "init or not");
+    assert_eq!(world.starts("e0"), [5.0], "it does not wait for init");
     assert_eq!(world.terminated("e0").exit_code, 1);
     assert_eq!(world.starts("a0"), [20.0]);
 }

@@ -1,5 +1,5 @@
-//! When the node wants to be woken up: neither late nor for nothing. The world checks that at every step of every test, here and
-//! for random operations (`tests/property.rs`).
+//! The node's wake-ups are neither late nor spurious. The test world checks this at every step of every test, as does
+//! `tests/property.rs` for random operations.
 
 use husk_core::io::{Hook, Input, ProbeOutcome};
 use husk_core::spec::RestartPolicy::{Always, Never};
@@ -9,7 +9,7 @@ use husk_core::time::Instant;
 use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, secs, sidecar};
 
 #[test]
-fn pods_for_which_nothing_is_due_cost_no_wake_up() {
+fn idle_pods_need_no_wake_up() {
     let mut world = World::empty(Default::default(), &[("done", exits(1, 0))]);
     for n in 0..30 {
         let name = if n % 2 == 0 { "a0" } else { "done" };
@@ -22,7 +22,7 @@ fn pods_for_which_nothing_is_due_cost_no_wake_up() {
 }
 
 #[test]
-fn a_wake_up_is_never_for_nothing() {
+fn wake_ups_are_never_spurious() {
     let stubborn = || Script { on_signal: OnSignal::Ignores, ..Script::default() };
     let late = Probe { initial_delay_seconds: 7, period_seconds: 9, ..probe(Handler::Exec) };
     let probed = ContainerSpec {
@@ -65,7 +65,7 @@ fn a_wake_up_is_never_for_nothing() {
 }
 
 #[test]
-fn a_pod_that_ends_wants_no_wake_up_for_a_probe_that_will_not_run_any_more() {
+fn terminating_pod_drops_liveness_timer() {
     let late = Probe { initial_delay_seconds: 20, ..probe(Handler::Exec) };
     let a0 = ContainerSpec { liveness_probe: Some(late), ..container("a0") };
     let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
@@ -77,12 +77,12 @@ fn a_pod_that_ends_wants_no_wake_up_for_a_probe_that_will_not_run_any_more() {
 }
 
 #[test]
-fn the_next_wake_up_is_the_earliest_of_all_pods() {
+fn next_wake_up_is_earliest_of_all_pods() {
     let mut world = World::empty(Default::default(), &[("a0", exits(1, 1)), ("b0", exits(4, 1))]);
     world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
     world.apply("q", "u2", pod(Always, vec![], vec![container("b0")]));
     world.run_until(9.0);
-    // a0 ended at 1 and 2 and waits until 12, b0 at 4 and 8 and waits until 18.
+    // a0 exited at 1 and 2 and backs off until 12. b0 exited at 4 and 8 and backs off until 18.
     assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1012)));
     world.run_until(17.0);
     assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1018)));
@@ -91,7 +91,7 @@ fn the_next_wake_up_is_the_earliest_of_all_pods() {
     assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1018)));
 }
 
-/// A container that is probed beside one that crashes.
+/// Returns a pod with one probed container and one that crashes after `after` seconds.
 fn probed_beside_crashing(after: u64) -> World {
     let a0 = ContainerSpec { liveness_probe: Some(probe(Handler::Exec)), ..container("a0") };
     let slow = Script { probe_delay: secs(3), ..Script::default() };
@@ -99,7 +99,7 @@ fn probed_beside_crashing(after: u64) -> World {
 }
 
 #[test]
-fn what_is_due_together_with_a_probe_is_done_with_it() {
+fn work_due_with_a_probe_is_not_skipped() {
     let mut world = probed_beside_crashing(0);
     world.run_until(29.0);
     assert_eq!(world.probes("a0", ProbeKind::Liveness), [0.0, 10.0, 20.0]);
@@ -107,11 +107,11 @@ fn what_is_due_together_with_a_probe_is_done_with_it() {
 }
 
 #[test]
-fn an_answer_of_a_probe_that_comes_late_hides_nothing_that_is_due_meanwhile() {
+fn late_probe_result_does_not_hide_overdue_work() {
     let mut world = probed_beside_crashing(1);
     world.run_until(11.0);
     let instance = world.runs("a0", 0);
-    // Nobody looked at 12, when the back-off was over.
+    // The node was not advanced at 12, when the back-off expired.
     world.now = Instant::from_secs(1015);
     let (kind, result, message) = (ProbeKind::Liveness, ProbeOutcome::Success, String::new());
     world.input(Input::ProbeResult { instance, kind, run: 1, result, message });
@@ -120,7 +120,7 @@ fn an_answer_of_a_probe_that_comes_late_hides_nothing_that_is_due_meanwhile() {
 }
 
 #[test]
-fn a_probe_that_is_under_way_when_the_pod_ends_is_not_the_first_of_others() {
+fn probe_in_flight_at_deletion_is_not_rescheduled() {
     let slow = Script { probe_delay: secs(3), on_signal: OnSignal::Ignores, ..Script::default() };
     let a0 = ContainerSpec { liveness_probe: Some(probe(Handler::Exec)), ..container("a0") };
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", slow)]);
@@ -128,7 +128,7 @@ fn a_probe_that_is_under_way_when_the_pod_ends_is_not_the_first_of_others() {
     world.delete(None);
     world.run_until(24.0);
     assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1051)), "KILL, and nothing before");
-    // Of one that is gone nobody asks anything any more, however long its end takes.
+    // A removed pod is not probed, however long its termination takes.
     world.delete(Some(0));
     assert_eq!(world.node.next_wake(), None);
 }

@@ -1,4 +1,4 @@
-//! Any bytes: an error, or a record that a node can go on with. Never a panic, never an endless loop.
+//! Arbitrary bytes decode to an error or to a record that a node can resume from, without a panic or an endless loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::interrupted::restart_all;
 use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, secs, sidecar};
 use crate::{app, with_inits};
 
-/// Pods that have something of everything that a record holds.
+/// Returns pods that together exercise every part of a record.
 fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
     let probed = ContainerSpec {
         liveness_probe: Some(probe(Handler::Exec)),
@@ -40,7 +40,7 @@ fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
     ]
 }
 
-/// Bytes of a valid record, from somewhere in such a pod's life.
+/// Generates the bytes of a valid record from a random point in the lifetime of such a pod.
 fn record() -> impl Strategy<Value = Vec<u8>> {
     (0..4_usize, 0..60_000_u32, prop::option::of(0..30_000_u32)).prop_map(|(which, millis, deleted)| {
         let seconds = |millis: u32| f64::from(millis) / 1000.0;
@@ -78,7 +78,7 @@ fn damage() -> impl Strategy<Value = Damage> {
 
 fn damaged(mut bytes: Vec<u8>, all: &[Damage]) -> Vec<u8> {
     for damage in all.iter().filter(|_| !bytes.is_empty()).cloned().collect::<Vec<_>>() {
-        // The version stays, or nothing of the rest would be read.
+        // Keep the version byte, or the rest would not be decoded.
         let at = |at: usize| 1 + at % bytes.len();
         match damage {
             Damage::Set(place, byte) => {
@@ -105,7 +105,7 @@ fn damaged(mut bytes: Vec<u8>, all: &[Damage]) -> Vec<u8> {
     bytes
 }
 
-/// If it is a record it is encoded the same again and again, and a node goes on with it.
+/// Checks that bytes which decode also re-encode stably, and that a node can resume from them.
 fn check(bytes: &[u8]) {
     let Ok(record) = PodRecord::from_bytes(bytes) else { return };
     let again = record.to_bytes();
@@ -116,7 +116,7 @@ fn check(bytes: &[u8]) {
     }
 }
 
-/// Gives a node every answer that it wants, and lets time pass, for a while; then the pod is deleted.
+/// Restores the record, responds to all actions and advances time for a while, then deletes the pod.
 fn live_on(record: PodRecord, after: Interruption) {
     let uid = record.uid().clone();
     let mut now = Instant::from_secs(1100);
@@ -124,7 +124,7 @@ fn live_on(record: PodRecord, after: Interruption) {
     node.handle(now, Input::Restored { record: Box::new(record), after });
     for step in 0..60 {
         let orders: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(10_000).collect();
-        assert!(orders.len() < 10_000, "orders without end");
+        assert!(orders.len() < 10_000, "endless actions");
         for answer in orders.into_iter().filter_map(answer) {
             node.handle(now, answer);
         }
@@ -161,13 +161,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         check(&bytes);
         check(&[&[1], &*bytes].concat());
     }
 
     #[test]
-    fn damaged_records(bytes in record(), damages in prop::collection::vec(damage(), 0..4)) {
+    fn damaged_records_never_panic(bytes in record(), damages in prop::collection::vec(damage(), 0..4)) {
         check(&damaged(bytes, &damages));
     }
 }

@@ -1,4 +1,5 @@
-//! Cases with a history upstream, by their numbers in the list of facts: restarts of the agent and of the board.
+//! Edge cases with a history upstream that involve agent restarts and reboots, by their number in the specification's
+//! list.
 
 use husk_core::io::{Hook, ProbeOutcome};
 use husk_core::record::Interruption::{AgentRestart, Reboot};
@@ -11,7 +12,7 @@ use crate::*;
 
 // spec: NODE-03
 #[test]
-fn edge_09_a_ready_pod_is_not_ready_only_until_its_probe_says_so_again() {
+fn edge_09_pod_is_unready_until_probed_again() {
     for after in BOTH {
         let mut world = World::with(pod(Always, vec![], vec![ready_probe()]), &[]);
         world.run_until(100.0);
@@ -28,7 +29,7 @@ fn edge_09_a_ready_pod_is_not_ready_only_until_its_probe_says_so_again() {
 
 // spec: NODE-03
 #[test]
-fn edge_10_a_pod_that_was_not_ready_is_not_ready_for_a_moment() {
+fn edge_10_unready_pod_never_flips_to_ready() {
     for after in BOTH {
         let never = (ProbeKind::Readiness, secs(0), secs(100_000), ProbeOutcome::Failure);
         let script = Script { probes: vec![never], ..Script::default() };
@@ -42,7 +43,7 @@ fn edge_10_a_pod_that_was_not_ready_is_not_ready_for_a_moment() {
 
 // spec: NODE-03
 #[test]
-fn edge_11_an_interruption_while_it_starts_up_makes_it_neither_ready_nor_started() {
+fn edge_11_interrupted_startup_is_neither_started_nor_ready() {
     for after in BOTH {
         let startup_probe = Some(Probe { failure_threshold: 30, ..probe(Handler::Exec) });
         let spec = pod(Always, vec![], vec![ContainerSpec { startup_probe, ..container("a0") }]);
@@ -59,7 +60,7 @@ fn edge_11_an_interruption_while_it_starts_up_makes_it_neither_ready_nor_started
 
 // spec: TERM-11
 #[test]
-fn edge_12_crashed_apps_beside_a_sidecar_are_restarted_after_an_interruption() {
+fn edge_12_crashed_app_with_sidecar_restarts_after_interruption() {
     for after in BOTH {
         let spec = pod(Always, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
         let mut world = World::with(spec, &[("a0", exits(0, 1))]);
@@ -74,7 +75,7 @@ fn edge_12_crashed_apps_beside_a_sidecar_are_restarted_after_an_interruption() {
 
 // spec: INIT-06
 #[test]
-fn edge_13_after_a_reboot_stale_statuses_do_not_stand_for_init_containers() {
+fn edge_13_reboot_ignores_stale_init_statuses() {
     let mut world = World::with(with_inits(), &INITS());
     world.run_until(50.0);
     world.interrupt(Reboot, 10.0);
@@ -86,7 +87,7 @@ fn edge_13_after_a_reboot_stale_statuses_do_not_stand_for_init_containers() {
 
 // spec: INIT-06
 #[test]
-fn edge_14_an_init_container_that_completed_long_ago_is_not_run_again_after_the_agents_end() {
+fn edge_14_agent_restart_does_not_rerun_init() {
     let mut world = World::with(with_inits(), &[("i0", exits(2, 0)), ("i1", exits(3, 0)), ("a0", exits(3600, 0))]);
     for _ in 0..20 {
         world.run_for(7200.0);
@@ -99,7 +100,7 @@ fn edge_14_an_init_container_that_completed_long_ago_is_not_run_again_after_the_
 
 // spec: INIT-06
 #[test]
-fn edge_15_the_phase_is_running_again_after_a_reboot_with_sidecars() {
+fn edge_15_pod_with_sidecars_is_running_after_reboot() {
     let started = ContainerSpec { startup_probe: Some(probe(Handler::Exec)), ..sidecar("s0") };
     let spec = pod(Always, vec![container("i0"), started, container("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(2, 0)), ("i1", exits(2, 0))]);
@@ -114,7 +115,7 @@ fn edge_15_the_phase_is_running_again_after_a_reboot_with_sidecars() {
 
 // spec: STATE-04
 #[test]
-fn edge_16_a_restart_count_neither_falls_nor_begins_anew() {
+fn edge_16_restart_count_survives_interruption() {
     for after in BOTH {
         let mut world = World::with(app(Always), &[("a0", lives(&[(1, 1), (1, 1), (1, 1), (100_000, 0)]))]);
         world.run_until(100.0);
@@ -135,7 +136,7 @@ fn edge_16_a_restart_count_neither_falls_nor_begins_anew() {
 
 // spec: TERM-11
 #[test]
-fn edge_24_a_terminal_pod_stays_terminal_and_is_not_taken_anew() {
+fn edge_24_terminal_pod_is_not_readmitted() {
     for after in BOTH {
         for (code, phase) in [(0, Phase::Succeeded), (1, Phase::Failed)] {
             let spec = pod(Never, vec![container("i0")], vec![container("a0")]);
@@ -146,7 +147,7 @@ fn edge_24_a_terminal_pod_stays_terminal_and_is_not_taken_anew() {
             let orders = world.orders.len();
             world.interrupt(after, 5.0);
             world.run_for(100.0);
-            // The shell applies what it has on disk, as ever.
+            // As usual, the driver reapplies the stored pod object.
             world.apply("p", "u1", spec);
             world.run_for(100.0);
             assert_eq!(world.orders.len(), orders, "{:?}", &world.orders[orders..]);
@@ -157,7 +158,7 @@ fn edge_24_a_terminal_pod_stays_terminal_and_is_not_taken_anew() {
 
 // spec: HOOK-01
 #[test]
-fn edge_27_post_start_runs_for_the_new_instance_and_a_hook_that_hung_blocks_nothing() {
+fn edge_27_post_start_reruns_after_hung_hook() {
     for after in BOTH {
         let hooked = ContainerSpec { post_start: Some(Handler::Exec), ..container("a0") };
         // No script for the hook: it hangs.

@@ -1,4 +1,4 @@
-//! The record itself: when it is persisted, and what bytes are one.
+//! When a record is persisted, and which bytes are a valid record.
 
 use husk_core::Instant;
 use husk_core::io::{ProbeOutcome, Urgency};
@@ -20,7 +20,7 @@ fn an_idle_pod_is_not_persisted() {
     let flapping = (ProbeKind::Liveness, secs(500), secs(511), ProbeOutcome::Failure);
     let mut world = World::with(spec, &[("a0", Script { probes: vec![flapping], ..Script::default() })]);
     world.run_until(60.0);
-    // Taken, its sandbox, three starts, its readiness: not more than a few.
+    // Admission, the sandbox, three starts and readiness cause only a few writes.
     assert!(world.persisted.len() <= 10, "{:?}", world.persisted);
     let before = world.persisted.len();
     world.run_until(86_400.0);
@@ -32,7 +32,7 @@ fn an_idle_pod_is_not_persisted() {
 }
 
 #[test]
-fn readiness_that_flaps_can_wait_and_a_restart_cannot() {
+fn readiness_changes_are_less_urgent_than_restarts() {
     let fails = |from, to| (ProbeKind::Readiness, secs(from), secs(to), ProbeOutcome::Failure);
     let probes = vec![fails(60, 120), fails(180, 240)];
     let script = Script { probes, ..exits(300, 1) };
@@ -48,7 +48,7 @@ fn readiness_that_flaps_can_wait_and_a_restart_cannot() {
 }
 
 #[test]
-fn a_record_has_a_version_and_nothing_behind_it() {
+fn record_is_versioned_and_rejects_trailing_bytes() {
     let mut world = World::with(app(Always), &[]);
     world.run_until(10.0);
     let record = world.node.record(&world.uid).expect("a record");
@@ -65,18 +65,18 @@ fn a_record_has_a_version_and_nothing_behind_it() {
 }
 
 #[test]
-fn it_does_not_grow_with_every_instance() {
+fn record_size_does_not_grow_with_restarts() {
     let mut world = World::with(app(Always), &[("a0", exits(700, 0))]);
     let size = |world: &World| world.node.record(&world.uid).expect("a record").to_bytes().len();
     world.run_until(5.0 * 700.0 + 10.0);
     let early = size(&world);
     world.run_until(45.0 * 700.0 + 10.0);
     assert_eq!(world.container("a0").restart_count, 45);
-    assert!(size(&world) < early + 64, "{} bytes, and {early} of them long ago", size(&world));
+    assert!(size(&world) < early + 64, "{} bytes, up from {early}", size(&world));
 }
 
 #[test]
-fn a_pod_that_is_known_is_not_restored_over() {
+fn restore_of_known_pod_is_ignored() {
     let mut world = World::with(app(Always), &[]);
     let record = Box::new(world.node.record(&world.uid).expect("a record"));
     world.run_until(10.0);

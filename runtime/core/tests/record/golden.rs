@@ -1,8 +1,9 @@
-//! Records that agents in the field have persisted open, and go on, in every later version.
+//! Records that deployed agents have persisted can be read and resumed by every later version.
 //!
-//! **The files in `version-1` are never written anew**, whatever a change breaks here: there are devices with just such bytes.
-//! Whoever changes what a pod is made of gives the format another version (`src/record.rs`), which reads those of this one on, and
-//! adds records of it in a folder beside: `HUSK_NEW_RECORDS=FOLDER cargo test -p husk-core --test record golden` writes them.
+//! **Never regenerate the files in `version-1`**, even if a change breaks these tests: deployed nodes store exactly
+//! such bytes. A change to a pod's serialised fields needs a new format version (`src/record.rs`) that still reads this
+//! one, and new sample records in a sibling directory. `HUSK_NEW_RECORDS=DIR cargo test -p husk-core --test record
+//! golden` writes them.
 
 use husk_core::io::{Hook, Outcome, ProbeOutcome};
 use husk_core::placement::{Placement, PodTerm, SpreadConstraint};
@@ -30,7 +31,7 @@ const PROBED: &[u8] = include_bytes!("version-1/probed.record");
 const RESIZED: &[u8] = include_bytes!("version-1/resized.record");
 const WAITING: &[u8] = include_bytes!("version-1/waiting.record");
 
-/// Pods in the midst of something: how the records came about, and how those of another version will.
+/// Returns pods in intermediate states. The sample records of every format version are generated from these.
 fn in_the_midst() -> [(&'static str, World); 7] {
     let mut init = World::with(with_inits(), &INITS());
     init.run_until(3.0);
@@ -81,24 +82,24 @@ fn in_the_midst() -> [(&'static str, World); 7] {
 }
 
 #[test]
-fn pods_in_the_midst_of_something_have_records_of_this_version() {
+fn sample_pods_encode_in_current_version() {
     let folder = std::env::var_os("HUSK_NEW_RECORDS").map(std::path::PathBuf::from);
     for (name, world) in in_the_midst() {
         let bytes = world.node.record(&world.uid).expect("a record").to_bytes();
         assert!(PodRecord::from_bytes(&bytes).is_ok(), "{name}");
         if let Some(folder) = &folder {
-            std::fs::write(folder.join(name).with_extension("record"), bytes).expect("a folder that can be written to");
+            std::fs::write(folder.join(name).with_extension("record"), bytes).expect("a writable directory");
         }
     }
 }
 
 #[test]
-fn version_1_is_read_and_one_that_nobody_knows_is_refused_and_says_what_to_do() {
+fn version_1_is_read_and_unknown_version_rejected() {
     for bytes in [INIT, CRASH_LOOP, RESTART_ALL, ENDING, PROBED, RESIZED, WAITING] {
         assert_eq!(bytes[0], 1);
         assert!(PodRecord::from_bytes(bytes).is_ok());
         let unknown = [&[200], &bytes[1..]].concat();
-        let error = PodRecord::from_bytes(&unknown).expect_err("nobody knows that version");
+        let error = PodRecord::from_bytes(&unknown).expect_err("the version is unknown");
         assert_eq!(error, RecordError::Version(200));
         let message = error.to_string();
         for says in ["format version 200", "reads version 1", "delete it to restart the pod from its object"] {
@@ -109,7 +110,7 @@ fn version_1_is_read_and_one_that_nobody_knows_is_refused_and_says_what_to_do() 
 
 // spec: TERM-11, INIT-06
 #[test]
-fn init_half_done() {
+fn resumes_during_init() {
     for after in ALL {
         let mut world = World::from_record(INIT, after, &INITS());
         assert_eq!((world.now, world.phase()), (Instant::from_secs(1003), Phase::Pending));
@@ -131,7 +132,7 @@ fn init_half_done() {
 
 // spec: TERM-11, RESTART-02
 #[test]
-fn in_a_crash_loop() {
+fn resumes_crash_loop() {
     for after in ALL {
         let mut world = World::from_record(CRASH_LOOP, after, &[("a0", exits(1, 1))]);
         assert_eq!(world.now, Instant::from_secs(1020));
@@ -141,7 +142,7 @@ fn in_a_crash_loop() {
             assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
         }
         world.run_until(100.0);
-        // Ended at 13 and waits 20 s, then 40 s.
+        // It exited at 13 and backs off for 20 s, then 40 s.
         assert_eq!(world.starts("a0"), [33.0, 74.0], "{after:?}");
         assert_eq!(world.container("a0").restart_count, 4);
     }
@@ -149,7 +150,7 @@ fn in_a_crash_loop() {
 
 // spec: RESTART-09
 #[test]
-fn restart_all_half_done() {
+fn resumes_restart_all() {
     for after in ALL {
         let mut world = World::from_record(RESTART_ALL, after, &[("i0", exits(1, 0))]);
         if after == Handover {
@@ -167,7 +168,7 @@ fn restart_all_half_done() {
 
 // spec: TERM-07
 #[test]
-fn ending_half_done() {
+fn resumes_termination() {
     for after in ALL {
         let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
         let mut world = World::from_record(ENDING, after, &[("a0", stubborn)]);
@@ -179,7 +180,7 @@ fn ending_half_done() {
             world.run_until(39.0);
             assert!(!world.is_gone() && world.kills("a0").is_empty(), "its grace is not over");
             world.run_until(50.0);
-            // The hook is over and it had its signal; the sidecar's turn is after it.
+            // The hook has finished and the signal was already sent. The sidecar is signalled after the app exits.
             assert_eq!((world.hooks("a0", Hook::PreStop), world.signals("a0")), (vec![], vec![]));
             assert_eq!((world.kills("a0"), world.signals("s0")), (vec![40.0], vec![40.0]));
         }
@@ -191,7 +192,7 @@ fn ending_half_done() {
 
 // spec: NODE-03, PROBE-07
 #[test]
-fn probed_and_not_ready() {
+fn resumes_probing_of_unready_pod() {
     for after in ALL {
         let mut world = World::from_record(PROBED, after, &[]);
         assert_eq!(world.now, Instant::from_secs(1067));
@@ -200,7 +201,7 @@ fn probed_and_not_ready() {
         assert_eq!(readiness(&world), ConditionStatus::True);
         let probes = ProbeKind::ALL.map(|kind| world.probes("a0", kind));
         let expected: [&[f64]; 3] = match after {
-            // They go on as they were: startup has its verdict, it succeeded at 20.
+            // The probes continue unchanged. The startup probe succeeded at 20 and does not run again.
             Handover => [&[70.0, 80.0, 90.0, 100.0], &[75.0, 85.0, 95.0], &[]],
             AgentRestart | Reboot => [&[67.0, 77.0, 87.0, 97.0], &[72.0, 82.0, 92.0], &[67.0]],
         };
@@ -210,7 +211,7 @@ fn probed_and_not_ready() {
 
 // spec: RES-11
 #[test]
-fn a_resize_that_waits() {
+fn resumes_deferred_resize() {
     for after in ALL {
         let mut world = World::from_record(RESIZED, after, &[]);
         world.run_until(12.0);
@@ -225,7 +226,7 @@ fn a_resize_that_waits() {
 
 // spec: META-10
 #[test]
-fn everything_that_a_spec_can_say_is_read_as_it_was_written() {
+fn every_spec_field_is_preserved() {
     for after in ALL {
         let mut world = World::from_record(WAITING, after, &[]);
         assert_eq!(world.node.spec(&world.uid), Some(&with_everything()));
@@ -266,7 +267,7 @@ fn room(amount: &str) -> Input {
     Input::NodeChanged { state: Box::new(state) }
 }
 
-/// No field is as it would be by default.
+/// Returns a spec in which no field has its default value.
 fn with_everything() -> PodSpec {
     let text = |text: &str| String::from(text);
     let amounts = |list: &[(&str, &str)]| -> ResourceList {

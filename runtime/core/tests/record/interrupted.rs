@@ -1,4 +1,4 @@
-//! What becomes of a pod whose instances ended with the agent or the board.
+//! Pods whose instances were lost in an agent restart or a reboot.
 
 use husk_core::Instant;
 use husk_core::io::Outcome;
@@ -13,7 +13,7 @@ use crate::*;
 
 // spec: TERM-11
 #[test]
-fn what_ran_runs_again_and_that_counts_as_a_restart() {
+fn running_container_restarts_and_counts_a_restart() {
     for (after, reason) in [(AgentRestart, "AgentRestarted"), (Reboot, "NodeRebooted")] {
         for policy in [Always, OnFailure] {
             let mut world = World::with(app(policy), &[]);
@@ -29,7 +29,7 @@ fn what_ran_runs_again_and_that_counts_as_a_restart() {
             assert_eq!(now.last_state.map(|end| end.exit_code), Some(137));
             assert_eq!((status.phase, &status.pod_ips), (Phase::Running, &before.pod_ips));
             assert_eq!(status.start_time, before.start_time, "the pod is the same");
-            // No failure of its own: no back-off.
+            // An interruption is not a failure of the container, so there is no back-off.
             world.interrupt(after, 1.0);
             world.run_for(0.0);
             assert_eq!(world.starts("a0"), [0.0, 107.0, 108.0]);
@@ -49,7 +49,7 @@ fn never_policy_is_not_rerun_after_crash() {
         let end = world.terminated("a0");
         assert_eq!((&*end.reason, end.exit_code), (reason, 137));
     }
-    // One that had not begun is started as ever.
+    // A pod that had not started yet starts normally.
     let mut world = World::empty(Default::default(), &[]);
     world.sandbox_delay = secs(60);
     world.apply("p", "u1", app(Never));
@@ -61,7 +61,7 @@ fn never_policy_is_not_rerun_after_crash() {
 
 // spec: INIT-06
 #[test]
-fn init_containers_run_again_after_a_reboot_once_each_and_not_after_the_agents_end() {
+fn init_containers_rerun_only_after_reboot() {
     let mut world = World::with(with_inits(), &INITS());
     world.run_until(50.0);
     assert_eq!(world.starts("a0"), [5.0]);
@@ -83,7 +83,7 @@ fn init_containers_run_again_after_a_reboot_once_each_and_not_after_the_agents_e
 
 // spec: INIT-06
 #[test]
-fn an_interruption_between_init_containers_repeats_only_what_has_to_be() {
+fn interrupted_init_repeats_only_required_containers() {
     let mut world = World::with(with_inits(), &INITS());
     world.run_until(3.0);
     world.interrupt(AgentRestart, 1.0);
@@ -95,18 +95,18 @@ fn an_interruption_between_init_containers_repeats_only_what_has_to_be() {
     world.run_until(3.0);
     world.interrupt(Reboot, 1.0);
     world.run_for(1.0);
-    // While they run again, once more.
+    // Reboot again while the init containers are rerunning.
     world.interrupt(Reboot, 1.0);
     world.run_for(20.0);
     assert_eq!((world.starts("i0"), world.starts("i1")), (vec![0.0, 4.0, 6.0], vec![2.0, 8.0]));
     assert_eq!(world.starts("a0"), [11.0]);
-    // Quick reboots are no crash loop.
+    // Rapid reboots are not a crash loop.
     assert!(world.events("BackOff").is_empty());
 }
 
 // spec: INIT-06
 #[test]
-fn quick_reboots_are_no_crash_loop() {
+fn rapid_reboots_cause_no_backoff() {
     let mut world = World::with(with_inits(), &INITS());
     for _ in 0..4 {
         world.run_for(3.0);
@@ -118,7 +118,7 @@ fn quick_reboots_are_no_crash_loop() {
 
 // spec: TERM-11, SIDE-01
 #[test]
-fn sidecars_that_ran_come_back_before_what_they_serve() {
+fn sidecars_restart_before_later_containers() {
     for after in BOTH {
         let startup_probe = Some(probe(Handler::Exec));
         let s0 = ContainerSpec { startup_probe, ..sidecar("s0") };
@@ -137,7 +137,7 @@ fn sidecars_that_ran_come_back_before_what_they_serve() {
 
 // spec: TERM-07
 #[test]
-fn a_pod_that_was_being_deleted_goes_on_to_end_and_starts_nothing() {
+fn deletion_continues_without_starting_containers() {
     let spec = PodSpec {
         termination_grace_period_seconds: Some(60),
         ..pod(Always, vec![sidecar("s0")], vec![container("a0")])
@@ -151,12 +151,12 @@ fn a_pod_that_was_being_deleted_goes_on_to_end_and_starts_nothing() {
         world.run_until(30.0);
         let deletion = world.node.deletion(&world.uid);
         world.interrupt(after, 5.0);
-        assert_eq!(world.node.deletion(&world.uid), deletion, "no new grace");
+        assert_eq!(world.node.deletion(&world.uid), deletion, "the grace period is not restarted");
         world.run_for(10.0);
         assert!(world.is_gone() && world.forgotten.contains(&world.uid));
         assert_eq!((world.starts("a0"), world.starts("s0")), (vec![0.0], vec![0.0]));
         assert_eq!(world.statuses.last().map(|(_, status)| status.phase), Some(Phase::Failed));
-        // Its sandbox is removed once more if nobody knows whether it was.
+        // The teardown is repeated if it was not confirmed.
         let mut world = World::with(spec.clone(), &[]);
         world.teardown_delay = secs(60);
         world.run_until(10.0);
@@ -170,8 +170,8 @@ fn a_pod_that_was_being_deleted_goes_on_to_end_and_starts_nothing() {
 
 // spec: TERM-07
 #[test]
-fn the_remaining_grace_goes_on_where_instances_live_on() {
-    // Each step of this world is also done by a node that takes over from records: were a deadline another one, it would fail.
+fn grace_period_survives_handover() {
+    // A node restored from the records repeats each step of this world, so a changed deadline would fail the test.
     let spec = PodSpec { termination_grace_period_seconds: Some(60), ..app(Always) };
     let mut world = World::with(spec, &[("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() })]);
     world.run_until(10.0);
@@ -183,14 +183,14 @@ fn the_remaining_grace_goes_on_where_instances_live_on() {
 
 // spec: TERM-11
 #[test]
-fn a_forced_deletion_is_told_again_and_what_is_left_is_removed() {
+fn forced_deletion_is_reported_again_and_cleaned_up() {
     let mut world = World::with(app(Always), &[]);
     world.teardown_delay = secs(60);
     world.run_until(10.0);
     world.delete(Some(0));
     assert!(world.is_gone() && !world.forgotten.contains(&world.uid));
     world.interrupt(AgentRestart, 1.0);
-    assert!(world.is_gone(), "nobody knows whether the first time was carried out");
+    assert!(world.is_gone(), "the removal is reported again");
     world.run_for(60.0);
     assert!(world.forgotten.contains(&world.uid));
     assert!(world.node.record(&world.uid).is_none());
@@ -198,7 +198,7 @@ fn a_forced_deletion_is_told_again_and_what_is_left_is_removed() {
 
 // spec: STATE-04
 #[test]
-fn restart_counts_only_ever_rise() {
+fn restart_counts_never_decrease() {
     let spec = pod(Always, vec![container("i0"), sidecar("s0")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(1, 0)), ("a0", exits(20, 1))]);
     let mut counts = [0; 3];
@@ -226,7 +226,7 @@ fn restart_counts_only_ever_rise() {
 
 // spec: RESTART-12
 #[test]
-fn a_back_off_goes_on_for_its_rest() {
+fn backoff_continues_with_remaining_delay() {
     for after in BOTH {
         let mut world = World::with(app(Always), &[("a0", exits(0, 1))]);
         world.run_until(40.0);
@@ -234,10 +234,10 @@ fn a_back_off_goes_on_for_its_rest() {
         assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
         world.interrupt(after, 5.0);
         assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
-        // The same instants as without it.
+        // The restart times are the same as without the interruption.
         world.run_until(700.0);
         assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0, 70.0, 150.0, 310.0, 610.0]);
-        // Away for longer than it had to wait.
+        // The downtime exceeds the remaining back-off.
         world.interrupt(after, 1000.0);
         world.run_for(0.0);
         assert_eq!(world.starts("a0").last(), Some(&1700.0));
@@ -246,7 +246,7 @@ fn a_back_off_goes_on_for_its_rest() {
 
 // spec: RESTART-12
 #[test]
-fn time_that_did_not_go_on_makes_no_wait_longer_than_ever() {
+fn retry_time_is_clamped_if_clock_was_reset() {
     let mut world = World::with(app(Always), &[("a0", exits(0, 1))]);
     world.run_until(700.0);
     let record = PodRecord::from_bytes(&world.node.record(&world.uid).expect("a record").to_bytes());
@@ -259,7 +259,7 @@ fn time_that_did_not_go_on_makes_no_wait_longer_than_ever() {
     assert!(retry_at.is_some_and(|at| at <= Instant::from_secs(300)), "{retry_at:?}");
 }
 
-/// Exit code 42 of `a0` restarts every container.
+/// Returns a pod in which exit code 42 or 137 of `a0` restarts all containers.
 pub(crate) fn restart_all() -> PodSpec {
     let rule = RestartRule {
         action: RestartAction::RestartAllContainers,
@@ -273,11 +273,11 @@ pub(crate) fn restart_all() -> PodSpec {
 
 // spec: RESTART-09
 #[test]
-fn a_restart_in_place_survives_an_interruption_half_way() {
+fn restart_all_survives_interruption() {
     for after in BOTH {
         let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
         let mut world = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", a0)]);
-        // As soon as it begins: nobody has answered that a1 is down.
+        // Interrupt as soon as the restart begins, before the exit of a1 is reported.
         world.run_until(10.9);
         world.run_until_ordered(|action| matches!(action, husk_core::Action::Kill { .. }));
         assert_eq!(world.condition("AllContainersRestarting").status, ConditionStatus::True);
@@ -372,7 +372,7 @@ fn restored_pod_that_ends_at_once_is_torn_down() {
 
 // spec: TERM-11
 #[test]
-fn what_clients_said_survives() {
+fn custom_conditions_survive_reboot() {
     let gate = "example.com/ready";
     let spec = PodSpec { readiness_gates: vec![gate.into()], ..app(Always) };
     let mut world = World::with(spec, &[]);
@@ -395,7 +395,7 @@ fn what_clients_said_survives() {
 
 // spec: POD-09
 #[test]
-fn the_active_deadline_goes_on() {
+fn active_deadline_survives_interruption() {
     for after in BOTH {
         let spec = PodSpec { active_deadline_seconds: Some(100), ..app(Always) };
         let mut world = World::with(spec, &[]);
@@ -410,7 +410,7 @@ fn the_active_deadline_goes_on() {
 
 // spec: POD-04
 #[test]
-fn a_pod_waits_for_the_end_of_its_namesake_whichever_record_comes_first() {
+fn restored_pod_waits_for_predecessor_with_same_name() {
     let slow = PodSpec { termination_grace_period_seconds: Some(60), ..app(Always) };
     let mut world = World::empty(Default::default(), &[]);
     world.teardown_delay = secs(30);

@@ -1,4 +1,4 @@
-//! Pods that go on from their persisted records: after the end of the agent, after a reboot of the board.
+//! Tests of pods that resume from their persisted records after an agent restart or a reboot.
 
 mod bytes;
 mod edge_cases;
@@ -40,7 +40,7 @@ pub(crate) fn readiness(world: &World) -> ConditionStatus {
     world.condition("Ready").status
 }
 
-/// Was the pod ever shown as ready since then?
+/// Returns true if any status from index `since` onwards reported the pod as ready.
 pub(crate) fn was_ready_since(world: &World, since: usize) -> bool {
     world.statuses[since..]
         .iter()
