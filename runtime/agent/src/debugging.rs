@@ -1,10 +1,10 @@
-//! Ephemeral containers: a person adds them to a running pod to look into it, often into one of its containers.
+//! Ephemeral containers, which a user adds to a running pod to debug it, often targeting one of its containers.
 
 use husk_api::as_container;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
-/// The ephemeral containers of a pod, as containers. One that has a target sees what that sees (EPH-04): its volumes at the same
-/// places, and its environment. What it has of its own comes first.
+/// Returns a pod's ephemeral containers as ordinary containers. One with a target inherits the target's volume mounts
+/// and environment (EPH-04). Its own mounts and variables take precedence.
 pub(crate) fn ephemeral_containers(spec: Option<&PodSpec>) -> impl Iterator<Item = Container> {
     spec.into_iter().flat_map(|spec| {
         spec.ephemeral_containers.iter().flatten().map(|ephemeral| {
@@ -26,14 +26,14 @@ fn look_into(container: &mut Container, target: &Container) {
             mounts.push(mount.clone());
         }
     }
-    // Of two variables of one name the later counts, and each can draw on those before it.
+    // The later of two variables with the same name wins, and each variable can refer to earlier ones.
     let own = container.env_from.take().unwrap_or_default();
     container.env_from = Some(target.env_from.iter().flatten().cloned().chain(own).collect());
     let mut env = target.env.clone().unwrap_or_default();
     for variable in &mut env {
         let source = variable.value_from.as_mut();
         if let Some(resource) = source.and_then(|source| source.resource_field_ref.as_mut()) {
-            // Without a name it is that of the container in which it stands.
+            // Without a container name, the reference is to the container that declares it.
             resource.container_name.get_or_insert_with(|| target.name.clone());
         }
     }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_debugger_sees_what_its_target_sees() {
+    fn ephemeral_container_inherits_target_mounts_and_env() {
         let spec: PodSpec = serde_json::from_value(json!({
             "initContainers": [{"name": "init", "env": [{"name": "A", "value": "init"}]}],
             "containers": [{

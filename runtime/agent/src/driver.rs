@@ -1,6 +1,6 @@
-//! The agent's task: feeds the core with what happens and carries out its orders.
+//! The agent's main task, which feeds inputs to the core and executes its actions.
 //!
-//! Whatever takes time runs in a task of its own and answers through a channel; the core itself is only ever touched from here.
+//! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
 
 mod checkpoint;
 mod containers;
@@ -48,65 +48,66 @@ use crate::probes::Turns;
 use crate::sandbox::{Ground, Sandbox};
 use crate::upkeep::Updating;
 
-/// So long the agent waits for its guests when it is shut down; a guest that was killed ends at its next check.
+/// Time that the agent waits for its guests at shutdown. A killed guest exits at its next preemption check.
 const SHUTDOWN: time::Duration = time::Duration::from_secs(10);
 
-/// What the agent's owner wants.
+/// A request from the agent's owner to the driver.
 pub(crate) enum Command {
-    /// Take this pod.
+    /// Create or update a pod.
     Apply(Box<LocalPod>),
-    /// End that pod.
+    /// Delete a pod.
     Delete {
-        /// Which.
+        /// The pod's UID.
         pod: PodUid,
-        /// Seconds; the pod's own if not given.
+        /// Grace period in seconds. Defaults to the pod's own.
         grace_seconds: Option<i64>,
     },
-    /// Tell the core this.
+    /// Pass an input to the core.
     Tell(Box<Input>),
-    /// Look at the disk that images are on.
+    /// Run image garbage collection.
     CollectImages,
-    /// Have pods go by these thresholds.
+    /// Set the eviction thresholds.
     SetEvictions(EvictionConfig),
     /// Drop the deferred records of static pods that no manifest has claimed.
     ForgetUnclaimed,
-    /// Say that it is there.
+    /// Reply immediately, to show that the driver is responsive.
     Answer(oneshot::Sender<()>),
-    /// Say how all pods are.
+    /// Reply with the states of all pods.
     Look(oneshot::Sender<Vec<PodState>>),
-    /// End, as if nobody gave commands any more.
+    /// Stop, as if the command channel had closed.
     End,
 }
 
-/// What a task of the driver came to.
+/// The result of a task that the driver spawned.
 enum Answer {
-    /// A fact for the core.
+    /// An input for the core.
     Fact(Input),
-    /// An image is there; what the instance needs of it.
+    /// An instance's image is available.
     Image { instance: InstanceRef, found: Found },
-    /// The pod's sandbox was made, or not.
+    /// The result of setting up a pod's sandbox.
     SetUp { pod: PodUid, attempt: u32, version: u64, result: Result<Sandbox, (&'static str, String)> },
-    /// A hook ran, or not.
+    /// The result of running a hook.
     Hook { instance: InstanceRef, hook: Hook, result: Result<Option<Remark>, String> },
-    /// An instance was made, or not. It runs only when the core knows of it: who is told to stop then is stopped as it wants to be.
+    /// The result of creating an instance. It runs only after the core knows of it, so that a stop request can
+    /// terminate it gracefully.
     Created { instance: InstanceRef, version: u64, result: Result<(Container, LinuxContainerUser), StartError> },
     /// The volumes of running pods are up to date.
     Updated,
-    /// What is left of the disk.
+    /// A measurement of the disk.
     SawDisk(pressure::Seen),
-    /// Images were collected; what is wrong with that.
+    /// Image garbage collection finished, with the reason and message of a warning event if it had a problem.
     Collected(Option<(&'static str, String)>),
 }
 
-/// An instance between its start and its end.
+/// The state of an instance between its start and its exit.
 enum Slot {
-    /// Being started; to be killed once it is.
+    /// The instance is being created. If `kill` is set, it is killed as soon as it exists.
     Starting { kill: bool },
-    /// Running.
+    /// The instance is running.
     Running(Container),
 }
 
-/// What a driver works with.
+/// The dependencies of a driver.
 pub(crate) struct Tools {
     pub(crate) ground: Ground,
     pub(crate) engine: Engine,
@@ -116,15 +117,15 @@ pub(crate) struct Tools {
     pub(crate) metrics: Metrics,
     pub(crate) measures: Measures,
     pub(crate) histories: Histories,
-    /// Conditions of the node that say of what it is short, for those who want to know.
+    /// Publishes the node's pressure conditions that are currently true.
     pub(crate) short_of: watch::Sender<BTreeSet<&'static str>>,
 }
 
-/// An order of the core on its way to be carried out.
+/// A queued step that results from the core's actions.
 enum Order {
-    /// Do this.
+    /// Execute an action.
     Do(Action),
-    /// Tell this, which was so when it was ordered.
+    /// Publish an update that was captured when the core returned the action.
     Tell(Notice),
 }
 
@@ -135,7 +136,7 @@ pub(crate) struct Driver {
     engine: Engine,
     addresses: Arc<Addresses>,
     clock: Clock,
-    /// None if nothing outlives the agent.
+    /// The checkpointer, or `None` if no state outlives the agent.
     keeper: Option<Arc<dyn Keeper>>,
     /// Records that are restored when their pod is applied.
     deferred: HashMap<PodUid, DeferredRecord>,
@@ -143,7 +144,7 @@ pub(crate) struct Driver {
     pods: HashMap<PodUid, LocalPod>,
     instances: HashMap<InstanceRef, Slot>,
     hooks: HashMap<(InstanceRef, Hook), AbortHandle>,
-    /// Images that are looked for.
+    /// Image pulls in progress.
     pulls: HashMap<InstanceRef, AbortHandle>,
     updating: Updating,
     turns: Turns,
@@ -201,7 +202,7 @@ impl Driver {
         }
     }
 
-    /// Runs until nobody gives commands any more.
+    /// Runs until the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut collection = self.ground.images.collections();
         let mut looks = disks::looks();
@@ -266,7 +267,7 @@ impl Driver {
                             let pod = PodUid::from(meta.uid.as_str());
                             self.tell(Notice::Moved { at: self.now(), pod, file });
                         }
-                        // Labels and annotations may be in files of its volumes.
+                        // Downward API volumes may contain the labels and annotations.
                         self.update_volumes();
                     }
                     Entry::Vacant(unknown) => {
@@ -281,13 +282,13 @@ impl Driver {
             Command::CollectImages => self.collect_images(),
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
-            // Who asked may have given up.
+            // The caller may have stopped waiting.
             Command::Answer(reply) => drop(reply.send(())),
             Command::Look(reply) => {
-                // Who asked may have given up.
+                // The caller may have stopped waiting.
                 let _ = reply.send(self.states());
             }
-            // `run` has seen to it.
+            // Handled in `run`.
             Command::End => {}
         }
     }
@@ -382,13 +383,13 @@ impl Driver {
         });
     }
 
-    /// Carries out what is ordered. Returns false if nothing was.
+    /// Executes the core's pending actions. Returns `false` if there were none.
     fn carry_out_all(&mut self) -> bool {
         let mut orders = Vec::new();
         while let Some(action) = self.node.poll_action() {
             self.histories.action(self.now(), &action);
             match action {
-                // Before anybody is told of it: what was seen is not to be forgotten.
+                // Persist before publishing, so that a status that was observed is not lost.
                 Action::Persist { pod, urgency } => self.persist(&pod, urgency),
                 Action::StatusChanged { pod } => {
                     self.grant(&pod);
@@ -427,7 +428,7 @@ impl Driver {
             Action::Kill { instance } => match self.instances.get_mut(&instance) {
                 Some(Slot::Running(running)) => running.kill(),
                 Some(Slot::Starting { kill }) => *kill = true,
-                // It ended already, and the core was told.
+                // The instance has already exited, and the core has been notified.
                 None => {}
             },
             Action::RunProbe { instance, kind, run, timeout } => self.probe(instance, kind, run, timeout),
@@ -442,7 +443,7 @@ impl Driver {
             }
             Action::Teardown { pod, attempt } => self.tear_down(pod, attempt),
             Action::StatusChanged { .. } | Action::Persist { .. } => {}
-            // Only the object: what is left of the pod may still run, and is torn down behind it.
+            // Only the object is gone. The pod's containers may still be running and are torn down afterwards.
             Action::Gone { pod } => self.tell(Notice::Gone { at: self.now(), pod }),
             Action::Forget { pod } => {
                 self.pods.remove(&pod);
@@ -456,7 +457,7 @@ impl Driver {
 
     fn tell(&self, notice: Notice) {
         self.metrics.observe(&notice);
-        // Nobody has to watch.
+        // There may be no subscribers.
         let _ = self.notices.send(notice);
     }
 
@@ -475,7 +476,7 @@ impl Driver {
         });
     }
 
-    /// Nobody wants the agent any more: nothing of its pods stays behind.
+    /// Kills all guests and cleans up after the pods when the driver stops.
     async fn abandon(mut self) {
         self.hooks.drain().for_each(|(_, task)| task.abort());
         self.pulls.drain().for_each(|(_, task)| task.abort());
@@ -487,15 +488,15 @@ impl Driver {
         }
         let quiet = async {
             while self.is_busy() {
-                // What the core orders now is not carried out any more.
+                // Actions that the core returns from here on are not executed.
                 let Some(answer) = self.answers.recv().await else { break };
                 self.answered(answer);
             }
         };
         if tokio::time::timeout(SHUTDOWN, quiet).await.is_err() {
-            tracing::warn!("guests are still there after they were killed");
+            tracing::warn!("guests are still running after being killed");
         }
-        // Volumes of pods that go on are theirs.
+        // Keep the volumes if the pods will be restored.
         if self.keeper.is_none() {
             for pod in self.pods.keys() {
                 remove(&pod_folder(&self.config.data_dir, pod));

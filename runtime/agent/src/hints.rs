@@ -1,4 +1,4 @@
-//! Hints of the system that something in a folder changed. Where there are none, who needs to know has to look from time to time.
+//! Change notifications for a directory, through inotify. Where they are unavailable, callers rely on periodic scans.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
 
-/// Whoever waits for `look` gets hints that something in a folder may have changed.
+/// Watches a directory and signals a `Notify` when its content may have changed.
 pub(crate) struct Hints {
     folder: PathBuf,
     look: Arc<Notify>,
-    /// With the folder that is watched, by its device and number.
+    /// The watcher, with the device and inode numbers of the watched directory.
     watcher: Option<(RecommendedWatcher, (u64, u64))>,
 }
 
@@ -22,7 +22,7 @@ impl Hints {
         hints
     }
 
-    /// Goes on with the folder that is there now: another one may be in its place.
+    /// Restarts the watch if the directory has been replaced.
     pub(crate) fn renew(&mut self) {
         let Ok(number) = std::fs::metadata(&self.folder).map(|folder| (folder.dev(), folder.ino())) else {
             self.watcher = None;
@@ -33,7 +33,7 @@ impl Hints {
         }
         let look = self.look.clone();
         let watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-            // Our own reading is none.
+            // Ignore access events, which the agent's own reads cause.
             if !event.is_ok_and(|event| event.kind.is_access()) {
                 look.notify_one();
             }
@@ -45,7 +45,7 @@ impl Hints {
         match watching {
             Ok(watcher) => self.watcher = Some((watcher, number)),
             Err(error) => {
-                tracing::warn!(folder = %self.folder.display(), %error, "not told of changes; looking from time to time");
+                tracing::warn!(folder = %self.folder.display(), %error, "cannot watch the directory; falling back to polling");
                 self.watcher = None;
             }
         }

@@ -1,4 +1,4 @@
-//! What happened to pods, kept in memory within bounds: for people who ask what became of theirs.
+//! Size-limited in-memory timelines of pods, for users who want to know what happened to a pod.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -10,12 +10,12 @@ use husk_timeline::{Recorder, Timeline};
 
 use crate::clock::Clock;
 
-/// The most bytes of one pod; one that idles takes a few hundred.
+/// Maximum size of one pod's timeline, in bytes. An idle pod needs a few hundred.
 const BYTES: usize = 8 << 10;
-/// So many pods that are gone are remembered, the newest ones.
+/// Number of most recently removed pods whose timelines are kept.
 const GONE: usize = 64;
 
-/// The histories of a node's pods. Clones share them.
+/// The timelines of a node's pods. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct Histories {
     clock: Clock,
@@ -25,19 +25,19 @@ pub(crate) struct Histories {
 #[derive(Debug, Default)]
 struct Kept {
     pods: HashMap<PodUid, Recorder>,
-    /// Pods of which something has changed that isn't noted yet.
+    /// Pods whose changed status has not been recorded yet.
     changed: HashSet<PodUid>,
-    /// The one that went last is last.
+    /// The timelines of removed pods, oldest first.
     gone: VecDeque<(PodUid, Recorder)>,
 }
 
 impl Histories {
-    /// Of a node with that clock.
+    /// Creates empty timelines that use the node's clock.
     pub(crate) fn new(clock: Clock) -> Self {
         Self { clock, kept: Arc::default() }
     }
 
-    /// Something happened.
+    /// Records an input to the core.
     pub(crate) fn input(&self, now: Instant, input: &Input) {
         let mut kept = self.kept();
         match input {
@@ -57,7 +57,7 @@ impl Histories {
         }
     }
 
-    /// Something was ordered.
+    /// Records an action of the core.
     pub(crate) fn action(&self, now: Instant, action: &Action) {
         let mut kept = self.kept();
         if let Action::Forget { pod } = action {
@@ -72,7 +72,7 @@ impl Histories {
         }
     }
 
-    /// All orders are out: pods are as the node says now.
+    /// Records the current status of each changed pod. Called after the core has returned all its actions.
     pub(crate) fn settled(&self, now: Instant, node: &Node) {
         let mut kept = self.kept();
         let Kept { pods, changed, .. } = &mut *kept;
@@ -83,7 +83,7 @@ impl Histories {
         }
     }
 
-    /// What happened to the pod of that name, or to the one that had it before.
+    /// Returns the timeline of the named pod or, if `previous` is set, of the preceding pod with that name.
     pub(crate) fn find(&self, namespace: &str, name: &str, previous: bool) -> Option<Timeline> {
         let kept = self.kept();
         let name = format!("{namespace}/{name}");

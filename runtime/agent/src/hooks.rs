@@ -1,4 +1,4 @@
-//! Lifecycle hooks on the wire: exec in the container, HTTP GET.
+//! Execution of lifecycle hooks: exec in the container, and HTTP GET.
 
 use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
 
@@ -6,19 +6,19 @@ use crate::instance::{ExecFailure, exec};
 use crate::probes::http::{self, Caller, GetError};
 use crate::probes::{ConnectionError, Endpoint, Reach, Target};
 
-/// A hook that ran, with what people should know of it.
+/// The result of a hook that ran, with an optional warning.
 pub(crate) type Done = Option<Remark>;
 
-/// Something that people should look at.
+/// A warning about a hook, to be recorded as an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Remark {
-    /// As in an event.
+    /// The event's reason.
     pub(crate) reason: &'static str,
-    /// In words.
+    /// The event's message.
     pub(crate) message: String,
 }
 
-/// Runs a hook to its end. The core times `sleep` itself.
+/// Runs a hook to completion. `sleep` hooks are timed by the core.
 pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Result<Done, String> {
     match (&handler.exec, &handler.http_get) {
         (Some(action), _) => {
@@ -32,7 +32,7 @@ pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Resul
     }
 }
 
-/// Whatever the status, the hook was delivered (HOOK-03).
+/// Runs an HTTP hook. Any response status counts as delivered (HOOK-03).
 async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) -> Result<Done, String> {
     let error = match deliver(action, endpoint, reach).await {
         Ok(()) => return Ok(None),
@@ -41,7 +41,7 @@ async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) ->
     if !matches!(error, GetError::NoAnswer { error: ConnectionError::NotTls, .. }) {
         return Err(error.to_string());
     }
-    // Hooks once ignored their scheme, and manifests were written that go by that.
+    // Fall back to HTTP, because older kubelets ignored a hook's scheme and some manifests rely on that.
     match deliver(&in_the_clear(action), endpoint, reach).await {
         Ok(()) => {
             let message =
@@ -58,7 +58,7 @@ async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach
     Ok(())
 }
 
-/// The same, without TLS and so without what only TLS may carry.
+/// Returns the same request over plain HTTP, without the `Authorization` header.
 fn in_the_clear(action: &HTTPGetAction) -> HTTPGetAction {
     let mut action = HTTPGetAction { scheme: Some("HTTP".into()), ..action.clone() };
     if let Some(headers) = &mut action.http_headers {

@@ -1,23 +1,23 @@
-//! A container instance that runs, as probes and hooks use it.
+//! Operations on a running container instance: signals, termination messages, and exec for probes and hooks.
 
 use husk_core::io::Outcome;
 use husk_core::termination_message;
 use husk_engine::Container;
 use k8s_openapi::api::core::v1::Container as Definition;
 
-/// So much of an exec's output goes into a message.
+/// Maximum number of bytes of an exec's output that are included in a message.
 const MOST_OUTPUT: usize = 10 * 1024;
 
 /// Delivers a stop signal.
 pub(crate) fn signal(container: &Container, name: &str) {
     if let Err(error) = container.signal(name) {
-        // Validation lets no unknown name through; should one come, the pod is to end all the same.
-        tracing::warn!(%error, "stop signal");
+        // Validation rejects unknown signal names. If one gets here anyway, the pod must still terminate.
+        tracing::warn!(%error, "cannot send the stop signal; sending SIGTERM instead");
         let _ = container.signal("SIGTERM");
     }
 }
 
-/// Why it trapped, in a line; empty if it didn't.
+/// Returns the first line of a trap's description, or an empty string if there was no trap.
 pub(crate) fn reason(detail: Option<String>) -> String {
     let detail = detail.unwrap_or_default();
     let (reason, place) = detail.split_once('\n').unwrap_or((&detail, ""));
@@ -27,7 +27,8 @@ pub(crate) fn reason(detail: Option<String>) -> String {
     reason.to_owned()
 }
 
-/// The termination message of a container that ended: why it trapped, and what it said last (STATE-06).
+/// Returns the termination message of an exited container: the cause of any trap, and the container's own message
+/// (STATE-06).
 pub(crate) fn last_words(container: &Container, outcome: Outcome, policy: MessagePolicy) -> String {
     let mut said = termination_message::from_file(container.last_words());
     if said.is_empty() && policy == MessagePolicy::FallbackToLogsOnError && outcome.exit_code() != 0 {
@@ -39,18 +40,18 @@ pub(crate) fn last_words(container: &Container, outcome: Outcome, policy: Messag
     termination_message::join(&reason(container.detail()), &said)
 }
 
-/// `terminationMessagePolicy`.
+/// A container's `terminationMessagePolicy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MessagePolicy {
-    /// What is in the file.
+    /// Use the content of the termination message file.
     #[default]
     File,
-    /// The end of the log if there is nothing in the file and it failed.
+    /// Use the end of the log if the file is empty and the container failed.
     FallbackToLogsOnError,
 }
 
 impl MessagePolicy {
-    /// Of a container.
+    /// Returns the policy of a container.
     pub(crate) fn of(container: &Definition) -> Self {
         match container.termination_message_policy.as_deref() {
             Some("FallbackToLogsOnError") => Self::FallbackToLogsOnError,
@@ -59,16 +60,16 @@ impl MessagePolicy {
     }
 }
 
-/// How a command in a container ended that did not end well, in words.
+/// The failure of a command in a container, with a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ExecFailure {
-    /// It ran and failed.
+    /// The command ran and failed.
     Failed(String),
-    /// It could not be run.
+    /// The command could not be run.
     NotRun(String),
 }
 
-/// Runs a command in the container's context. Dropping the future ends the command.
+/// Runs a command in the container's context. Dropping the future kills the command.
 pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<(), ExecFailure> {
     let mut exec = container.exec(command).await.map_err(|error| ExecFailure::NotRun(error.to_string()))?;
     let done = exec.wait().await;

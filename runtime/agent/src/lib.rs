@@ -1,6 +1,7 @@
-//! The node agent as a library: drives the lifecycle engine with real containers, volumes, addresses, probes and hooks.
+//! The node agent as a library. It drives the lifecycle core with real containers, volumes, addresses, probes and
+//! hooks.
 //!
-//! [`LocalNode`] takes pods, carries out what `husk_core::Node` orders and tells what happens as [`Notice`]s.
+//! [`LocalNode`] accepts pods, executes the actions of `husk_core::Node` and publishes what happens as [`Notice`]s.
 
 mod addresses;
 mod backend;

@@ -1,4 +1,4 @@
-//! The agent's front: takes pods and tells what becomes of them.
+//! The agent's public interface, which accepts pods and publishes updates about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -42,60 +42,61 @@ use crate::users::{IDS_PER_POD, PODS, Users};
 use crate::view::ContainerView;
 use crate::volumes::Memory;
 
-/// What containers of an agent that was killed left behind is removed when this one has long been at work.
+/// Delay after startup before the files left by the containers of a killed agent are removed.
 const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
 
-/// So many notices may wait for one who watches.
+/// Maximum number of updates that are buffered for a subscriber.
 const MOST_NOTICES: usize = 8192;
 
-/// How an agent is set up.
+/// The configuration of an agent.
 #[derive(Clone)]
 pub struct AgentConfig {
-    /// Volumes of pods and root directories of containers live here.
+    /// Directory for the volumes of pods and the root directories of containers.
     pub data_dir: PathBuf,
-    /// Compiled modules are kept here; nowhere if not given.
+    /// Directory for the compiled code cache, or `None` for no cache on disk.
     pub cache_dir: Option<PathBuf>,
-    /// What images mean.
+    /// The mapping from image names to modules.
     pub images: ImageTable,
-    /// Where images come from and how long they are kept.
+    /// Image sources and garbage collection settings.
     pub images_config: ImagesConfig,
-    /// What pods can claim.
+    /// The peripherals that pods can claim.
     pub devices: Devices,
-    /// What pods refer to beside themselves.
+    /// The source of the ConfigMaps, Secrets and Services that pods refer to.
     pub references: Arc<dyn References>,
-    /// `spec.nodeName` of its pods.
+    /// The node's name, which is the `spec.nodeName` of its pods.
     pub node_name: String,
-    /// Bounds on what pods may do.
+    /// The limits that apply to pods.
     pub limits: NodeLimits,
 }
 
-/// Bounds of a node on what pods may do.
+/// The limits that a node applies to its pods.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeLimits {
-    /// Delays of containers that crash.
+    /// Restart back-off for crashing containers.
     pub crash_loop: BackoffConfig,
-    /// `terminated-pod-gc-threshold`: pods that have ended go beyond this number, the oldest first; 0 for never (TERM-09).
+    /// `terminated-pod-gc-threshold`: the number of terminated pods to keep. The oldest are deleted first; 0 disables
+    /// deletion (TERM-09).
     pub terminated_pods: usize,
-    /// `systemReserved` and `kubeReserved` together: what of the machine is not for pods.
+    /// The sum of `systemReserved` and `kubeReserved`, which is not available to pods.
     pub reserved: ResourceList,
-    /// Ids of users of a pod that has its own, a multiple of 65,536 (META-07).
+    /// Number of user IDs for a pod with its own user namespace, a multiple of 65,536 (META-07).
     pub ids_per_pod: u32,
     /// `memoryThrottlingFactor` and `memoryReservationPolicy`.
     pub memory_qos: MemoryQos,
-    /// When pods have to go because the node is short of something (RES-09): that much is no pod's.
+    /// Node-pressure eviction settings (RES-09). The thresholds are subtracted from the allocatable resources.
     pub evictions: EvictionConfig,
-    /// Threads that guests compute on; as many as there are processors if none (`husk.guestThreads`).
+    /// Number of threads that run guests, or `None` for the number of CPUs (`husk.guestThreads`).
     pub guest_threads: Option<NonZeroU32>,
-    /// What each container may have of what no manifest has a limit for.
+    /// Per-container limits on resources that manifests cannot limit.
     pub bounds: Bounds,
-    /// Size and rate of each container's log.
+    /// Size and rate limits of each container's log.
     pub log: LogConfig,
-    /// How guests that compute are stopped (`husk.metering`).
+    /// The mechanism that preempts running guests (`husk.metering`).
     pub metering: Metering,
 }
 
 impl Default for NodeLimits {
-    /// As upstream has them.
+    /// Returns upstream's defaults.
     fn default() -> Self {
         let terminated_pods = NodeConfig::default().terminated_pod_gc_threshold;
         Self {
@@ -113,61 +114,61 @@ impl Default for NodeLimits {
     }
 }
 
-/// Why an agent can't start.
+/// An error from starting or stopping an agent.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The engine can't.
+    /// The Wasm engine cannot start.
     #[error("the Wasm engine can't start: {0}")]
     Engine(#[from] EngineError),
-    /// The pods' addresses can't be managed.
-    #[error("can't give out pod addresses: {0}")]
+    /// Pod addresses cannot be allocated.
+    #[error("can't allocate pod addresses: {0}")]
     Addresses(io::Error),
-    /// There is no place for volumes.
-    #[error("can't use the data folder {path}: {error}")]
+    /// The data directory cannot be used.
+    #[error("can't use the data directory {path}: {error}")]
     Data {
-        /// Which.
+        /// Path of the directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// Its task ended by a fault of its own.
-    #[error("the agent broke off: {0}")]
+    /// The agent's task panicked or was cancelled.
+    #[error("agent task panicked or was cancelled: {0}")]
     Lost(String),
 }
 
-/// What a node goes on with that outlives its agent.
+/// The state from the agent's previous run with which a node resumes.
 pub struct Continuation {
-    /// The node's time now.
+    /// The current node time.
     pub now: Instant,
-    /// What became of the containers since.
+    /// The kind of interruption since the previous run, which determines what happened to the containers.
     pub after: Interruption,
-    /// The pods that were there, each with its record, in the order in which the node took them.
+    /// The pods of the previous run with their records, in the order in which the node accepted them.
     pub pods: Vec<Restored>,
     /// Records that are restored only when their pod is applied: those of static pods without a mirror pod, and those of pending
     /// pods that must not take the resources of pods that are created again.
     pub(crate) deferred: Vec<PodRecord>,
-    /// Keeps records from now on.
+    /// The checkpointer that persists records during this run.
     pub keeper: Arc<dyn Keeper>,
-    /// Where volumes in memory are.
+    /// The location of memory-backed volumes.
     pub(crate) memory: Memory,
 }
 
-/// A pod that was there before the agent started.
+/// A pod from the agent's previous run.
 pub struct Restored {
-    /// What is known of its life.
+    /// The pod's persisted record.
     pub record: PodRecord,
-    /// The object.
+    /// The Pod object.
     pub pod: Pod,
-    /// What asks for its end, if anybody did and its record doesn't say so yet.
+    /// The input that deletes the pod, if a deletion was requested that the record does not show yet.
     pub deletion: Option<Input>,
-    /// The folder that its images are relative to.
+    /// The directory against which the pod's image paths are resolved.
     pub base: PathBuf,
 }
 
-/// Keeps what has to survive the agent, until whoever knows of a pod's object hears of [`Notice::Forgotten`]. Nothing here may wait for a
-/// disk: it is called on the agent's own task.
+/// Persists pod records across restarts of the agent. A record is kept until the owner of the pod's object receives
+/// [`Notice::Forgotten`]. The methods are called on the agent's main task and must not block on the disk.
 pub trait Keeper: Send + Sync {
-    /// A pod is like this now.
+    /// Schedules a write of the pod's current record.
     fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency);
 
     /// Returns a future that makes all records persisted so far durable. The default does nothing.
@@ -176,25 +177,25 @@ pub trait Keeper: Send + Sync {
     }
 }
 
-/// What a node knows of one of its pods.
+/// A snapshot of one of the node's pods.
 #[derive(Clone, Debug)]
 pub struct PodState {
-    /// Which.
+    /// The pod's UID.
     pub uid: PodUid,
-    /// The object as it was applied, with the status that its containers are told.
+    /// The object as it was applied, with the status fields that the downward API exposes.
     pub pod: Arc<Pod>,
-    /// Its status; none once it is gone for those who watch.
+    /// The pod's status, or `None` once the pod has been reported as gone.
     pub status: Option<Arc<PodStatus>>,
-    /// What the status doesn't say, by container.
+    /// Per-container details that the status does not contain.
     pub views: Arc<[ContainerView]>,
-    /// Its deletion, if it is being deleted.
+    /// The pod's deletion, if it is being deleted.
     pub deletion: Option<Deletion>,
 }
 
-/// An agent for the pods of one machine, driven by a task of its own.
+/// A handle to the agent that runs one node's pods in its own task.
 pub struct LocalNode {
     commands: mpsc::UnboundedSender<Command>,
-    /// Weak: who watches hears of it when the driver has ended, however it did.
+    /// A weak sender, so that subscribers see the channel close however the driver ends.
     notices: broadcast::WeakSender<Notice>,
     driver: JoinHandle<()>,
     logs: Logs,
@@ -208,23 +209,24 @@ pub struct LocalNode {
     began: SystemTime,
 }
 
-/// A pod that was applied.
+/// A handle to an applied pod.
 #[derive(Clone, Debug)]
 pub struct PodHandle {
-    /// `metadata.uid`.
+    /// The pod's `metadata.uid`.
     pub uid: PodUid,
     /// The log of each container.
     pub logs: BTreeMap<String, Log>,
 }
 
 impl LocalNode {
-    /// Starts an agent on the current runtime. It ends, and its containers with it, when this is dropped;
-    /// [`shutdown`](Self::shutdown) also waits for that.
+    /// Starts an agent on the current runtime. Dropping the handle stops the agent and its containers;
+    /// [`shutdown`](Self::shutdown) also waits for them to stop.
     pub fn start(config: AgentConfig) -> Result<Self, AgentError> {
         Self::start_with(config, None)
     }
 
-    /// The same, with the pods that were there before. Nothing of them goes when the agent ends: they go on with the next one.
+    /// Starts an agent that restores the pods of the previous run. Their state is kept when the agent stops, so that
+    /// the next run can resume them.
     pub fn go_on(config: AgentConfig, continuation: Continuation) -> Result<Self, AgentError> {
         Self::start_with(config, Some(continuation))
     }
@@ -294,73 +296,75 @@ impl LocalNode {
         })
     }
 
-    /// Everything that is known to keep a pod from running here. `base` is the folder of its manifest.
+    /// Returns all problems that are known to prevent a pod from running on this node. `base` is the directory of its
+    /// manifest.
     pub async fn preflight(&self, pod: &Pod, base: &Path) -> Vec<Trouble> {
         preflight::check(pod, base, &self.ground, &self.engine).await
     }
 
-    /// Its figures, for Prometheus.
+    /// Returns the node's Prometheus metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// What its pods use.
+    /// Returns the resource usage samples.
     pub(crate) fn measures(&self) -> &Measures {
         &self.measures
     }
 
-    /// Conditions of the node that say of what it is short (RES-09).
+    /// Returns a receiver for the node's pressure conditions that are true (RES-09).
     pub(crate) fn short_of(&self) -> watch::Receiver<BTreeSet<&'static str>> {
         self.short_of.subscribe()
     }
 
-    /// Has pods go by these thresholds from now on. Before it is said none goes.
+    /// Sets the eviction thresholds. No pod is evicted before the first call.
     pub(crate) fn set_evictions(&self, config: EvictionConfig) {
         let _ = self.commands.send(Command::SetEvictions(config));
     }
 
-    /// What it has.
+    /// Returns the machine's capacity and allocatable resources.
     pub(crate) fn machine(&self) -> &ThisMachine {
         &self.ground.machine
     }
 
-    /// What pods can claim.
+    /// Returns the peripherals that pods can claim.
     pub fn devices(&self) -> &Devices {
         &self.ground.devices
     }
 
-    /// Its images.
+    /// Returns the node's image manager.
     pub(crate) fn images(&self) -> &Images {
         &self.ground.images
     }
 
-    /// The ways into its containers, for an API server.
+    /// Returns the backend through which an API server accesses logs, exec and attach.
     pub fn containers(&self) -> Containers {
         Containers::new(self.logs.clone(), self.metrics.clone(), self.histories.clone())
     }
 
-    /// Takes a pod, defaulted and valid, with a uid.
+    /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID.
     pub fn apply(&self, pod: Pod, base: PathBuf) -> PodHandle {
         let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
         let logs = self.logs.of(&uid, &pod);
         let local = LocalPod::new(pod, base, &self.node_name, logs.clone());
         let handle = PodHandle { uid, logs };
-        // Should the driver be gone, those who watch hear of that.
+        // If the driver is gone, subscribers see their channel close.
         let _ = self.commands.send(Command::Apply(Box::new(local)));
         handle
     }
 
-    /// Asks for a pod's end; its own grace if none is given, in seconds.
+    /// Requests the deletion of a pod. The grace period defaults to the pod's own.
     pub fn delete(&self, pod: &PodUid, grace_seconds: Option<i64>) {
         let _ = self.commands.send(Command::Delete { pod: pod.clone(), grace_seconds });
     }
 
-    /// Tells the node a fact that is not about a container: what the node has, that it shuts down, what a client said of a pod.
+    /// Passes the core an input that is not about a container, such as a node change, a shutdown or a condition set by
+    /// a client.
     pub fn tell(&self, fact: Input) {
         let _ = self.commands.send(Command::Tell(Box::new(fact)));
     }
 
-    /// Looks at the disk that images are on now, and not only when it is time to.
+    /// Runs image garbage collection immediately.
     pub(crate) fn collect_images(&self) {
         let _ = self.commands.send(Command::CollectImages);
     }
@@ -370,21 +374,22 @@ impl LocalNode {
         let _ = self.commands.send(Command::ForgetUnclaimed);
     }
 
-    /// All pods as they are now. None if the agent has ended.
+    /// Returns the current state of all pods, or `None` if the agent has stopped.
     pub async fn pods(&self) -> Option<Vec<PodState>> {
         let (reply, pods) = oneshot::channel();
         let _ = self.commands.send(Command::Look(reply));
         pods.await.ok()
     }
 
-    /// Does it answer? It does so between any two turns of its work, so that one that doesn't hangs or has ended.
+    /// Checks that the agent's task responds. It replies between any two steps of its work, so no reply means that it
+    /// is hung or has stopped.
     pub fn answers(&self) -> impl Future<Output = bool> + use<> {
         let (reply, answer) = oneshot::channel();
         let _ = self.commands.send(Command::Answer(reply));
         async { answer.await.is_ok() }
     }
 
-    /// What happens from now on. The channel is closed if the agent has ended, by [`shutdown`](Self::shutdown) or by a fault.
+    /// Subscribes to updates. The channel closes when the agent stops, through [`shutdown`](Self::shutdown) or a panic.
     pub fn watch(&self) -> broadcast::Receiver<Notice> {
         match self.notices.upgrade() {
             Some(notices) => notices.subscribe(),
@@ -392,31 +397,31 @@ impl LocalNode {
         }
     }
 
-    /// Ends the agent: kills what still runs and waits until nothing is left of any pod, which takes a moment only.
+    /// Stops the agent: kills all running containers and waits briefly until the pods are cleaned up.
     pub async fn shutdown(self) -> Result<(), AgentError> {
         let Self { commands, driver, .. } = self;
         drop(commands);
         driver.await.map_err(|error| AgentError::Lost(error.to_string()))
     }
 
-    /// The same for who shares it with others.
+    /// Stops the agent like `shutdown`, but through a shared reference.
     pub(crate) async fn end(&self) {
         let _ = self.commands.send(Command::End);
         self.commands.closed().await;
     }
 
-    /// `spec.nodeName` of its pods.
+    /// Returns the node's name, which is the `spec.nodeName` of its pods.
     pub fn node_name(&self) -> &str {
         &self.node_name
     }
 
-    /// The wall-clock time of [`husk_core::Instant::ZERO`], by the clock as it was when the agent began.
+    /// Returns the wall-clock time of [`husk_core::Instant::ZERO`], according to the clock when the agent started.
     pub fn epoch(&self) -> SystemTime {
         self.began
     }
 }
 
-/// Names a file of the data folder for its pod.
+/// Returns the path of a pod's directory in the data directory.
 pub(crate) fn pod_folder(data_dir: &Path, pod: &PodUid) -> PathBuf {
     data_dir.join(PODS).join(pod.0.as_ref())
 }

@@ -1,4 +1,5 @@
-//! The output of all pods: a log per container, over all its instances and all changes of its pod, and where in it they began.
+//! The logs of all pods. Each container has one log across all its instances and pod updates, with the position at
+//! which each instance started.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,65 +11,66 @@ use tokio::sync::watch;
 
 use crate::pod::container_names;
 
-/// By pod, then by container. Clones are the same.
+/// The logs by pod and container. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Logs {
     config: LogConfig,
     outputs: Arc<Mutex<HashMap<PodUid, BTreeMap<String, Output>>>>,
 }
 
-/// The output of a container. Clones are the same.
+/// The output of a container. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Output {
-    /// What it wrote.
+    /// The lines that the container wrote.
     pub(crate) log: Log,
-    /// Whose that was.
+    /// The instances that wrote them.
     pub(crate) instances: watch::Sender<Instances>,
 }
 
-/// The instances of a container that can still be asked for.
+/// The instances of a container whose logs can still be requested.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Instances {
-    /// The one that runs, or ran last.
+    /// The running or most recent instance.
     pub(crate) last: Option<Instance>,
-    /// The one before it.
+    /// The instance before the most recent one.
     pub(crate) previous: Option<Instance>,
 }
 
 /// An instance and its part of the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Instance {
-    /// The container's instances are numbered from 0.
+    /// The instance's number, counted from 0 per container.
     number: u64,
-    /// Number of its first line.
+    /// Sequence number of the instance's first line.
     pub(crate) first: u64,
-    /// Whether it runs.
+    /// Whether the instance is running.
     pub(crate) state: State,
 }
 
-/// Whether an instance runs.
+/// The state of an instance.
 #[derive(Clone, Debug)]
 pub(crate) enum State {
-    /// It does.
+    /// The instance is running.
     Running(Container),
-    /// It doesn't: the number of the first line that isn't its own.
+    /// The instance has exited. The value is the sequence number of the first line after its output.
     Ended(u64),
 }
 
 impl Instances {
-    /// The number of the first line that isn't of this instance, which is or was one of these, if it has ended.
+    /// Returns the sequence number of the first line after the output of a current or earlier instance, or `None` if it
+    /// is still running.
     pub(crate) fn end_of(&self, instance: &Instance) -> Option<u64> {
         let oldest =
             [&self.previous, &self.last].into_iter().flatten().find(|known| known.number >= instance.number)?;
         match oldest.state {
-            // It is forgotten: what is known began after its end.
+            // The instance is no longer tracked. The oldest tracked one started after it ended.
             _ if oldest.number > instance.number => Some(oldest.first),
             State::Running(_) => None,
             State::Ended(end) => Some(end),
         }
     }
 
-    /// The container of the last instance, if it runs.
+    /// Returns the container of the latest instance if it is running.
     pub(crate) fn running(&self) -> Option<&Container> {
         match &self.last.as_ref()?.state {
             State::Running(container) => Some(container),
@@ -78,12 +80,12 @@ impl Instances {
 }
 
 impl Logs {
-    /// None yet; each will have these bounds.
+    /// Creates an empty set of logs, each of which will have these limits.
     pub(crate) fn new(config: LogConfig) -> Self {
         Self { config, outputs: Arc::default() }
     }
 
-    /// The logs of a pod; those it had before stay.
+    /// Returns the logs of a pod's containers, creating the missing ones.
     pub(crate) fn of(&self, uid: &PodUid, pod: &Pod) -> BTreeMap<String, Log> {
         let mut all = self.lock();
         let outputs = all.entry(uid.clone()).or_default();
@@ -98,12 +100,12 @@ impl Logs {
         outputs.iter().map(|(name, output)| (name.clone(), output.log.clone())).collect()
     }
 
-    /// The output of a container.
+    /// Returns the output of a container.
     pub(crate) fn output(&self, pod: &PodUid, container: &str) -> Option<Output> {
         self.lock().get(pod)?.get(container).cloned()
     }
 
-    /// An instance has begun.
+    /// Records the start of an instance.
     pub(crate) fn started(&self, instance: &InstanceRef, container: &Container) {
         let Some(output) = self.output(&instance.pod, &instance.container) else { return };
         output.instances.send_modify(|instances| {
@@ -113,7 +115,7 @@ impl Logs {
         });
     }
 
-    /// The last instance has ended, and all that it wrote is in the log.
+    /// Records the exit of the latest instance. All its output must already be in the log.
     pub(crate) fn ended(&self, instance: &InstanceRef) {
         let Some(output) = self.output(&instance.pod, &instance.container) else { return };
         output.instances.send_modify(|instances| {
@@ -123,13 +125,13 @@ impl Logs {
         });
     }
 
-    /// The pod is no more. Who has its logs keeps them.
+    /// Removes a pod's logs. Existing handles to them stay valid.
     pub(crate) fn forget(&self, uid: &PodUid) {
         self.lock().remove(uid);
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, BTreeMap<String, Output>>> {
-        // A map is whole between any two changes.
+        // The map is consistent between any two changes, so poisoning can be ignored.
         self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! What the machine has, what of it is for pods, and what of it is left.
+//! The machine's capacity, the part that is allocatable to pods, and the currently available memory and disk space.
 
 mod cgroup;
 
@@ -11,13 +11,13 @@ use husk_core::spec::ResourceList;
 
 use self::cgroup::ControlGroups;
 
-/// The machine. Clones share what is known of it.
+/// The resources of this machine. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct ThisMachine(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// On the disk that counts.
+    /// The data directory, whose disk is the one that is measured.
     data_dir: PathBuf,
     known: RwLock<Known>,
 }
@@ -25,13 +25,13 @@ struct Inner {
 #[derive(Debug)]
 struct Known {
     reserved: ResourceList,
-    /// What has to be left of it.
+    /// The eviction thresholds, which are not allocatable.
     evictions: EvictionConfig,
     allocatable: Arc<ResourceList>,
 }
 
 impl ThisMachine {
-    /// The machine, of which this much is not for pods, nor what has to be left before they go.
+    /// Creates the state. The reserved resources and the eviction thresholds are subtracted from the capacity.
     pub(crate) fn new(data_dir: &Path, reserved: ResourceList, evictions: EvictionConfig) -> Self {
         let known = RwLock::new(Known { reserved, evictions, allocatable: Arc::default() });
         let machine = Self(Arc::new(Inner { data_dir: data_dir.to_owned(), known }));
@@ -39,7 +39,7 @@ impl ThisMachine {
         machine
     }
 
-    /// From now on this much is not for pods.
+    /// Replaces the reserved resources and the eviction thresholds.
     pub(crate) fn reserve(&self, reserved: ResourceList, evictions: EvictionConfig) {
         {
             let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
@@ -48,7 +48,8 @@ impl ThisMachine {
         self.look();
     }
 
-    /// Looks what the machine has now: disks grow, and memory is plugged in.
+    /// Measures and returns the capacity, and updates the allocatable resources. Disks can grow and memory can be
+    /// hot-plugged.
     pub(crate) fn look(&self) -> ResourceList {
         let capacity = capacity(&self.0.data_dir);
         let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
@@ -57,12 +58,12 @@ impl ThisMachine {
         capacity
     }
 
-    /// What is for pods.
+    /// Returns the resources that are allocatable to pods.
     pub(crate) fn allocatable(&self) -> Arc<ResourceList> {
         self.0.known.read().unwrap_or_else(PoisonError::into_inner).allocatable.clone()
     }
 
-    /// Bytes of memory of that.
+    /// Returns the allocatable memory in bytes.
     pub(crate) fn memory_for_pods(&self) -> Option<u64> {
         u64::try_from(self.allocatable().get("memory")?.value()).ok()
     }
@@ -81,7 +82,7 @@ fn capacity(data_dir: &Path) -> ResourceList {
     capacity
 }
 
-/// What is left, never less than nothing.
+/// Subtracts `reserved` from `capacity`, saturating at zero.
 fn without(capacity: &ResourceList, reserved: &ResourceList) -> ResourceList {
     let left = capacity.iter().map(|(name, amount)| {
         let reserved = reserved.get(name).cloned().unwrap_or_default();
@@ -91,7 +92,7 @@ fn without(capacity: &ResourceList, reserved: &ResourceList) -> ResourceList {
     left.collect()
 }
 
-/// What of a capacity has to be left in any case.
+/// Returns the part of the capacity that the eviction thresholds keep free.
 fn to_be_left(evictions: &EvictionConfig, capacity: &ResourceList) -> ResourceList {
     let of = |(name, signal): (&str, Signal)| {
         let all = u64::try_from(capacity.get(name)?.value()).ok()?;
@@ -104,19 +105,19 @@ fn to_be_left(evictions: &EvictionConfig, capacity: &ResourceList) -> ResourceLi
         .collect()
 }
 
-/// Bytes of memory that somebody could have: of the machine, or of the control group that the agent is in, whichever has less.
+/// Returns the available and total memory of the machine or of the agent's cgroup, whichever is less.
 pub(crate) fn memory() -> Option<Left> {
     static GROUPS: LazyLock<ControlGroups> = LazyLock::new(ControlGroups::of_this_process);
     let machine = available(&std::fs::read_to_string("/proc/meminfo").ok()?)?;
     Some(GROUPS.left().map_or(machine, |group| tighter(machine, group)))
 }
 
-/// Of two bounds on the same.
+/// Returns the lower of two limits on the same resource.
 fn tighter(one: Left, other: Left) -> Left {
     Left { available: one.available.min(other.available), capacity: one.capacity.min(other.capacity) }
 }
 
-/// The same of the machine, from `/proc/meminfo`.
+/// Parses the machine's available and total memory from `/proc/meminfo`.
 fn available(meminfo: &str) -> Option<Left> {
     let of = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
@@ -125,20 +126,20 @@ fn available(meminfo: &str) -> Option<Left> {
     Some(Left { available: of("MemAvailable:")?, capacity: of("MemTotal:")? })
 }
 
-/// What is left of memory.
+/// Returns the current observation of the memory eviction signal.
 pub(crate) fn look_at_memory() -> Look {
     [(Signal::MemoryAvailable, memory())].into()
 }
 
-/// What is left of the disk that a folder is on. Volumes, root directories and images are all there, so that it is two disks in one. Takes
-/// as long as the disk.
+/// Returns the current observations of the disk eviction signals. Volumes, root directories and images share the
+/// directory's disk, so it is both nodefs and imagefs. Blocks if the disk is slow.
 pub(crate) fn look_at_disk(folder: &Path) -> Look {
     let about = rustix::fs::statvfs(folder).ok();
     let bytes = about.as_ref().map(|about| {
         let of = |blocks: u64| blocks.saturating_mul(about.f_frsize);
         Left { available: of(about.f_bavail), capacity: of(about.f_blocks) }
     });
-    // Some file systems have as many files as they need, and say 0.
+    // File systems that allocate inodes dynamically report 0.
     let files = about.filter(|about| about.f_files > 0);
     let files = files.map(|about| Left { available: about.f_favail, capacity: about.f_files });
     [
@@ -150,7 +151,7 @@ pub(crate) fn look_at_disk(folder: &Path) -> Look {
     .into()
 }
 
-/// Bytes of the disk that a folder is on.
+/// Returns the size in bytes of the disk that holds a directory.
 fn disk(folder: &Path) -> Option<i64> {
     let about = rustix::fs::statvfs(folder).ok()?;
     i64::try_from(about.f_blocks.checked_mul(about.f_frsize)?).ok()
@@ -163,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_reserved_is_not_for_pods() {
+    fn reserved_resources_are_not_allocatable() {
         let amounts = |list: &[(&str, &str)]| -> ResourceList {
             list.iter().map(|(name, text)| ((*name).into(), Quantity::parse(text).expect("a quantity"))).collect()
         };
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_says_of_memory_is_read() {
+    fn parses_proc_meminfo() {
         let left = Left { available: 4096, capacity: 9216 };
         assert_eq!(available("MemTotal: 9 kB\nMemFree: 1 kB\nMemAvailable:   4 kB\n"), Some(left));
         assert_eq!(available("MemTotal: 9 kB\n"), None);
@@ -181,7 +182,7 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn this_machine_says_what_is_left() {
+    fn observes_available_memory_and_disk() {
         let looks = look_at_memory().into_iter().chain(look_at_disk(Path::new("/")));
         let looks: BTreeMap<_, _> = looks.filter_map(|(signal, left)| Some((signal, left?))).collect();
         assert!(looks[&Signal::MemoryAvailable].available > 0);
@@ -192,7 +193,7 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn what_has_to_be_left_is_not_for_pods() {
+    fn eviction_thresholds_are_not_allocatable() {
         let machine = ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default());
         let capacity = machine.look();
         let left = |name: &str| capacity[name].checked_sub(&machine.allocatable()[name]).expect("less").value();
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn clones_see_what_is_reserved_later() {
+    fn clones_share_later_reservations() {
         let machine = ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default());
         let other = machine.clone();
         let all = other.allocatable()["memory"].clone();

@@ -1,7 +1,7 @@
-//! What pods and the machine use, measured from time to time for those who ask (RES-13).
+//! Periodic samples of the resource usage of pods and of the machine (RES-13).
 //!
-//! As with cAdvisor and metrics-server, what is shown is what was measured last, and a share of the processors is what was used of
-//! them between two looks.
+//! As with cAdvisor and metrics-server, clients see the latest sample, and CPU usage is the average between two
+//! samples.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,80 +16,80 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::machine;
 
-/// How often it is measured, as cAdvisor does it.
+/// The sampling interval, the same as cAdvisor's.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 
-/// What was measured last. Clones are the same.
+/// Holds the latest usage sample. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct Measures {
-    /// When the agent began, by the node's clock, which may be older.
+    /// Node time at which the agent started. The node's clock may have started in an earlier run.
     began: Instant,
     last: Arc<Mutex<Option<Arc<Measured>>>>,
 }
 
-/// All that was measured at once.
+/// One sample of all resource usage.
 #[derive(Debug)]
 pub(crate) struct Measured {
-    /// When, by the node's clock.
+    /// Node time of the sample.
     at: Instant,
-    /// When, by the wall clock.
+    /// Wall-clock time of the sample.
     pub(crate) time: SystemTime,
-    /// Since the look before; since the start of the agent at the first one.
+    /// Time since the previous sample or, for the first one, since the agent started.
     pub(crate) window: Duration,
-    /// How many looks there were.
+    /// Number of samples so far, including this one.
     pub(crate) number: u64,
-    /// The machine; none if it doesn't say.
+    /// The machine's usage, or `None` if the kernel does not report it.
     pub(crate) machine: Option<MachineUse>,
-    /// Those that have an address.
+    /// The usage of each pod that has a sandbox.
     pub(crate) pods: HashMap<PodUid, PodUse>,
 }
 
-/// What the whole machine uses.
+/// The resource usage of the whole machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MachineUse {
-    /// Processor time since it was started.
+    /// CPU time since boot.
     pub(crate) cpu: Duration,
-    /// Bytes that nobody else could have.
+    /// Bytes of memory that are not available.
     pub(crate) memory: u64,
-    /// Processors that were busy between the last two looks.
+    /// Average number of busy CPUs between the last two samples.
     pub(crate) cores: f64,
 }
 
-/// What a pod uses.
+/// The resource usage of a pod.
 #[derive(Clone, Debug)]
 pub(crate) struct PodUse {
     pub(crate) pod: Arc<Pod>,
-    /// All its containers, those that are gone included.
+    /// CPU usage of all its containers, including those that have exited.
     pub(crate) cpu: Usage,
-    /// Those that run.
+    /// The usage of its running containers.
     pub(crate) containers: Vec<ContainerUse>,
 }
 
-/// What a container uses that runs.
+/// The resource usage of a running container.
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerUse {
     pub(crate) name: String,
-    /// Since it was started.
+    /// CPU usage since the container started.
     pub(crate) cpu: Usage,
     pub(crate) memory: MemoryUse,
-    /// Burnt since it was started.
+    /// Fuel consumed since the container started.
     pub(crate) fuel: u64,
-    /// Processors that it used between the last two looks.
+    /// Average number of CPUs used between the last two samples.
     pub(crate) cores: f64,
 }
 
 impl Measures {
-    /// Of an agent that begins now.
+    /// Creates an empty sampler for an agent that starts at the given time.
     pub(crate) fn new(began: Instant) -> Self {
         Self { began, last: Arc::default() }
     }
 
-    /// What was measured last; none before the first look.
+    /// Returns the latest sample, or `None` before the first.
     pub(crate) fn last(&self) -> Option<Arc<Measured>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Keeps what pods use now. How many processors that is, is worked out here.
+    /// Stores a new sample and computes the CPU rates since the previous one.
     pub(crate) fn take(&self, at: Instant, mut pods: HashMap<PodUid, PodUse>) {
         let before = self.last();
         let window = at.saturating_since(before.as_ref().map_or(self.began, |before| before.at));
@@ -100,14 +100,14 @@ impl Measures {
             let known = before.as_ref().and_then(|before| before.pods.get(uid));
             for container in &mut pod.containers {
                 let known = known.and_then(|pod| pod.containers.iter().find(|known| known.name == container.name));
-                // One that was started since has used less than the one before.
+                // A lower total means that the container was restarted.
                 let before = known.map(|known| known.cpu.cpu).filter(|before| *before <= container.cpu.cpu);
                 container.cores = cores(container.cpu.cpu, before.unwrap_or_default());
             }
         }
         let machine = MachineUse::now().map(|machine| {
             let before = before.as_ref().and_then(|before| before.machine);
-            // At the first look nothing is known of what was busy before.
+            // The first sample has no baseline.
             MachineUse { cores: before.map_or(0.0, |before| cores(machine.cpu, before.cpu)), ..machine }
         });
         let number = before.map_or(0, |before| before.number) + 1;
@@ -117,7 +117,7 @@ impl Measures {
 }
 
 impl PodUse {
-    /// Bytes of memory that all its containers hold.
+    /// Returns the total memory usage of the pod's containers, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         self.containers.iter().map(|container| container.memory.used).sum()
     }
@@ -131,11 +131,11 @@ impl MachineUse {
     }
 }
 
-/// Time of the processors that was not idle, from `/proc/stat`.
+/// Parses the non-idle CPU time from `/proc/stat`.
 fn busy(stat: &str) -> Option<Duration> {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let ticks: Vec<u64> = line.split_ascii_whitespace().map_while(|ticks| ticks.parse().ok()).collect();
-    // user, nice, system, idle, iowait, irq, softirq, steal; guests are part of user.
+    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is included in user.
     let busy: u64 = [0, 1, 2, 5, 6, 7].iter().filter_map(|field| ticks.get(*field)).sum();
     Some(Duration::from_secs_f64(busy as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
@@ -158,25 +158,25 @@ mod tests {
 
     // spec: RES-13
     #[test]
-    fn a_share_is_what_was_used_between_two_looks() {
+    fn cpu_rate_is_averaged_between_samples() {
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
         let measures = Measures::new(at(5));
         measures.take(at(10), pod(500));
-        assert_eq!(cores(&measures), 0.1, "since the agent began");
+        assert_eq!(cores(&measures), 0.1, "since the agent started");
         measures.take(at(10), HashMap::new());
         measures.take(at(20), pod(2500));
         assert_eq!(cores(&measures), 0.25);
         measures.take(at(25), pod(7500));
         assert_eq!(cores(&measures), 1.0);
-        // It was started anew meanwhile.
+        // The container was restarted in the meantime.
         measures.take(at(35), pod(5000));
         assert_eq!(cores(&measures), 0.5);
         measures.take(at(35), pod(5000));
-        assert_eq!(cores(&measures), 0.0, "at once again");
+        assert_eq!(cores(&measures), 0.0, "zero-length window");
     }
 
     #[test]
-    fn what_the_kernel_says_is_read() {
+    fn parses_proc_stat() {
         let stat = "cpu  100 20 30 4000 500 6 7 8 90 0\ncpu0 1 1 1 1\n";
         let ticks = rustix::param::clock_ticks_per_second();
         assert_eq!(busy(stat), Some(Duration::from_secs_f64(171.0 / ticks as f64)));

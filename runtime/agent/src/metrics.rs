@@ -1,4 +1,4 @@
-//! Figures for Prometheus, under the kubelet's names where it has them. What is about a pod goes with the pod.
+//! Prometheus metrics, with the kubelet's names where they exist. A pod's series are removed with the pod.
 
 mod machine;
 mod pods;
@@ -21,7 +21,7 @@ use self::usage::WhatPodsUse;
 use crate::measures::Measures;
 use crate::notice::Notice;
 
-/// The figures of a node.
+/// The metrics of a node.
 #[derive(Clone, Debug)]
 pub struct Metrics(Arc<Inner>);
 
@@ -40,7 +40,7 @@ impl Metrics {
     /// The `Content-Type` of [`text`](Self::text).
     pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-    /// Of a node whose time is counted from `epoch`, with what its pods use.
+    /// Creates the metrics of a node whose time starts at `epoch`, including the pods' resource usage.
     pub(crate) fn new(node_name: &str, epoch: SystemTime, measures: Measures) -> Self {
         let mut registry = Registry::default();
         let pods = Pods::new(&mut registry, node_name, epoch);
@@ -49,32 +49,32 @@ impl Metrics {
         Self(Arc::new(Inner { registry, pods: Mutex::new(pods) }))
     }
 
-    /// All of them, as Prometheus reads them.
+    /// Returns all metrics in the OpenMetrics text format.
     pub fn text(&self) -> String {
         let mut text = String::new();
-        // A string takes everything.
+        // Writing to a string cannot fail.
         let _ = encode(&mut text, &self.0.registry);
         text
     }
 
-    /// Something happened to a pod.
+    /// Updates the metrics from an update about a pod.
     pub(crate) fn observe(&self, notice: &Notice) {
         self.pods(|pods| pods.observe(notice));
     }
 
-    /// There is a pod, with users of its own or with the machine's.
+    /// Registers a pod. `has_users` specifies whether it has its own user namespace.
     pub(crate) fn take(&self, pod: &Pod, has_users: bool) {
         let of = |field: &Option<String>| field.clone().unwrap_or_default();
         let meta = &pod.metadata;
         self.pods(|pods| pods.take(PodUid::from(&*of(&meta.uid)), of(&meta.namespace), of(&meta.name), has_users));
     }
 
-    /// A probe was made.
+    /// Records the result of a probe.
     pub(crate) fn probed(&self, instance: &InstanceRef, kind: ProbeKind, outcome: ProbeOutcome, took: Duration) {
         self.pods(|pods| pods.probed(instance, kind, outcome, took));
     }
 
-    /// A pod had to go because the node is short of something.
+    /// Counts a node-pressure eviction.
     pub(crate) fn evicted(&self, signal: Signal) {
         self.pods(|pods| pods.evicted(signal));
     }

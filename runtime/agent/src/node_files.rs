@@ -1,4 +1,4 @@
-//! The files that a node gives every container: `/etc/hosts`, `/etc/hostname`, and the name of its namespace (META-01).
+//! The files that the node provides to every container: `/etc/hosts`, `/etc/hostname` and the namespace file (META-01).
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,17 +10,17 @@ use husk_api::Hostname;
 use husk_engine::Mount;
 use k8s_openapi::api::core::v1::{HostAlias, Pod, PodSpec};
 
-/// What a kernel takes.
+/// The kernel's maximum host name length.
 const MAX_HOSTNAME: usize = 64;
 
-/// Files of a pod on the node, and where its containers see them.
+/// The name of each file in the pod's directory, and its path in the containers.
 const FILES: [(&str, &str); 3] = [
     ("hosts", "/etc/hosts"),
     ("hostname", "/etc/hostname"),
     ("namespace", "/var/run/secrets/kubernetes.io/serviceaccount/namespace"),
 ];
 
-/// What upstream writes first.
+/// The header of upstream's hosts file.
 const HOSTS: &str = "# Kubernetes-managed hosts file.
 127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
@@ -37,7 +37,7 @@ pub(crate) struct NodeFiles {
     names: Vec<&'static str>,
 }
 
-/// How a pod calls itself: what `hostname` says, and its name and domain.
+/// Returns the output of `hostname` in the pod, and the pod's host name and domain.
 pub(crate) fn identity(pod: &Pod, cluster_domain: &str) -> Result<(String, Hostname), String> {
     let hostname = husk_api::hostname(pod, cluster_domain)?;
     let full = full_name(&hostname).filter(|_| spec_says(pod, |spec| spec.set_hostname_as_fqdn) == Some(true));
@@ -52,7 +52,7 @@ pub(crate) fn identity(pod: &Pod, cluster_domain: &str) -> Result<(String, Hostn
     }
 }
 
-/// Names that the pod's containers resolve beside its hostname.
+/// Returns the names that the pod's containers resolve locally: the pod's own and its host aliases.
 pub(crate) fn names(pod: &Pod, hostname: &Hostname, ip: Ipv4Addr) -> Vec<(String, Ipv4Addr)> {
     let own = full_name(hostname).into_iter().chain([hostname.name.clone()]).map(|name| (name, ip));
     let aliases = aliases(pod).filter_map(|alias| Some((alias.ip.parse().ok()?, alias.hostnames.as_ref()?)));
@@ -60,11 +60,11 @@ pub(crate) fn names(pod: &Pod, hostname: &Hostname, ip: Ipv4Addr) -> Vec<(String
 }
 
 impl NodeFiles {
-    /// Writes them into a folder of the pod.
+    /// Writes the files into a directory of the pod.
     pub(crate) fn write(folder: PathBuf, pod: &Pod, ip: Ipv4Addr, cluster_domain: &str) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
         let mut names = Vec::new();
-        // A pod whose name can't be made is told so when its containers start.
+        // An invalid host name is reported when the pod's containers start.
         if let Ok((said, hostname)) = identity(pod, cluster_domain) {
             put(&folder.join("hosts"), &hosts(pod, &hostname, ip))?;
             put(&folder.join("hostname"), &format!("{said}\n"))?;
@@ -77,7 +77,7 @@ impl NodeFiles {
         Ok(Self { folder, names })
     }
 
-    /// Mounts of those that are in no volume's way.
+    /// Returns mounts for the files that no volume covers.
     pub(crate) fn mounts(&self, volumes: &[Mount]) -> Vec<Mount> {
         let is_covered = |guest: &str| volumes.iter().any(|volume| Path::new(guest).starts_with(&volume.guest));
         let files = FILES.iter().filter(|(name, guest)| self.names.contains(name) && !is_covered(guest));
@@ -85,13 +85,13 @@ impl NodeFiles {
     }
 }
 
-/// What is there already needs no space: a pod that goes on does so on a full disk as well.
+/// Writes a file unless it already has this content, so that a pod can be restored even on a full disk.
 fn put(path: &Path, text: &str) -> io::Result<()> {
     let is_there = fs::read(path).is_ok_and(|there| there == text.as_bytes());
     if is_there { Ok(()) } else { fs::write(path, text) }
 }
 
-/// `/etc/hosts`, to the letter as upstream has it.
+/// Returns the content of `/etc/hosts`, byte for byte as upstream writes it.
 fn hosts(pod: &Pod, hostname: &Hostname, ip: Ipv4Addr) -> String {
     let mut text = HOSTS.to_owned();
     let _ = match full_name(hostname) {

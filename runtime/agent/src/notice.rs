@@ -1,4 +1,4 @@
-//! What an agent tells those who watch it.
+//! The updates that an agent publishes to its subscribers.
 
 use std::sync::Arc;
 
@@ -10,66 +10,66 @@ use husk_core::status::PodStatus;
 
 use crate::view::ContainerView;
 
-/// Something that happened, mostly to a pod.
+/// An update about a pod or the node.
 #[derive(Clone, Debug)]
 pub enum Notice {
     /// An event was recorded.
     Event {
-        /// When.
+        /// Node time of the update.
         at: Instant,
-        /// What.
+        /// The event.
         event: Arc<Event>,
     },
-    /// The status changed.
+    /// A pod's status changed.
     Status {
-        /// When.
+        /// Node time of the update.
         at: Instant,
-        /// Which pod.
+        /// The pod's UID.
         pod: PodUid,
-        /// Its status now.
+        /// The new status.
         status: Arc<PodStatus>,
-        /// Its deletion, if it is being deleted.
+        /// The pod's deletion, if it is being deleted.
         deletion: Option<Deletion>,
-        /// What the status doesn't say, by container.
+        /// Per-container details that the status does not contain.
         views: Arc<[ContainerView]>,
     },
-    /// The pod is from a file that is called otherwise now.
+    /// A static pod's manifest file was renamed.
     Moved {
-        /// When.
+        /// Node time of the update.
         at: Instant,
-        /// Which pod.
+        /// The pod's UID.
         pod: PodUid,
-        /// The name of the file.
+        /// The new name of the file.
         file: String,
     },
-    /// The pod object is gone. Something of the pod may still run.
+    /// The Pod object is gone. Some of its containers may still be running.
     Gone {
-        /// When.
+        /// Node time of the update.
         at: Instant,
-        /// Which pod.
+        /// The pod's UID.
         pod: PodUid,
     },
-    /// Nothing is left of the pod: its uid may be used again.
+    /// The pod has been removed completely, and its UID may be reused.
     Forgotten {
-        /// When.
+        /// Node time of the update.
         at: Instant,
-        /// Which pod.
+        /// The pod's UID.
         pod: PodUid,
     },
-    /// Something about the node itself.
+    /// An event about the node itself.
     Node {
-        /// When.
+        /// Node time of the update.
         at: Instant,
-        /// For information, or to look at.
+        /// The event's type, normal or warning.
         kind: EventKind,
-        /// As upstream has it, as in `FreeDiskSpaceFailed`.
+        /// Upstream's reason for the event, such as `FreeDiskSpaceFailed`.
         reason: &'static str,
-        /// For people.
+        /// The human-readable message.
         message: String,
     },
-    /// The node was asked to shut down, and all its pods have ended or had their time.
+    /// A requested shutdown is complete: all pods have terminated or their grace period has expired.
     ShutDown {
-        /// When.
+        /// Node time of the update.
         at: Instant,
     },
 }

@@ -1,22 +1,22 @@
-//! Where an agent keeps its data and where it listens, unless it is told otherwise. Clients look in the same places.
+//! The default locations of the agent's data and socket. Clients use the same defaults.
 
 use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// The Unix socket of the API: `/run/husk/husk.sock` for root, `$XDG_RUNTIME_DIR/husk.sock` for others. A user without a
-/// runtime folder has it in the data folder.
+/// Returns the default path of the API's Unix socket: `/run/husk/husk.sock` for root and `$XDG_RUNTIME_DIR/husk.sock`
+/// for other users. Without a runtime directory, the socket is in the data directory.
 pub fn default_socket() -> PathBuf {
     Surroundings::present().socket()
 }
 
-/// What outlives the agent: `/var/lib/husk` for root, `$XDG_STATE_HOME/husk` for others, else `$XDG_DATA_HOME/husk`, else
-/// `~/.local/state/husk`.
+/// Returns the default data directory: `/var/lib/husk` for root. For other users it is `$XDG_STATE_HOME/husk`, else
+/// `$XDG_DATA_HOME/husk`, else `~/.local/state/husk`.
 pub fn default_data_dir() -> PathBuf {
     Surroundings::present().data_dir()
 }
 
-/// Whom a process runs for.
+/// The user and the environment variables of a process.
 struct Surroundings<F> {
     is_root: bool,
     variable: F,
@@ -37,7 +37,7 @@ impl<F: Fn(&str) -> Option<OsString>> Surroundings<F> {
     }
 
     fn data_dir(&self) -> PathBuf {
-        // Who has no home has no other place either: that it can't be written is said with its name.
+        // A user without a home directory also gets this path. If it is not writable, the error names it.
         let system = || PathBuf::from("/var/lib/husk");
         if self.is_root {
             return system();
@@ -47,7 +47,7 @@ impl<F: Fn(&str) -> Option<OsString>> Surroundings<F> {
         own.map_or_else(system, |folder| folder.join("husk"))
     }
 
-    /// A folder that a variable names. One that depends on where the process runs counts as none, as the XDG rules have it.
+    /// Returns the directory that a variable names. As the XDG specification requires, a relative path is ignored.
     fn folder(&self, variable: &str) -> Option<PathBuf> {
         (self.variable)(variable).map(PathBuf::from).filter(|path| path.is_absolute())
     }
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_has_places_of_their_own() {
+    fn default_paths_depend_on_user_and_environment() {
         let all = "XDG_RUNTIME_DIR=/run/user/7 XDG_STATE_HOME=/s XDG_DATA_HOME=/d HOME=/home/me";
         for (is_root, variables, socket, data_dir) in [
             (true, all, "/run/husk/husk.sock", "/var/lib/husk"),

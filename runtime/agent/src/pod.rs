@@ -1,4 +1,4 @@
-//! A pod as its agent holds it: the object, and what was made for it.
+//! The agent's state for one pod: the object and the resources created for it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -22,49 +22,49 @@ use crate::upkeep::Kept;
 
 /// A pod on this node.
 pub(crate) struct LocalPod {
-    /// The object.
+    /// The Pod object.
     pub(crate) pod: Arc<Pod>,
-    /// Its ephemeral containers, as containers.
+    /// The pod's ephemeral containers, converted to ordinary containers.
     ephemeral: Vec<Container>,
-    /// The folder that its images are relative to.
+    /// The directory against which the pod's image paths are resolved.
     pub(crate) base: PathBuf,
-    /// One log per container, over all its instances.
+    /// One log per container, shared by all its instances.
     pub(crate) logs: BTreeMap<String, Log>,
-    /// Images that are there, by container.
+    /// The resolved images, by container.
     pub(crate) images: BTreeMap<String, Found>,
-    /// Whom its containers act as, by container, since this agent has started them.
+    /// The user of each container that this run of the agent has started.
     pub(crate) users: BTreeMap<String, LinuxContainerUser>,
-    /// The address that it had before the agent started.
+    /// The address that the pod had in the agent's previous run.
     pub(crate) reserved: Option<Address>,
-    /// What was made for it.
+    /// The pod's sandbox, once it is set up.
     pub(crate) sandbox: Option<Arc<Sandbox>>,
-    /// What its containers share, for as long as it has a sandbox.
+    /// The pod-level CPU and memory account in the engine. It exists for as long as the sandbox does.
     pub(crate) share: Option<husk_engine::Pod>,
-    /// Something of it could not be made or started: maybe for want of an object that it refers to.
+    /// Whether a setup or start failed, possibly because a referenced object is missing.
     pub(crate) wants: bool,
-    /// What is being done about its sandbox.
+    /// The sandbox operation in progress.
     pub(crate) work: Work,
 }
 
-/// Work on a sandbox that is not answered yet.
+/// A sandbox operation that has not completed yet.
 #[derive(Debug, Default)]
 pub(crate) enum Work {
-    /// None.
+    /// No operation is in progress.
     #[default]
     None,
-    /// It is being made, and maybe not wanted any more: then this attempt is torn down once it is there.
+    /// The sandbox is being set up. If a teardown is requested meanwhile, it runs after the setup completes.
     SettingUp {
-        /// Which.
+        /// The attempt number of the requested teardown.
         then_tear_down: Option<u32>,
-        /// Told then: who still looks for images for it may stop.
+        /// Notified when a teardown is requested, to cancel the pulls of image volumes.
         unwanted: Arc<Notify>,
     },
-    /// It is being removed.
+    /// The sandbox is being torn down.
     TearingDown,
 }
 
 impl LocalPod {
-    /// A pod for which nothing is made yet.
+    /// Creates the state of a pod that has no resources yet.
     pub(crate) fn new(mut pod: Pod, base: PathBuf, node_name: &str, logs: BTreeMap<String, Log>) -> Self {
         if let Some(spec) = &mut pod.spec {
             spec.node_name.get_or_insert_with(|| node_name.to_owned());
@@ -85,19 +85,19 @@ impl LocalPod {
         }
     }
 
-    /// The object changed. What was made for the pod stays.
+    /// Replaces the object, keeping the pod's resources.
     pub(crate) fn update(&mut self, new: Self) {
         let mut pod = new.pod;
         Arc::make_mut(&mut pod).status.clone_from(&self.pod.status);
         (self.pod, self.ephemeral, self.base, self.logs) = (pod, new.ephemeral, new.base, new.logs);
     }
 
-    /// The file that it comes from, if it comes from one.
+    /// Returns the manifest file of a static pod.
     pub(crate) fn file(&self) -> Option<&str> {
         file(&self.pod)
     }
 
-    /// Address and volumes are there: the pod can be asked for its address from now on.
+    /// Stores the sandbox and sets the pod and host IPs in the object's status.
     pub(crate) fn set_up(&mut self, sandbox: Sandbox) {
         let ip = sandbox.address.ip().to_string();
         let host = Ipv4Addr::LOCALHOST.to_string();
@@ -109,7 +109,7 @@ impl LocalPod {
         self.sandbox = Some(Arc::new(sandbox));
     }
 
-    /// The images that it needs, as written.
+    /// Returns the image references of the pod's containers and volumes, as written in the spec.
     pub(crate) fn image_names(&self) -> impl Iterator<Item = String> {
         let spec = self.pod.spec.as_ref();
         let all = containers(spec).cloned().chain(ephemeral_containers(spec));
@@ -118,24 +118,24 @@ impl LocalPod {
         all.filter_map(|container| container.image).chain(mounted)
     }
 
-    /// What is kept up to date of it, if there is such a thing.
+    /// Returns the pod and its sandbox if it has volumes that must be kept up to date.
     pub(crate) fn kept(&self) -> Option<Kept> {
         let sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.volumes.follow_objects())?;
         Some((self.pod.clone(), sandbox.clone()))
     }
 
-    /// The container of that name.
+    /// Returns the container with the given name.
     pub(crate) fn container(&self, name: &str) -> Option<&Container> {
         containers(self.pod.spec.as_ref()).chain(&self.ephemeral).find(|container| container.name == name)
     }
 
-    /// The container that an ephemeral one looks into.
+    /// Returns the target of an ephemeral container.
     pub(crate) fn target_of(&self, name: &str) -> Option<&Container> {
         let mut ephemeral = self.pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
         self.container(ephemeral.find(|container| container.name == name)?.target_container_name.as_deref()?)
     }
 
-    /// The probe of a container.
+    /// Returns a container's probe of the given kind.
     pub(crate) fn probe(&self, name: &str, kind: ProbeKind) -> Option<&Probe> {
         let container = self.container(name)?;
         match kind {
@@ -145,7 +145,7 @@ impl LocalPod {
         }
     }
 
-    /// The hook of a container.
+    /// Returns the handler of a container's hook.
     pub(crate) fn hook(&self, name: &str, hook: Hook) -> Option<&LifecycleHandler> {
         let lifecycle = self.container(name)?.lifecycle.as_ref()?;
         match hook {
@@ -154,7 +154,8 @@ impl LocalPod {
         }
     }
 
-    /// An instance of a container to be started, with what the node gave it. The error is for a person.
+    /// Collects everything needed to start an instance with its allocated resources. The error is a message for the
+    /// user.
     pub(crate) fn start(
         &self,
         instance: &InstanceRef,
@@ -166,7 +167,7 @@ impl LocalPod {
         Ok(Start {
             pod: self.pod.clone(),
             container: self.container(name).ok_or("the pod has no such container")?.clone(),
-            image: self.images.get(name).ok_or("its image is not there")?.image.clone(),
+            image: self.images.get(name).ok_or("the container's image is not present")?.image.clone(),
             sandbox: self.sandbox.clone().ok_or("the pod has no address yet")?,
             allocated: allocated.cloned(),
             throttle,
@@ -176,18 +177,19 @@ impl LocalPod {
     }
 }
 
-/// The file that a pod comes from, if it comes from one.
+/// Returns the manifest file of a static pod, or `None` for any other pod.
 pub(crate) fn file(pod: &Pod) -> Option<&str> {
     pod.metadata.annotations.as_ref()?.get(FILE).map(String::as_str)
 }
 
-/// The init and app containers of a pod, in this order. Those that are ephemeral are no `Container`s.
+/// Returns a pod's init containers, then its app containers. Ephemeral containers have a different type and are not
+/// included.
 pub(crate) fn containers(spec: Option<&PodSpec>) -> impl Iterator<Item = &Container> {
     let init = spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten());
     init.chain(spec.into_iter().flat_map(|spec| &spec.containers))
 }
 
-/// The names of all containers of a pod.
+/// Returns the names of all of a pod's containers.
 pub(crate) fn container_names(spec: Option<&PodSpec>) -> impl Iterator<Item = &str> {
     let ephemeral = spec.into_iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
     containers(spec).map(|container| container.name.as_str()).chain(ephemeral.map(|container| container.name.as_str()))

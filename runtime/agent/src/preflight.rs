@@ -1,4 +1,4 @@
-//! What can be known to go wrong before anything is started.
+//! Checks for problems that can be detected before a pod is started.
 
 use std::path::Path;
 
@@ -12,16 +12,16 @@ use crate::process::{Process, Sources};
 use crate::sandbox::Ground;
 use crate::volumes::{Mounted, VolumeError, Volumes};
 
-/// A reason why a pod can't run here.
+/// A reason why a pod cannot run on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// As in `spec.containers[0].image`.
+    /// Path of the field, such as `spec.containers[0].image`.
     pub field: String,
-    /// What is wrong and what to do.
+    /// Message that describes the problem and the remedy.
     pub message: String,
 }
 
-/// All reasons why a pod can't run here.
+/// Returns all reasons why a pod cannot run on this node.
 pub(crate) async fn check(pod: &Pod, base: &Path, ground: &Ground, engine: &Engine) -> Vec<Trouble> {
     let Some(spec) = &pod.spec else { return Vec::new() };
     let asker = Asker::with(ground.keys(pod).0);
@@ -52,7 +52,7 @@ pub(crate) async fn check(pod: &Pod, base: &Path, ground: &Ground, engine: &Engi
     found
 }
 
-/// Without the variables that come from files: nobody has written them yet.
+/// Returns the container without its `fileKeyRef` variables, because their files have not been written yet.
 fn without_files(container: &Container) -> Container {
     let mut container = container.clone();
     let is_file = |source: &EnvVarSource| source.file_key_ref.is_some();

@@ -1,4 +1,4 @@
-//! `husk.devices`: which devices the node has, by the names that pods claim them by.
+//! `husk.devices`: the node's peripherals, keyed by the resource names that pods claim.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 
 use super::Span;
 
-/// Bytes of a baud rate, and others, where nothing is said.
+/// Default baud rate of a serial port.
 const BAUD_RATE: u32 = 115_200;
-/// What a speed of SPI is where nothing is said: every chip can do it.
+/// Default SPI clock rate, which every chip supports.
 const SPI_HERTZ: u32 = 1_000_000;
 
-/// Devices by their names, as in `gpio.husk.dev/relay-1`.
+/// Peripherals by resource name, such as `gpio.husk.dev/relay-1`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct NamedDevices(pub BTreeMap<String, DeviceConfiguration>);
 
-/// A device; its name says of which kind.
+/// The configuration of a peripheral. The prefix of its resource name determines the kind.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum DeviceConfiguration {
@@ -42,102 +42,102 @@ pub enum DeviceConfiguration {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct GpioLine {
-    /// `gpiochip0`, or a path.
+    /// The GPIO chip, as a name such as `gpiochip0` or a path.
     pub chip: PathBuf,
-    /// Its number on the chip, or its name.
+    /// The line's number on the chip, or its name.
     pub line: LineId,
-    /// Whether it is driven or looked at.
+    /// Whether the pin is an input or an output.
     pub direction: Direction,
-    /// Active is a low line (false).
+    /// Whether the pin is active when the line is low (false).
     #[serde(default)]
     pub active_low: bool,
-    /// What an output is while nobody has it (inactive).
+    /// State of an output while no container holds it (inactive).
     pub safe: Option<PinState>,
 }
 
-/// A line of a chip.
+/// Identifier of a line on a GPIO chip.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum LineId {
-    /// By its number.
+    /// The line's number.
     Number(u32),
-    /// By the name that the board's device tree gives it.
+    /// The line's name in the board's device tree.
     Name(String),
 }
 
-/// What is done with a pin.
+/// The direction of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Direction {
-    /// It is looked at.
+    /// The pin is read.
     Input,
-    /// It is driven.
+    /// The pin is driven.
     Output,
 }
 
-/// What a pin says.
+/// The logical state of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PinState {
-    /// It is on.
+    /// The pin is on.
     Active,
-    /// It is off.
+    /// The pin is off.
     Inactive,
 }
 
-/// A bus of I2C, or what of it a pod may have.
+/// An I2C bus, optionally restricted to some addresses.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct I2cBus {
-    /// As in `/dev/i2c-1`.
+    /// Path of the bus, such as `/dev/i2c-1`.
     pub path: PathBuf,
-    /// Addresses that whoever has it may talk to; all if none are given.
+    /// Addresses that the claiming container may access. Defaults to all addresses.
     pub addresses: Option<Vec<u8>>,
 }
 
-/// A device on a bus of SPI.
+/// A device on an SPI bus.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SpiChip {
-    /// As in `/dev/spidev0.0`.
+    /// Path of the device, such as `/dev/spidev0.0`.
     pub path: PathBuf,
-    /// The clock at most (1000000).
+    /// Maximum clock rate in Hz (1000000).
     #[serde(default = "spi_hertz")]
     pub max_speed_hz: u32,
-    /// The mode, 0 to 3 (0).
+    /// The SPI mode, 0 to 3 (0).
     #[serde(default)]
     pub mode: u8,
-    /// The least significant bit comes first (false).
+    /// Whether the least significant bit is sent first (false).
     #[serde(default)]
     pub lsb_first: bool,
 }
 
-/// An output that is on for a part of the time.
+/// A PWM output.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PwmChannel {
-    /// `pwmchip0`, or a path.
+    /// The PWM chip, as a name such as `pwmchip0` or a path.
     pub chip: PathBuf,
-    /// Its number on the chip (0).
+    /// The channel's number on the chip (0).
     #[serde(default)]
     pub channel: u32,
-    /// How long one period takes, as in `20ms` or `40us`.
+    /// Length of one period, such as `20ms` or `40us`.
     pub period: Span,
-    /// For how much of the time it is on while nobody has it (0).
+    /// Duty cycle in percent while no container holds the channel (0).
     #[serde(default)]
     pub safe_percent: u8,
-    /// On is a low line (false).
+    /// Whether the output is on when the line is low (false).
     #[serde(default)]
     pub active_low: bool,
 }
 
-/// An input that measures.
+/// An ADC input.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdcChannel {
-    /// `iio:device0`, or a path.
+    /// The IIO device, as a name such as `iio:device0` or a path.
     pub device: PathBuf,
-    /// As in `voltage0`.
+    /// The channel's name, such as `voltage0`.
     pub channel: String,
 }
 
@@ -145,9 +145,9 @@ pub struct AdcChannel {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SerialPort {
-    /// As in `/dev/ttyUSB0`.
+    /// Path of the port, such as `/dev/ttyUSB0`.
     pub path: PathBuf,
-    /// Bits in a second (115200).
+    /// Baud rate in bits per second (115200).
     #[serde(default = "baud_rate")]
     pub baud_rate: u32,
 }
@@ -161,27 +161,27 @@ fn spi_hertz() -> u32 {
 }
 
 impl GpioLine {
-    /// The chip's node in `/dev`.
+    /// Returns the path of the chip's device file.
     pub(crate) fn chip(&self) -> PathBuf {
         Path::new("/dev").join(&self.chip)
     }
 }
 
 impl PwmChannel {
-    /// The chip's folder.
+    /// Returns the chip's sysfs directory.
     pub(crate) fn chip(&self) -> PathBuf {
         Path::new("/sys/class/pwm").join(&self.chip)
     }
 }
 
 impl AdcChannel {
-    /// The device's folder.
+    /// Returns the device's sysfs directory.
     pub(crate) fn device(&self) -> PathBuf {
         Path::new("/sys/bus/iio/devices").join(&self.device)
     }
 }
 
-/// Two names for one thing would be two pods with it.
+/// The hardware behind a name. Two names for the same hardware would let two pods claim it.
 #[derive(PartialEq)]
 enum Thing<'a> {
     Line(PathBuf, &'a LineId),
@@ -191,7 +191,7 @@ enum Thing<'a> {
 }
 
 impl NamedDevices {
-    /// Checks what a type can't say.
+    /// Checks the constraints that the types cannot express.
     pub(super) fn check(&self) -> Result<(), String> {
         let mut things: Vec<(Thing<'_>, &str, &DeviceConfiguration)> = Vec::new();
         for (name, device) in &self.0 {
@@ -202,7 +202,7 @@ impl NamedDevices {
             let thing = device.thing();
             let same = things.iter().find(|(known, _, other)| *known == thing && !device.shares_with(other));
             if let Some((_, other, _)) = same {
-                return wrong(format!(": it is the same as {other}; one device has one name"));
+                return wrong(format!(": refers to the same device as {other}; remove one of them"));
             }
             things.push((thing, name, device));
         }
@@ -214,10 +214,10 @@ impl DeviceConfiguration {
     fn check(&self) -> Result<(), String> {
         match self {
             Self::Gpio(GpioLine { direction: Direction::Input, safe: Some(_), .. }) => {
-                Err(".safe: an input is not driven: leave it out, or say `direction: output`".into())
+                Err(".safe: an input is not driven: leave it out, or set `direction: output`".into())
             }
             Self::I2c(I2cBus { addresses: Some(addresses), .. }) if addresses.is_empty() => {
-                Err(".addresses: none is left to talk to; leave it out for all of them".into())
+                Err(".addresses: must not be empty; leave it out to allow all addresses".into())
             }
             Self::I2c(I2cBus { addresses: Some(addresses), .. }) => match addresses.iter().find(|a| **a > 0x7f) {
                 Some(address) => Err(format!(".addresses: {address:#x} is more than seven bits, 0x7f")),
@@ -230,7 +230,7 @@ impl DeviceConfiguration {
                 Err(".period: must be from 1ns to 10s".into())
             }
             Self::Adc(AdcChannel { channel, .. }) if !is_channel(channel) => {
-                Err(format!(".channel: `{channel}` is none: write it as in voltage0, for in_voltage0_raw"))
+                Err(format!(".channel: `{channel}` is not a valid channel: for in_voltage0_raw, write voltage0"))
             }
             Self::Serial(SerialPort { baud_rate: 0, .. }) => Err(".baudRate: must be at least 1".into()),
             _ => Ok(()),
@@ -248,7 +248,7 @@ impl DeviceConfiguration {
         }
     }
 
-    /// Whether both can be had at the same time although they are on the same bus: by whoever talks to others.
+    /// Returns whether both are I2C buses with disjoint address lists, which can be claimed at the same time.
     fn shares_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::I2c(I2cBus { addresses: Some(own), .. }), Self::I2c(I2cBus { addresses: Some(others), .. })) => {
@@ -259,12 +259,12 @@ impl DeviceConfiguration {
     }
 }
 
-/// It is a part of file names.
+/// Returns whether the text is a valid ADC channel name, which becomes part of file names.
 fn is_channel(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
 }
 
-/// What is behind a name of this kind.
+/// Deserialises the configuration of a peripheral of the given kind.
 struct Of(DeviceKind);
 
 impl<'de> DeserializeSeed<'de> for Of {
@@ -339,7 +339,7 @@ mod tests {
 
     // spec: RES-14
     #[test]
-    fn devices_of_all_kinds_are_read() {
+    fn parses_every_device_kind() {
         let read = parse(ALL).expect("valid");
         assert_eq!(read.husk.devices.0.len(), 9);
         let written = serde_json::to_value(&read.husk.devices).expect("JSON");
@@ -352,7 +352,7 @@ mod tests {
 
     // spec: RES-14
     #[test]
-    fn mistakes_about_devices_are_named() {
+    fn errors_name_the_invalid_device_field() {
         for (device, said) in [
             (
                 "relay-1: {chip: gpiochip0, line: 3, direction: output}",
@@ -370,14 +370,14 @@ mod tests {
                 "husk.devices[gpio.husk.dev/a].safe: an input is not driven",
             ),
             ("i2c.husk.dev/a: {path: /dev/i2c-1, addresses: [0x80]}", ".addresses: 0x80 is more than seven bits"),
-            ("i2c.husk.dev/a: {path: /dev/i2c-1, addresses: []}", ".addresses: none is left"),
+            ("i2c.husk.dev/a: {path: /dev/i2c-1, addresses: []}", ".addresses: must not be empty"),
             ("i2c.husk.dev/a: {}", "path"),
             ("spi.husk.dev/a: {path: /dev/spidev0.0, mode: 4}", ".mode: must be from 0 to 3"),
             ("spi.husk.dev/a: {path: /dev/spidev0.0, maxSpeedHz: 0}", ".maxSpeedHz"),
             ("pwm.husk.dev/a: {chip: pwmchip0}", "period"),
             ("pwm.husk.dev/a: {chip: pwmchip0, period: 0}", ".period: must be from 1ns to 10s"),
             ("pwm.husk.dev/a: {chip: pwmchip0, period: 1ms, safePercent: 101}", ".safePercent"),
-            ("adc.husk.dev/a: {device: 'iio:device0', channel: ../x}", ".channel: `../x` is none"),
+            ("adc.husk.dev/a: {device: 'iio:device0', channel: ../x}", ".channel: `../x` is not a valid channel"),
             ("serial.husk.dev/a: {path: /dev/ttyS0, baudRate: 0}", ".baudRate"),
         ] {
             let error = parse(&format!("    {device}")).expect_err(device);
@@ -387,7 +387,7 @@ mod tests {
 
     // spec: RES-14
     #[test]
-    fn one_device_has_one_name() {
+    fn rejects_two_names_for_one_device() {
         let line = |name: &str, rest: &str| format!("    gpio.husk.dev/{name}: {{{rest}, direction: output}}\n");
         let bus = |name: &str, rest: &str| format!("    i2c.husk.dev/{name}: {{path: /dev/i2c-1{rest}}}\n");
         for (devices, is_right) in [

@@ -1,4 +1,4 @@
-//! What of a configuration says when pods go because the node runs short, and what of it is reserved for that (RES-09).
+//! The configuration's node-pressure eviction settings: thresholds, grace periods and minimum reclaim (RES-09).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use super::AgentConfiguration;
 type Amounts = BTreeMap<String, String>;
 
 impl AgentConfiguration {
-    /// Who writes `evictionHard` gives all of it: as with the kubelet, what isn't there isn't looked at.
+    /// Returns the eviction settings. As in the kubelet, `evictionHard` replaces all defaults, so omitted signals are
+    /// not monitored.
     pub(super) fn evictions(&self) -> Result<EvictionConfig, String> {
         let own = EvictionConfig::default();
         let reclaim = self.reclaim()?;
@@ -26,12 +27,12 @@ impl AgentConfiguration {
             let name = signal.as_str();
             let grace_period = self.eviction_soft_grace_period.get(name).map(|span| span.0);
             let grace_period =
-                grace_period.ok_or_else(|| format!("evictionSoftGracePeriod.{name}: say how long, as in 1m30s"))?;
+                grace_period.ok_or_else(|| format!("evictionSoftGracePeriod.{name}: must be set, such as 1m30s"))?;
             thresholds.push(Threshold { signal, least, grace_period: Some(grace_period), reclaim: Amount::Of(0) });
         }
         if let Some(name) = self.eviction_soft_grace_period.keys().find(|name| !self.eviction_soft.contains_key(*name))
         {
-            return Err(format!("evictionSoftGracePeriod.{name}: there is no evictionSoft.{name} that it is for"));
+            return Err(format!("evictionSoftGracePeriod.{name}: there is no evictionSoft.{name} threshold"));
         }
         thresholds.retain(|threshold| !threshold.least.is_no_threshold());
         for threshold in &mut thresholds {
@@ -77,7 +78,7 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn fields_are_those_of_a_kubelet() {
+    fn parses_kubelet_eviction_fields() {
         assert_eq!(of("maxPods: 5"), EvictionConfig::default());
         let read = of("
 evictionHard: {memory.available: 100Mi, nodefs.available: 10%, imagefs.available: 0%}
@@ -104,12 +105,12 @@ evictionPressureTransitionPeriod: 1m
             transition: Duration::from_secs(60),
         };
         assert_eq!(read, expected);
-        assert_eq!(of("evictionHard: {}").thresholds, [], "nothing is looked at");
+        assert_eq!(of("evictionHard: {}").thresholds, [], "no signal is monitored");
     }
 
     // spec: RES-09
     #[test]
-    fn mistakes_name_their_field() {
+    fn errors_name_the_invalid_field() {
         for (text, said) in [
             (
                 "evictionHard: {memory.free: 1Mi}",
@@ -118,7 +119,7 @@ evictionPressureTransitionPeriod: 1m
             ("evictionHard: {pid.available: 10%}", "evictionHard.pid.available: pods have no processes here"),
             ("evictionHard: {memory.available: 101%}", "evictionHard.memory.available: `101%` must be from 0% to 100%"),
             ("evictionHard: {memory.available: -1}", "evictionHard.memory.available: `-1` must not be negative"),
-            ("evictionSoft: {memory.available: 1Mi}", "evictionSoftGracePeriod.memory.available: say how long"),
+            ("evictionSoft: {memory.available: 1Mi}", "evictionSoftGracePeriod.memory.available: must be set"),
             ("evictionSoftGracePeriod: {memory.available: 1m}", "there is no evictionSoft.memory.available"),
             ("evictionMinimumReclaim: {nodefs.available: some}", "evictionMinimumReclaim.nodefs.available: "),
             ("evictionMaxPodGracePeriod: -1", "evictionMaxPodGracePeriod: must not be negative"),

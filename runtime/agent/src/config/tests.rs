@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_whole_configuration_is_read() {
+fn parses_full_configuration() {
     let read = AgentConfiguration::parse(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -28,7 +28,7 @@ husk:
 }
 
 #[test]
-fn the_samples_of_the_seed_documents_are_taken() {
+fn accepts_upstream_sample_configurations() {
     for text in [
         include_str!("../../tests/seeds/ids-per-pod.yaml"),
         include_str!("../../tests/seeds/memory-qos.yaml"),
@@ -41,7 +41,7 @@ fn the_samples_of_the_seed_documents_are_taken() {
 }
 
 #[test]
-fn memory_is_looked_after_if_that_is_configured_and_not_gated_off() {
+fn memory_qos_needs_configuration_and_feature_gate() {
     let of = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().memory_qos;
     let wanted = include_str!("../../tests/seeds/memory-qos.yaml");
     let is = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
@@ -51,7 +51,7 @@ fn memory_is_looked_after_if_that_is_configured_and_not_gated_off() {
 }
 
 #[test]
-fn what_differs_is_named_with_what_becomes_of_it() {
+fn differences_report_changed_and_reloadable_fields() {
     let of = |text: &str| AgentConfiguration::parse(text).expect("valid");
     let before = of("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
     let after = of("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
@@ -76,7 +76,7 @@ fn what_differs_is_named_with_what_becomes_of_it() {
 }
 
 #[test]
-fn images_are_pulled_as_is_configured() {
+fn parses_image_pull_settings() {
     let of = |text: &str| AgentConfiguration::parse(text).expect(text).images().registries.expect("some");
     for (text, parallel) in [
         ("{}", Some(1)),
@@ -94,9 +94,9 @@ fn images_are_pulled_as_is_configured() {
     assert_eq!(registries.patience, Duration::from_secs(5));
 }
 
-/// A field that was renamed would never be said to take effect.
+/// Guards against renaming a field without updating the list of reloadable fields.
 #[test]
-fn fields_that_take_effect_are_fields() {
+fn reloadable_fields_exist() {
     let fields = serde_json::to_value(AgentConfiguration::default()).expect("JSON");
     for name in AT_RUN_TIME {
         let known = match name.strip_prefix("husk.") {
@@ -108,18 +108,18 @@ fn fields_that_take_effect_are_fields() {
 }
 
 #[test]
-fn the_gate_of_the_reduced_back_off_reduces_it() {
+fn feature_gate_reduces_crash_loop_back_off() {
     let of = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().crash_loop;
     assert_eq!(of("featureGates: {ReduceDefaultCrashLoopBackOffDecay: true}"), BackoffConfig::reduced(None));
     assert_eq!(of("featureGates: {}"), BackoffConfig::standard(None));
 }
 
 #[test]
-fn mistakes_are_named() {
+fn errors_name_the_invalid_field() {
     for (text, said) in [
         ("staticPodPaths: /x", "staticPodPaths"),
         ("kind: Kubelet", "kind: `Kubelet` is not supported"),
-        ("shutdownGracePeriod: soon", "`soon` is no time"),
+        ("shutdownGracePeriod: soon", "`soon` is not a valid duration"),
         ("shutdownGracePeriod: -1s", "must not be negative"),
         ("{shutdownGracePeriod: 1s, shutdownGracePeriodCriticalPods: 2s}", "must not be longer"),
         ("featureGates: {EnvFile: true}", "featureGates.EnvFile: unknown feature gate; did you mean `EnvFiles`?"),
@@ -139,12 +139,9 @@ fn mistakes_are_named() {
         ("imageMaximumGCAge: 1m", "imageMaximumGCAge"),
         (
             "husk: {requireSignedBundles: true, imageSources: [/media/stick]}",
-            "husk.imageSources: what is there is not signed",
+            "husk.imageSources: provides unsigned images",
         ),
-        (
-            "husk: {requireSignedBundles: true, registries: [{host: a.b}]}",
-            "husk.registries: what is there is not signed",
-        ),
+        ("husk: {requireSignedBundles: true, registries: [{host: a.b}]}", "husk.registries: provides unsigned images"),
         ("husk: {compiledCodeLimit: much}", "husk.compiledCodeLimit"),
         ("husk: {registries: [{host: 'http://a.b'}]}", "husk.registries[0].host: `http://a.b` is no registry"),
         ("husk: {registries: [{host: a.b, insecur: true}]}", "insecur"),
@@ -166,7 +163,7 @@ fn mistakes_are_named() {
 }
 
 #[test]
-fn a_bound_that_makes_no_sense_is_named() {
+fn rejects_out_of_range_limits() {
     for (text, expected) in [
         ("containerLogMaxSize: 10Gi", "containerLogMaxSize: 10Gi must be from 4Ki to 1Gi"),
         ("husk: {containerLogRate: '0'}", "husk.containerLogRate: 0 must be"),

@@ -37,7 +37,7 @@ pub(super) struct Before {
     pub(super) objects: Vec<Shared>,
     /// The static pods among them.
     pub(super) from_files: Vec<Pod>,
-    /// Directories of unknown pods. A manifest may still name one of them, for example if the state was set aside.
+    /// Directories of unknown pods. A manifest may still name one of them, for example if the state was quarantined.
     pub(super) leftovers: Vec<PathBuf>,
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn gather(
     let page = match objects.list(&PODS.scope(None)).await {
         Ok(page) => page,
         Err(error) => {
-            tracing::error!(%error, "the pods in the store can't be read");
+            tracing::error!(%error, "cannot read the pods in the store");
             return Before::default();
         }
     };

@@ -1,4 +1,4 @@
-//! Bundles on a device: the folder that they are dropped into is looked after, and what becomes of them is told.
+//! Runs the bundle inbox: watches the drop directory and records the outcome of each import as a node event.
 
 use std::path::Path;
 
@@ -9,8 +9,8 @@ use super::node_events::{self, Remark};
 use crate::bundle::{BundlesConfig, ForNode, Inbox, News, Reminder, finish, pods_folder};
 use crate::images::{ImageStore, files};
 
-/// Puts in order what was there before, and gives who looks after the folder from now on. A disk that refuses keeps no other pod from
-/// running.
+/// Recovers the bundle state of the previous run, and returns a rescan handle and the task that watches the directory.
+/// Disk errors are only logged, so that they do not prevent other pods from running.
 pub(super) async fn begin(
     config: BundlesConfig,
     data_dir: &Path,
@@ -32,7 +32,7 @@ pub(super) async fn begin(
     (reminder, looking_after)
 }
 
-/// What could not be done.
+/// Completes an interrupted import, applies the signature policy and creates the directories. Returns the errors.
 fn put_in_order(folder: &Path, data_dir: &Path, signed_only: bool) -> Vec<String> {
     let mut troubles = Vec::new();
     let mut note = |path: &Path, error: String| troubles.push(format!("{}: {error}", path.display()));
@@ -42,7 +42,7 @@ fn put_in_order(folder: &Path, data_dir: &Path, signed_only: bool) -> Vec<String
     if let Err(error) = ImageStore::of(data_dir).set_signed_only(signed_only) {
         note(data_dir, error.to_string());
     }
-    // Of a stick that isn't there nothing is made.
+    // Create the drop directory only inside the data directory, never on the mount point of an absent USB drive.
     let own = [Some(pods_folder(data_dir)), folder.starts_with(data_dir).then(|| folder.to_path_buf())];
     for path in own.into_iter().flatten() {
         if let Err(error) = files::make_folder(&path) {
@@ -64,12 +64,12 @@ fn remark(news: &News) -> Remark {
             (EventKind::Normal, "BundleTaken", message)
         }
         News::Refused(error) => {
-            let message = format!("nothing of the bundle is taken, and nothing was changed: {error}");
+            let message = format!("bundle rejected, and nothing was changed: {error}");
             tracing::warn!("{message}");
             (EventKind::Warning, "BundleRefused", message)
         }
         News::NoKey(error) => {
-            tracing::warn!("a key is not taken: {error}");
+            tracing::warn!("ignoring an invalid key: {error}");
             (EventKind::Warning, "InvalidKey", error.to_string())
         }
     }

@@ -1,4 +1,4 @@
-//! How the agent is: what `/livez` and `/readyz` look at.
+//! The agent's health checks, which back `/livez` and `/readyz`.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,18 +15,18 @@ use crate::clock::Clock;
 use crate::local::LocalNode;
 use crate::volumes::is_read_only;
 
-/// A node that takes longer for a turn hangs.
+/// Time without a response after which the node's event loop is considered hung.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A disk that refused is not tried more often.
+/// Minimum interval between test writes after a disk error.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Written to see whether the disk takes anything.
+/// Key of the test write that checks whether the disk is writable.
 const TRY: &str = "health.try";
 
-/// Whether the store can be written.
+/// Tracks whether the store can be written.
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth {
     trouble: Mutex<Option<Trouble>>,
-    /// The node's events say so.
+    /// Whether the current failure has been reported as a node event.
     is_told: AtomicBool,
     /// Notified when a write fails because the disk is full.
     pub(crate) filled: Notify,
@@ -39,18 +39,18 @@ struct Trouble {
     tried: Instant,
 }
 
-/// What changes of how the agent is.
+/// The mutable health state of the agent.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) store: StoreHealth,
-    /// What became of the pods of an earlier life is known, and shown.
+    /// Whether the pods of the previous run have been restored and their statuses published.
     pub(crate) is_restored: AtomicBool,
-    /// It was told to end.
+    /// Whether the agent is shutting down.
     pub(crate) is_ending: AtomicBool,
 }
 
 impl StoreHealth {
-    /// The disk refused.
+    /// Records a failed write.
     pub(crate) fn failed(&self, error: &DiskError) {
         let was_full = self.is_full();
         self.set(Some(error.to_string()), error.is_full());
@@ -69,7 +69,8 @@ impl StoreHealth {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
     }
 
-    /// What is to be told of it, once. A disk that is read-only is seen also while nothing is to be written.
+    /// Returns a node event for a new failure, once per failure. Also detects a read-only disk while nothing is being
+    /// written.
     pub(crate) fn remark(&self, data_dir: &Path) -> Option<Remark> {
         if self.trouble().is_none() && is_read_only(data_dir).unwrap_or(false) {
             self.set(Some(format!("{}: {}", data_dir.display(), rustix::io::Errno::ROFS)), false);
@@ -86,7 +87,7 @@ impl StoreHealth {
 }
 
 impl Health {
-    /// What is looked at. The store and the node may be gone before who asks.
+    /// Returns the health checks. They hold weak references, because they may outlive the store and the node.
     pub(crate) fn checks(self: &Arc<Self>, node: &Arc<LocalNode>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
         let (node, store) = (Arc::downgrade(node), Arc::downgrade(store));
         let (health, of_restored, of_ending) = (self.clone(), self.clone(), self.clone());
@@ -119,7 +120,7 @@ impl Health {
                 is_vital: false,
                 look: Box::new(move || {
                     let is_restored = of_restored.is_restored.load(Ordering::Relaxed);
-                    let reason = "pods of before the start are being restored";
+                    let reason = "pods of the previous run are being restored";
                     Box::pin(async move { if is_restored { Ok(()) } else { Err(reason.into()) } })
                 }),
             },
@@ -128,13 +129,14 @@ impl Health {
                 is_vital: false,
                 look: Box::new(move || {
                     let is_ending = of_ending.is_ending.load(Ordering::Relaxed);
-                    Box::pin(async move { if is_ending { Err("the node shuts down".into()) } else { Ok(()) } })
+                    Box::pin(async move { if is_ending { Err("the node is shutting down".into()) } else { Ok(()) } })
                 }),
             },
         ]
     }
 
-    /// A disk that refused is tried again, so that it is well as soon as it takes something.
+    /// Checks the store. After a failure it retries with a test write, so that the check passes as soon as the disk
+    /// recovers.
     pub(crate) async fn look_at(&self, store: Weak<Store>, clock: Clock) -> Result<(), String> {
         let Some(Trouble { reason, tried, .. }) = self.store.trouble() else { return Ok(()) };
         let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= PAUSE) else { return Err(reason) };

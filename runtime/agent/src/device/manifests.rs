@@ -1,5 +1,6 @@
-//! What is wrong with the files of static pods, as events: on the pod that goes on as it was, or on the node if nobody knows whose file
-//! it is (META-12). There is one for each pod and one for all files of nobody's, however many there are; the log says more.
+//! Reports errors in static pod manifests as events (META-12). The event is on the pod, which keeps running unchanged,
+//! or on the node if the file's pod is unknown. There is one event per pod and one for all unattributed files; the log
+//! has the details.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -12,15 +13,15 @@ use tokio::time::{Instant, interval_at};
 
 use crate::static_pods::{ManifestProblem, PodName};
 
-/// As upstream has it for a pod of a file that isn't valid.
+/// The reason that upstream uses for an invalid static pod.
 const REASON: &str = "FailedValidation";
-/// What stays wrong is said again: events are kept for an hour.
+/// Interval at which a persistent error is reported again, because events are kept for only an hour.
 const AGAIN: Duration = Duration::from_mins(30);
 
-/// What there is to say, by pod; of none it is about the node.
+/// The event message for each pod. The key `None` stands for the node.
 type Complaints = BTreeMap<Option<PodName>, String>;
 
-/// Says what is wrong for as long as the folder is looked at. What is mended is not mentioned.
+/// Records events for manifest errors for as long as the agent runs. No event is recorded when an error is fixed.
 pub(crate) async fn tell(mut problems: watch::Receiver<Vec<ManifestProblem>>, objects: Objects, node: String) {
     let mut again = interval_at(Instant::now() + AGAIN, AGAIN);
     let mut told = Complaints::new();
@@ -28,7 +29,7 @@ pub(crate) async fn tell(mut problems: watch::Receiver<Vec<ManifestProblem>>, ob
         tokio::select! {
             changed = problems.changed() => match changed {
                 Ok(()) => {}
-                // Nobody looks any more.
+                // The static pod reconciler has stopped.
                 Err(_) => std::future::pending().await,
             },
             _ = again.tick() => told.clear(),
@@ -43,7 +44,7 @@ pub(crate) async fn tell(mut problems: watch::Receiver<Vec<ManifestProblem>>, ob
     }
 }
 
-/// The first of each, and how many more there are.
+/// Returns one message per pod, with its first error and the number of further errors.
 fn complaints(problems: &[ManifestProblem]) -> Complaints {
     let mut by_pod: BTreeMap<Option<&PodName>, Vec<&ManifestProblem>> = BTreeMap::new();
     for problem in problems {
@@ -77,7 +78,7 @@ async fn record(objects: &Objects, node: &str, pod: Option<&PodName>, message: &
     );
     let about = object.as_ref().map_or(Involved::Node, Involved::Pod);
     if let Err(error) = objects.record_remark(about, node, EventKind::Warning, REASON, message).await {
-        tracing::warn!(%error, message, "an event about a static pod can't be recorded");
+        tracing::warn!(%error, message, "cannot record an event for a static pod");
     }
 }
 
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn however_many_files_are_wrong_there_is_one_to_say_of_each_pod_and_of_the_node() {
+    fn one_event_per_pod_and_one_for_node() {
         let problem = |n: usize| husk_api::Problem {
             file: format!("{n}.yaml"),
             document: 1,

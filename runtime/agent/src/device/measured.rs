@@ -1,4 +1,4 @@
-//! What was measured, as objects of `metrics.k8s.io` (RES-13).
+//! Resource usage as objects of the `metrics.k8s.io` API (RES-13).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 
 use crate::measures::{Measured, Measures, PodUse};
 
-/// The measures as the API server sees them: objects that nobody writes.
+/// Read-only API storage that is backed by the latest resource usage sample.
 pub(super) struct MeasuredObjects {
     pub(super) measures: Measures,
     pub(super) node_name: String,
 }
 
 impl MeasuredObjects {
-    /// All of a resource, in the order of their keys.
+    /// Returns all objects of a resource, sorted by key.
     fn all(&self, resource: &str) -> Vec<(Key, Shared)> {
         let Some(measured) = self.measures.last() else { return Vec::new() };
         if resource == NODE_METRICS.qualified() {
@@ -40,7 +40,7 @@ impl MeasuredObjects {
 fn object(measured: &Measured, pod: &PodUse) -> Option<(Key, Shared)> {
     let about = &pod.pod.metadata;
     let (namespace, name) = (about.namespace.as_deref()?, about.name.as_deref()?);
-    // As metrics-server: a pod of which nothing runs uses nothing.
+    // Like metrics-server, omit a pod that has no running containers.
     if pod.containers.is_empty() {
         return None;
     }
@@ -72,13 +72,13 @@ fn time(measured: &Measured) -> String {
     Timestamp::from_second(time.as_second()).unwrap_or_default().to_string()
 }
 
-/// As Go writes it.
+/// Formats a duration in Go's notation.
 fn window(window: Duration) -> String {
     format!("{:.3}s", window.as_secs_f64())
 }
 
 fn usage(cores: f64, bytes: u64) -> Value {
-    // As metrics-server writes them.
+    // The units that metrics-server uses.
     json!({"cpu": format!("{}n", (cores * 1e9).round() as u64), "memory": format!("{}Ki", bytes / 1024)})
 }
 
@@ -113,5 +113,5 @@ impl Storage for MeasuredObjects {
 }
 
 fn unwritten() -> StorageError {
-    StorageError::Failed("what is measured can be looked at only".into())
+    StorageError::Failed("metrics are read-only".into())
 }

@@ -1,7 +1,9 @@
-//! What runs on a device for years: the node, the API through which people see and change it, and the store that outlives both.
+//! The long-running agent: the node, the API through which users inspect and change it, and the store that persists
+//! both.
 //!
-//! Data goes one way round. A client writes an object, [`pods`] tells the node, the node's notices become statuses of objects.
-//! Pods from files go to the node without asking anybody, so they run whatever the disk and the API do; their objects are mirrors.
+//! Data flows in one direction. A client writes an object, [`pods`] passes it to the node, and the node's updates
+//! become object statuses. Static pods go to the node directly, so they run even if the disk or the API fails; their
+//! objects are mirror pods.
 
 mod before;
 mod bundles;
@@ -59,49 +61,49 @@ use crate::notice::Notice;
 use crate::static_pods::{StaticPods, StaticPodsConfig};
 use crate::volumes;
 
-/// How long a shutdown waits beyond the grace of its pods.
+/// Time that a shutdown waits beyond the pods' grace period.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// So many changes of leases are remembered for watches.
+/// Number of lease changes that are retained for watches.
 const LEASES: usize = 16;
-/// The store's file in the data folder.
+/// Name of the store's file in the data directory.
 const STATE: &str = "state.redb";
 
-/// How a device is set up.
+/// Configuration of the long-running agent.
 #[derive(Clone)]
 pub struct DeviceConfig {
-    /// The node. Its references are the objects of the API.
+    /// The node's configuration. Its references are resolved from the API's objects.
     pub node: AgentConfig,
     /// The Unix socket of the API.
     pub socket: PathBuf,
-    /// A loopback address where the API listens as well.
+    /// An additional loopback address for the API.
     pub listen: Option<SocketAddr>,
-    /// An address where it listens for who has a token, and the folder with the credentials for that.
+    /// The address for TLS with token authentication, and the directory with the credentials.
     pub secure_listen: Option<(SocketAddr, PathBuf)>,
-    /// Where pods come from beside the API.
+    /// The source of static pods.
     pub static_pods: Option<StaticPodsConfig>,
-    /// Where bundles of pods and images come from.
+    /// The source of bundles of pods and images.
     pub bundles: Option<BundlesConfig>,
     /// `shutdownGracePeriod`: the time within which a shutdown terminates all pods. With zero, their containers stop gracefully and
     /// the pods resume at the next start.
     pub shutdown_grace: Duration,
-    /// `shutdownGracePeriodCriticalPods`: the part of it that critical pods have for themselves.
+    /// `shutdownGracePeriodCriticalPods`: the part of the grace period that is reserved for critical pods.
     pub shutdown_grace_critical: Duration,
-    /// `maxPods`.
+    /// `maxPods`: the maximum number of pods.
     pub max_pods: u32,
-    /// Features that are on.
+    /// The enabled feature gates.
     pub gates: Gates,
 }
 
-/// What of a device may become another one while it runs.
+/// The settings that can change while the agent runs.
 #[derive(Clone)]
 pub struct Reconfiguration {
-    /// What images mean.
+    /// The mapping from image names to modules.
     pub images: ImageTable,
-    /// Where they come from, and how long they are kept.
+    /// Image sources and garbage collection settings.
     pub images_config: ImagesConfig,
-    /// `systemReserved` and `kubeReserved` together.
+    /// The sum of `systemReserved` and `kubeReserved`.
     pub reserved: ResourceList,
-    /// When pods have to go because the node is short of something.
+    /// Node-pressure eviction settings.
     pub evictions: EvictionConfig,
     /// `maxPods`.
     pub max_pods: u32,
@@ -112,7 +114,7 @@ pub struct Reconfiguration {
 }
 
 impl DeviceConfig {
-    /// The part that a device takes while it runs.
+    /// Returns the settings that can change while the agent runs.
     pub fn reconfiguration(&self) -> Reconfiguration {
         Reconfiguration {
             images: self.node.images.clone(),
@@ -126,37 +128,37 @@ impl DeviceConfig {
     }
 }
 
-/// Why a device can't start.
+/// An error from starting or stopping the agent.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
-    /// Its folder can't be used.
-    #[error("can't use the data folder {path}: {error}; give another with --data-dir")]
+    /// The data directory cannot be used.
+    #[error("can't use the data directory {path}: {error}; choose another with --data-dir")]
     Data {
-        /// Which.
+        /// Path of the directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// Its state can't be opened.
+    /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// The node can't start.
+    /// The node cannot start.
     #[error(transparent)]
     Node(#[from] AgentError),
-    /// The API can't listen there.
+    /// The API cannot listen on a socket or address.
     #[error("can't listen on {place}: {error}")]
     Listen {
-        /// Socket or address.
+        /// The socket path or address.
         place: String,
-        /// Why not.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// A task ended by a fault of its own.
-    #[error("the agent broke off: {0}")]
+    /// A task panicked or was cancelled.
+    #[error("agent task panicked or was cancelled: {0}")]
     Lost(String),
 }
 
-/// A device that runs. Dropping it ends it as a crash would: everything goes on with the next start.
+/// A running agent. Dropping it is equivalent to a crash: all pods resume at the next start.
 pub struct Device {
     node: Arc<LocalNode>,
     api: Api,
@@ -172,10 +174,11 @@ pub struct Device {
 }
 
 impl Device {
-    /// Starts a device on the current runtime, with everything that was there before.
+    /// Starts the agent on the current runtime and restores the state of the previous run.
     pub async fn start(config: DeviceConfig) -> Result<Self, DeviceError> {
         let data_dir = config.node.data_dir.clone();
-        // Before all that can fail or take long: a crash may have left an output on. But those of an agent that runs are its own.
+        // Reset the peripherals before anything that can fail or block, because a crash may have left an output on.
+        // Skip this if another agent is running, because it owns them.
         let is_alone = !Store::is_in_use(&data_dir.join(STATE));
         if is_alone {
             config.node.devices.look().await;
@@ -183,17 +186,17 @@ impl Device {
         let (told, version) = watch::channel(0);
         let opened = open(&data_dir, told).await?;
         if !is_alone {
-            // The other one has ended meanwhile.
+            // The other agent has exited in the meantime.
             config.node.devices.look().await;
         }
         if let Some(set_aside) = &opened.set_aside {
             tracing::error!("{set_aside}");
         }
         for unreadable in &opened.unreadable {
-            tracing::error!(pod = unreadable.uid, error = %unreadable.error, "a pod's record can't be read");
+            tracing::error!(pod = unreadable.uid, error = %unreadable.error, "cannot read a pod's record");
         }
         if let Some(error) = &opened.degraded {
-            tracing::error!(%error, "the disk is full: what changes is kept in memory until there is space");
+            tracing::error!(%error, "the disk is full: changes are kept in memory until there is space");
         }
         let health = Arc::new(Health::default());
         if let Some(error) = &opened.degraded {
@@ -203,13 +206,13 @@ impl Device {
         let Opened { store, now, interruption, records: of_before, unreadable, .. } = opened;
         let (store, clock) = (Arc::new(store), Clock::starting_at(now));
         let storage = Arc::new(StoreStorage::new(store.clone(), clock, version.clone(), health.clone()));
-        // Events are many, small and soon forgotten; a lease is written every ten seconds.
+        // Keep these in memory: events are numerous, small and short-lived, and a lease is written every ten seconds.
         let objects = Objects::new(storage)
             .with("events", Arc::new(Memory::default()))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASES)));
         let wall = Arc::new(WallClock::new(clock));
         let manifests = config.static_pods.as_ref().and_then(|from| from.folder.as_deref());
-        // Not before the state is open, which no two agents have at once.
+        // Only after opening the store, whose lock excludes other agents.
         let memory = volumes::Memory::of(&data_dir);
         let of_bundles = pods_folder(&data_dir);
         let bases = Bases { data_dir: &data_dir, manifests, bundles: &of_bundles, memory: &memory };
@@ -256,27 +259,27 @@ impl Device {
         for (pod, base) in before.recreated {
             node.apply(pod, base);
         }
-        // Nobody sees them without their statuses.
+        // Set the statuses before any client can read the pods.
         pods.begin().await;
         node.set_evictions(config.node.limits.evictions.clone());
         let serving = api.clone();
         tasks.spawn(async move {
             if let Err(error) = serve(serving, listeners).await {
-                tracing::error!(%error, "the API ended");
+                tracing::error!(%error, "the API server failed");
             }
-            "the API"
+            "the API server"
         });
-        tasks.spawn(named("the pods", pods.run()));
-        tasks.spawn(named("the node's state", facts.keep()));
-        tasks.spawn(named("the devices", node.devices().clone().keep()));
-        tasks.spawn(named("the records", keeper.clone().write(version)));
-        tasks.spawn(named("the references", references.follow(objects.clone())));
+        tasks.spawn(named("the pod sync task", pods.run()));
+        tasks.spawn(named("the node status task", facts.keep()));
+        tasks.spawn(named("the peripheral monitor", node.devices().clone().keep()));
+        tasks.spawn(named("the checkpoint writer", keeper.clone().write(version)));
+        tasks.spawn(named("the reference watcher", references.follow(objects.clone())));
         let (from_bundles, inbox) = match config.bundles {
             Some(bundles) => {
                 let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
                 let of_node = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
                 let (inbox, looking_after) = bundles::begin(bundles, &data_dir, of_node, &objects).await;
-                tasks.spawn(named("the bundles", looking_after));
+                tasks.spawn(named("the bundle inbox", looking_after));
                 (Some(of_bundles), Some(inbox))
             }
             None => (None, None),
@@ -287,7 +290,7 @@ impl Device {
                 let from = StaticPodsConfig { bundles: of_bundles, ..from.unwrap_or(own) };
                 let static_pods = StaticPods::go_on(from, node.clone(), before.from_files, before.leftovers);
                 let telling = manifests::tell(static_pods.problems(), objects, node.node_name().to_owned());
-                tasks.spawn(named("the manifests", telling));
+                tasks.spawn(named("the manifest error reporter", telling));
                 Some(static_pods)
             }
             _ => {
@@ -304,17 +307,17 @@ impl Device {
         Ok(Self { node, api, static_pods, inbox, records: keeper, store, clock, tasks, grace, max_pods, health })
     }
 
-    /// The node.
+    /// Returns the node.
     pub fn node(&self) -> &Arc<LocalNode> {
         &self.node
     }
 
-    /// The API.
+    /// Returns the API server.
     pub fn api(&self) -> &Api {
         &self.api
     }
 
-    /// Looks at the folders of static pods and of bundles now.
+    /// Triggers an immediate scan of the static pod and bundle directories.
     pub fn look(&self) {
         if let Some(inbox) = &self.inbox {
             inbox.look();
@@ -324,23 +327,23 @@ impl Device {
         }
     }
 
-    /// Goes on with another configuration. What runs isn't touched by it.
+    /// Applies a new configuration. Running pods are not affected.
     pub fn reconfigure(&mut self, new: Reconfiguration) {
         self.node.images().set(new.images, new.images_config);
         self.node.collect_images();
         self.node.machine().reserve(new.reserved, new.evictions.clone());
         self.node.set_evictions(new.evictions);
         self.grace = grace(new.shutdown_grace, new.shutdown_grace_critical);
-        // Says that the rest is another one as well.
+        // This also signals that the other settings have changed.
         self.max_pods.send_replace(new.max_pods);
     }
 
-    /// Resolves when a part of it has ended by itself, which none should. The name is for people.
+    /// Resolves with a description when a background task exits, which should never happen.
     pub async fn broken(&mut self) -> String {
         match self.tasks.join_next().await {
             Some(Ok(name)) => format!("{name} ended"),
             Some(Err(error)) => error.to_string(),
-            None => "there is nothing left of it".into(),
+            None => "all background tasks have exited".into(),
         }
     }
 
@@ -366,24 +369,24 @@ impl Device {
         let stopped =
             async { while !matches!(notices.recv().await, Ok(Notice::ShutDown { .. }) | Err(RecvError::Closed)) {} };
         if tokio::time::timeout(timeout, stopped).await.is_err() {
-            tracing::warn!("pods are still there after their grace");
+            tracing::warn!("pods remain after the shutdown grace period");
         }
         api.end();
         tasks.shutdown().await;
         drop(api);
         records.write_pending().await;
-        // Whoever else has the node just now: guests end, and their devices are safe.
+        // Stop the guests and put their peripherals in the safe state, even if another reference to the node exists.
         node.end().await;
         if let Some(node) = Arc::into_inner(node) {
             node.shutdown().await?;
         }
         drop(records);
-        // Somebody who still reads keeps it open: nothing is lost by that.
+        // If a reader still holds the store, it stays open. No data is lost.
         if let Some(store) = Arc::into_inner(store) {
             let closed = crate::task::spawn_blocking(move || store.close(clock.now())).await;
             match closed {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "the state can't be closed in good order"),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot close the store cleanly"),
                 Err(error) => return Err(DeviceError::Lost(error.to_string())),
             }
         }
@@ -391,7 +394,7 @@ impl Device {
     }
 }
 
-/// The whole, and the critical pods' part of it.
+/// Returns the total grace period and the critical pods' part, capped at the total.
 fn grace(all: Duration, critical: Duration) -> (Duration, Duration) {
     (all, critical.min(all))
 }
@@ -406,7 +409,7 @@ fn named(
     })
 }
 
-/// Opens the state; the folder is this user's alone.
+/// Opens the store, creating the data directory with access for this user only.
 async fn open(data_dir: &Path, told: watch::Sender<u64>) -> Result<Opened, DeviceError> {
     let path = data_dir.to_owned();
     let opening = crate::task::spawn_blocking(move || {
@@ -434,7 +437,7 @@ async fn listen(config: &DeviceConfig) -> Result<Vec<Listener>, DeviceError> {
         listeners.push(tcp.map_err(|error| DeviceError::Listen { place: address.to_string(), error })?);
     }
     if let Some((address, credentials)) = &config.secure_listen {
-        // Pods need no network, and run whatever is wrong with it (NODE-05).
+        // Pods do not need the network, so a failure here is not fatal (NODE-05).
         match Listener::tls(*address, credentials).await {
             Ok(listener) => listeners.push(listener),
             Err(error) => {

@@ -1,4 +1,4 @@
-//! What the node has said of its pods and clients don't see yet.
+//! The queue of pod updates that the node has reported and that clients cannot see yet.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,40 +12,40 @@ use super::node_events::Remark;
 use super::pod_object::State;
 use crate::notice::Notice;
 
-/// A disk that says nothing keeps nobody from seeing what is: after that time it is shown all the same. Records wait for each other
-/// for half of it at most.
+/// Time after which an update is published even if its record is not on disk yet, so that a hung disk does not hide the
+/// current state. Records are batched for at most half of this time.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// What the disk refused is tried again after that.
+/// Delay before a failed write is retried.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// What happened, in order, with only the newest status of each pod.
+/// Pending updates in order, with only the latest status of each pod.
 #[derive(Default)]
 pub(super) struct News {
     order: Vec<PodUid>,
     of: HashMap<PodUid, OfPod>,
-    /// What is no pod's.
+    /// Events for the node itself.
     pub(super) of_node: Vec<Remark>,
 }
 
-/// The newest that is known of a pod and not written yet.
+/// The pending updates of one pod.
 pub(super) struct OfPod {
     pub(super) state: Option<State>,
     pub(super) events: Vec<Arc<Event>>,
-    /// It is from a file that is called otherwise now.
+    /// The new file name, if the pod's manifest was renamed.
     pub(super) file: Option<String>,
     /// The mirror of an earlier static pod with the same uid has to be removed first.
     pub(super) replaces_predecessor: bool,
-    /// The disk refused its mirror pod.
+    /// Whether writing the mirror pod failed and must be retried.
     pub(super) needs_mirror: bool,
     pub(super) is_gone: bool,
     pub(super) is_forgotten: bool,
-    /// It waits for its record until then, or for a disk that refused it.
+    /// Deadline of the wait for the pod's record, or the time of the retry after a failed write.
     until: Instant,
     was_refused: bool,
 }
 
 impl News {
-    /// Takes a notice.
+    /// Queues an update from the node.
     pub(super) fn take(&mut self, notice: Notice) {
         match notice {
             Notice::Event { event, .. } => self.of(event.pod.clone()).events.push(event),
@@ -58,7 +58,7 @@ impl News {
         }
     }
 
-    /// A pod is like this now.
+    /// Queues a pod's current state.
     pub(super) fn state(&mut self, pod: &PodUid, state: State) {
         let news = self.of(pod.clone());
         if news.is_forgotten {
@@ -68,7 +68,7 @@ impl News {
         news.state = Some(state);
     }
 
-    /// A pod is from this file now.
+    /// Queues a change of the pod's manifest file.
     pub(super) fn moved(&mut self, pod: &PodUid, file: String) {
         self.of(pod.clone()).file = Some(file);
     }
@@ -79,14 +79,15 @@ impl News {
         (news.needs_mirror, news.until, news.was_refused) = (true, Instant::now() + PAUSE, true);
     }
 
-    /// Nobody has heard of its end.
+    /// Queues the termination of a pod whose update was missed.
     pub(super) fn missed(&mut self, pod: &PodUid, is_forgotten: bool) {
         let news = self.of(pod.clone());
         news.is_gone = true;
         news.is_forgotten |= is_forgotten;
     }
 
-    /// Takes out, in order, what may be written now: of pods of whom that is so, and what has waited long enough.
+    /// Removes and returns, in order, the updates that can be written: those whose pod satisfies the predicate and
+    /// those whose deadline has passed.
     pub(super) fn take_ready(&mut self, is_so: impl Fn(&PodUid) -> bool) -> Vec<(PodUid, OfPod)> {
         let now = Instant::now();
         let mut ready = Vec::new();
@@ -101,14 +102,14 @@ impl News {
         ready
     }
 
-    /// The disk refused something of it: that waits a moment.
+    /// Requeues an update whose write failed, to be retried after a delay.
     pub(super) fn put_back(&mut self, pod: PodUid, mut news: OfPod) {
         (news.until, news.was_refused) = (Instant::now() + PAUSE, true);
         self.order.push(pod.clone());
         self.of.insert(pod, news);
     }
 
-    /// When something has waited long enough.
+    /// Returns the earliest deadline.
     pub(super) fn due(&self) -> Option<Instant> {
         self.of.values().map(|news| news.until).min()
     }
@@ -141,7 +142,7 @@ impl OfPod {
         }
     }
 
-    /// Is there more to do than to show something?
+    /// Returns whether the update needs a disk write, beyond publishing a status.
     pub(super) fn needs_disk(&self) -> bool {
         self.file.is_some() || self.is_gone || self.is_forgotten
     }

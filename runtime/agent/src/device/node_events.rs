@@ -1,4 +1,4 @@
-//! What there is to say about the node itself, as events of its object.
+//! Events for the Node object.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use husk_core::event::EventKind;
 use husk_core::record::Interruption;
 use husk_store::Opened;
 
-/// Something about the node: for information or to look at, a reason, and words for people.
+/// A node event: its type (normal or warning), reason and message.
 pub(crate) type Remark = (EventKind, &'static str, String);
 
-/// What a start has to say: that it is one, what ended the life before, and what is wrong with the state.
+/// Returns the events for a start of the agent: the start itself, a reboot, and any problems with the store.
 pub(crate) fn of_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<Remark> {
     let version = env!("CARGO_PKG_VERSION");
     let mut remarks = vec![(EventKind::Normal, "Starting", format!("Starting husk agent {version}."))];
@@ -31,7 +31,8 @@ pub(crate) fn of_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<Remark
     remarks
 }
 
-/// What there is to say about devices that can't be used, for these reasons, after those that could not before.
+/// Returns events for the peripherals that became unavailable or available. Both maps hold the reason for each
+/// unavailable peripheral.
 pub(crate) fn of_devices(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) -> Vec<Remark> {
     let lost = now.iter().filter(|(name, why)| before.get(*name) != Some(why));
     let lost = lost.map(|(name, why)| {
@@ -41,16 +42,16 @@ pub(crate) fn of_devices(before: &BTreeMap<String, String>, now: &BTreeMap<Strin
     let back = before.keys().filter(|name| !now.contains_key(*name));
     let back = back.map(|name| {
         tracing::info!(device = name, "a device can be used again");
-        (EventKind::Normal, "DeviceAvailable", format!("{name}: it can be used"))
+        (EventKind::Normal, "DeviceAvailable", format!("{name}: available again"))
     });
     lost.chain(back).collect()
 }
 
-/// Records them. What can't be recorded was logged by who knew it first.
+/// Records node events. A failure is only logged, because each event's source has already logged its content.
 pub(crate) async fn record(objects: &Objects, node: &str, remarks: Vec<Remark>) {
     for (kind, reason, message) in remarks {
         if let Err(error) = objects.record_remark(Involved::Node, node, kind, reason, &message).await {
-            tracing::warn!(%error, reason, "an event about the node can't be recorded");
+            tracing::warn!(%error, reason, "cannot record a node event");
         }
     }
 }

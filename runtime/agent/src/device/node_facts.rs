@@ -1,4 +1,5 @@
-//! The node object and the node: what this device has and is, and what people want of it (NODE-01).
+//! Synchronises the Node object with the node: publishes its capacity and status, and applies the spec that users set
+//! (NODE-01).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +18,16 @@ use super::disk_full::DiskMonitor;
 use super::node_events;
 use crate::local::LocalNode;
 
-/// How often the device is looked at anew.
+/// Interval at which the node's status is refreshed.
 const LOOK: Duration = Duration::from_secs(10);
-/// After a failure that might repeat itself.
+/// Delay before retrying after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Keeps the node object and tells the node what people write there.
+/// Updates the Node object's status and passes changes that users make to it on to the node.
 pub(crate) struct NodeFactsKeeper {
     node: Arc<LocalNode>,
     objects: Objects,
-    /// `maxPods`.
+    /// The current `maxPods`.
     max_pods: watch::Receiver<u32>,
     disk: DiskMonitor,
 }
@@ -41,21 +42,21 @@ impl NodeFactsKeeper {
         Self { node, objects, max_pods, disk }
     }
 
-    /// Says once what the device has, before any pod is looked at.
+    /// Publishes the node's status once. It is first called before any pod is admitted.
     pub(crate) async fn report(&self) {
         if let Err(error) = self.write().await {
-            tracing::warn!(%error, "the node object can't be written");
+            tracing::warn!(%error, "cannot write the Node object");
         }
         let key = NODES.key("", self.node.node_name());
         let object = self.objects.get(&key).await.ok().flatten();
         self.tell(object.as_ref());
     }
 
-    /// Works for as long as the agent lives.
+    /// Runs for the lifetime of the agent.
     pub(crate) async fn keep(self) {
         loop {
             if let Err(error) = self.follow().await {
-                tracing::warn!(%error, "following the node object begins again");
+                tracing::warn!(%error, "restarting the watch of the Node object");
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -78,7 +79,7 @@ impl NodeFactsKeeper {
                     self.objects.renew_lease(self.node.node_name()).await?;
                 }
                 () = self.disk.write_refused() => self.poll_disk().await?,
-                // Told as well when something else of the configuration is another one.
+                // Also signalled when any other part of the configuration changes.
                 Ok(()) = max_pods.changed() => self.report().await,
                 Ok(()) = short_of.changed() => self.write().await?,
                 Ok(()) = unusable.changed() => {
@@ -122,7 +123,7 @@ impl NodeFactsKeeper {
         self.objects.report_node(&facts).await
     }
 
-    /// Says which devices can't be used any more, or again.
+    /// Records events for the peripherals that became unavailable or available.
     async fn tell_of_devices(&self, known: &mut BTreeMap<String, String>, now: BTreeMap<String, String>) {
         let remarks = node_events::of_devices(known, &now);
         node_events::record(&self.objects, self.node.node_name(), remarks).await;
@@ -140,7 +141,7 @@ impl NodeFactsKeeper {
         list
     }
 
-    /// Tells the node what it has, and what its object says of it.
+    /// Sends the node its allocatable resources, and the labels, taints and cordon state from its object.
     fn tell(&self, object: Option<&Shared>) {
         let node = object.and_then(|object| husk_api::from_json::<Node>(object).ok()).unwrap_or_default();
         let spec = node.spec.unwrap_or_default();
@@ -156,7 +157,7 @@ impl NodeFactsKeeper {
     }
 }
 
-/// `nodeInfo`.
+/// Returns `status.nodeInfo`.
 fn info() -> BTreeMap<String, String> {
     let read = |path: &str| std::fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default();
     let release = read("/etc/os-release");

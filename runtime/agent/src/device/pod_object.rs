@@ -1,4 +1,4 @@
-//! What of a pod's object is the node's, and what is its clients'.
+//! Operations on Pod objects, which separate the fields that the node owns from those that clients own.
 
 use std::sync::Arc;
 
@@ -17,25 +17,25 @@ use serde_json::{Value, json};
 use crate::local::PodState;
 use crate::view::ContainerView;
 
-/// Says that a pod comes from a file.
+/// The annotation that marks a static pod.
 const FROM_FILE: &str = "kubernetes.io/config.source";
 
-/// What the node says of a pod.
+/// The state of a pod as reported by the node.
 pub(crate) struct State {
     pub(crate) status: Arc<PodStatus>,
-    /// What the status doesn't say, by container.
+    /// Per-container details that the status does not contain.
     pub(crate) views: Arc<[ContainerView]>,
     pub(crate) deletion: Option<Deletion>,
 }
 
 impl State {
-    /// None of a pod that is gone for those who watch.
+    /// Returns the pod's state, or `None` if watchers have already seen the pod as gone.
     pub(crate) fn of(pod: &PodState) -> Option<Self> {
         Some(Self { status: pod.status.clone()?, views: pod.views.clone(), deletion: pod.deletion })
     }
 }
 
-/// Under which key a pod's object is kept.
+/// Returns the storage key of a pod's object.
 pub(crate) fn key_of(object: &Value) -> Key {
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     PODS.key(text("namespace"), text("name"))
@@ -68,19 +68,19 @@ pub(crate) fn set_initial_status(object: &mut Value) {
     object["status"] = created["status"].take();
 }
 
-/// Does it only show a pod that comes from a file?
+/// Returns whether the object is the mirror of a static pod.
 pub(crate) fn is_from_file(object: &Value) -> bool {
     object["metadata"]["annotations"][FROM_FILE].is_string()
 }
 
-/// Does a client ask for another pod than before? Statuses and versions are no wishes.
+/// Returns whether a client changed the desired pod. Changes to the status and the resource version are ignored.
 pub(crate) fn asks_otherwise(before: &Value, after: &Value) -> bool {
     let metadata = ["annotations", "generation", "labels"];
     before["spec"] != after["spec"]
         || metadata.iter().any(|field| before["metadata"][field] != after["metadata"][field])
 }
 
-/// Conditions that clients have set since: the node has a say in none of them (COND-05).
+/// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
 pub(crate) fn conditions_of_clients(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
     let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let known = before.map(|before| conditions(before)).unwrap_or_default();
@@ -103,7 +103,7 @@ pub(crate) fn conditions_of_clients(after: &Value, before: Option<&std::sync::Ar
     .collect()
 }
 
-/// Did the eviction API ask for its end? It says so with a condition.
+/// Returns whether the pod was evicted through the Eviction API, which marks it with a condition.
 fn is_evicted(object: &Value) -> bool {
     let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     conditions
@@ -111,12 +111,13 @@ fn is_evicted(object: &Value) -> bool {
         .any(|condition| condition["reason"] == "EvictionByEvictionAPI")
 }
 
-/// Is it being deleted?
+/// Returns whether the object is being deleted.
 pub(crate) fn is_leaving(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Asks the node to end a pod that is being deleted. In full also if that began long ago: the node knows how much of it is over.
+/// Returns the input that terminates a pod that is being deleted. It carries the full grace period even for an old
+/// deletion, because the node tracks how much has elapsed.
 pub(crate) fn deletion(object: &Value) -> Input {
     let (pod, grace_seconds) = (uid_of(object), object["metadata"]["deletionGracePeriodSeconds"].as_i64());
     match is_evicted(object) {
@@ -125,7 +126,7 @@ pub(crate) fn deletion(object: &Value) -> Input {
     }
 }
 
-/// Writes what the node says into an object. Returns false if it said so already.
+/// Writes the node's state into an object. Returns `false` if the object was already up to date.
 pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wall) -> bool {
     let State { status, views, deletion } = state;
     let mut new = status_object(status, wall);
@@ -135,7 +136,7 @@ pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wa
     let conditions = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
     let of_clients: Vec<Value> = conditions(old).into_iter().filter(is_of_client).collect();
     if let Some(shown) = new["conditions"].as_array_mut() {
-        // What a client has written is newer than what the node has heard of it.
+        // A condition in the object is newer than the node's copy of it.
         shown.retain(|condition| of_clients.iter().all(|theirs| theirs["type"] != condition["type"]));
         shown.extend(of_clients);
     }
@@ -145,7 +146,7 @@ pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wa
     }
     let is_new_deletion = deletion.is_some() && !is_static && object["metadata"]["deletionTimestamp"].is_null();
     if let Some(deletion) = deletion.filter(|_| is_new_deletion) {
-        // The node itself asked for its end, as for a taint.
+        // The node itself initiated the deletion, for example because of a taint.
         let metadata = &mut object["metadata"];
         metadata["deletionTimestamp"] = wall.timestamp(deletion.timestamp).to_string().into();
         metadata["deletionGracePeriodSeconds"] = deletion.grace_seconds.into();
@@ -157,7 +158,7 @@ pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wa
     true
 }
 
-/// The object that shows a pod from a file; none for other pods.
+/// Returns the mirror pod for a static pod, or `None` for any other pod.
 pub(crate) fn mirror(pod: &Pod) -> Option<Value> {
     let annotations = pod.metadata.annotations.as_ref()?;
     annotations.get(FROM_FILE)?;

@@ -1,4 +1,4 @@
-//! The pods of the API and the node, each told of the other: what clients want goes to the node, what becomes of it comes back.
+//! Synchronises pods between the API and the node: desired state goes to the node, and statuses come back.
 
 mod mirrors;
 
@@ -29,39 +29,39 @@ use crate::notice::Notice;
 use crate::pod::file;
 use crate::static_pods::FILE;
 
-/// After a failure that might repeat itself.
+/// Delay before retrying after a failure.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Keeps objects and node in line.
+/// The controller that keeps Pod objects and the node in sync.
 pub(crate) struct Pods {
     node: Arc<LocalNode>,
     objects: Objects,
     wall: Arc<WallClock>,
-    /// The folder that images of the API's pods are relative to.
+    /// The directory against which the image paths of API pods are resolved.
     base: PathBuf,
     known: HashMap<PodUid, Known>,
     records: Arc<Records>,
     notices: broadcast::Receiver<Notice>,
-    /// What has been heard and isn't written.
+    /// Updates that were received from the node and are not written yet.
     heard: News,
-    /// The disk refused the last object.
+    /// Whether the last write of an object failed.
     refused: bool,
     health: Arc<Health>,
 }
 
-/// A pod that has an object, or is to have one.
+/// A pod that has an object or needs one.
 struct Known {
     key: Key,
-    /// It is run whatever clients do: its object is only a mirror.
+    /// Whether it is a static pod, which runs regardless of clients and whose object is only a mirror.
     is_static: bool,
-    /// The node has forgotten it, and somebody's finalizer keeps the object.
+    /// Whether the node has forgotten the pod while a finalizer keeps its object.
     is_over: bool,
     /// A mirror of this static pod was deleted, so the next one needs a uid of its own.
     mirror_was_deleted: bool,
 }
 
 impl Pods {
-    /// With the pods that the node has been given already, whatever has become of them.
+    /// Creates the controller. `restored` holds the objects of the pods that the node already has, in any state.
     pub(crate) fn new(
         node: Arc<LocalNode>,
         objects: Objects,
@@ -80,26 +80,26 @@ impl Pods {
     pub(crate) async fn begin(&mut self) {
         match self.objects.list(&PODS.scope(None)).await {
             Ok(page) => self.compare(&page.items).await,
-            Err(error) => tracing::warn!(%error, "pods that go on can't be shown yet"),
+            Err(error) => tracing::warn!(%error, "cannot publish the statuses of restored pods yet"),
         }
         // The collected statuses are durable after this write, even if their pods have changed again since.
         self.records.write_pending().await;
         self.write_if(|_| true).await;
     }
 
-    /// Works for as long as the agent lives.
+    /// Runs for the lifetime of the agent.
     pub(crate) async fn run(mut self) {
         loop {
             match self.follow().await {
                 Ok(()) => return,
-                // It begins again with what is there, so that nothing is missed.
-                Err(error) => tracing::warn!(%error, "following pods begins again"),
+                // The retry starts with a fresh list, so no change is missed.
+                Err(error) => tracing::warn!(%error, "restarting the watch of pods"),
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Ends when the node has ended.
+    /// Lists and watches the pods. Returns when the node has stopped.
     async fn follow(&mut self) -> Result<(), StorageError> {
         let scope = PODS.scope(None);
         let page = self.objects.list(&scope).await?;
@@ -135,7 +135,7 @@ impl Pods {
         }
     }
 
-    /// Brings all objects in line with what the node says now.
+    /// Reconciles all objects with the node's current state.
     async fn compare(&mut self, objects: &[Shared]) {
         let Some(states) = self.node.pods().await else { return };
         for state in &states {
@@ -168,7 +168,7 @@ impl Pods {
                 self.wanted(object, before.as_ref());
                 let is_mirror = self.known.get(&uid_of(object)).is_some_and(|known| known.is_static);
                 if is_mirror && is_leaving(object) && before.as_ref().is_none_or(|before| !is_leaving(before)) {
-                    // Who deletes a mirror deletes no pod (META-12).
+                    // Deleting a mirror pod does not delete the static pod (META-12).
                     self.objects.remove(&change.key, object_uid(object)).await?;
                 }
                 Ok(())
@@ -181,7 +181,7 @@ impl Pods {
                 } else if let Some(known) = self.known.get_mut(&uid).filter(|known| known.is_static) {
                     known.mirror_was_deleted = true;
                 } else if !is_from_file(before) {
-                    // Nobody wants to know of it any more: deleted without grace, or ended by the node, who knows.
+                    // The object is gone: either it was force-deleted, or the node removed it and ignores this call.
                     self.node.delete(&uid, Some(0));
                 }
                 self.make_mirrors(&change.key).await
@@ -190,7 +190,7 @@ impl Pods {
         }
     }
 
-    /// A client wants a pod like this. `before` is what it wanted until now.
+    /// Passes a pod's desired state to the node. `before` is the previous version of the object.
     fn wanted(&mut self, object: &Shared, before: Option<&Shared>) {
         let uid = uid_of(object);
         if is_from_file(object) {
@@ -198,13 +198,13 @@ impl Pods {
         }
         let is_new = !self.known.contains_key(&uid);
         if is_new && is_leaving(object) && (before.is_some() || is_over(object)) {
-            // The node has ended it: what is told of it now is late, or somebody's finalizer keeps the object.
+            // The node has already terminated the pod: this change is stale, or a finalizer keeps the object.
             return;
         }
         if is_new || before.is_some_and(|before| pod_object::asks_otherwise(before, object)) {
             match husk_api::from_json(object) {
                 Ok(pod) => drop(self.node.apply(pod, self.base.clone())),
-                Err(error) => return tracing::error!(pod = %uid, %error, "the object can't be used"),
+                Err(error) => return tracing::error!(pod = %uid, %error, "cannot decode the Pod object"),
             }
             self.known.insert(uid.clone(), Known::of(object));
         }
@@ -217,13 +217,13 @@ impl Pods {
         }
     }
 
-    /// Takes a notice and all queued ones. Returns true if notices were lost.
+    /// Queues an update and all others that are waiting in the channel. Returns true if updates were lost.
     fn hear(&mut self, notice: Notice) -> bool {
         self.heard.take(notice);
         self.drain_notices()
     }
 
-    /// Takes all queued notices. Returns true if notices were lost.
+    /// Queues all updates that are waiting in the channel. Returns true if updates were lost.
     fn drain_notices(&mut self) -> bool {
         let mut has_lagged = false;
         loop {
@@ -235,8 +235,9 @@ impl Pods {
         }
     }
 
-    /// Writes what was heard of pods whose records are on the disk: what a client has seen no power cut takes back. While the disk
-    /// refuses what is to be kept, it is shown all the same; and what it refuses of one pod waits without the others.
+    /// Publishes the updates of pods whose records are on disk, so that a power cut never reverts what a client has
+    /// seen. While the disk rejects records, updates are published anyway. A failed write for one pod is retried
+    /// without delaying the others.
     async fn write(&mut self) {
         let records = self.records.clone();
         self.write_if(move |uid| records.is_refused() || !records.is_pending(uid)).await;
@@ -257,15 +258,15 @@ impl Pods {
         }
         match &refused {
             Some(error) if !self.refused => {
-                tracing::warn!(%error, "ended pods can't be removed yet; it is tried again")
+                tracing::warn!(%error, "cannot remove terminated pods yet; retrying")
             }
-            None if self.refused && self.heard.is_empty() => tracing::info!("ended pods are removed again"),
+            None if self.refused && self.heard.is_empty() => tracing::info!("terminated pods can be removed again"),
             Some(_) | None => {}
         }
         self.refused = refused.is_some() || self.refused && !self.heard.is_empty();
     }
 
-    /// What was done is no news any more.
+    /// Writes a pod's pending updates, clearing each one that succeeds.
     async fn write_news(&mut self, uid: &PodUid, news: &mut OfPod) -> Result<(), StorageError> {
         if news.replaces_predecessor {
             self.gone(uid).await?;
@@ -282,7 +283,7 @@ impl Pods {
             self.write_file(uid, file).await?;
             news.file = None;
         }
-        // Events first: their pod may be gone in the next moment.
+        // Write the events first, because the pod may be removed next.
         for event in std::mem::take(&mut news.events) {
             self.write_event(&event).await?;
         }
@@ -296,7 +297,8 @@ impl Pods {
         Ok(())
     }
 
-    /// Nothing is left of it but perhaps its object. The record goes last, since it says what became of the pod.
+    /// Handles a pod that the node has forgotten and whose object may remain. The record is removed last, because it
+    /// holds the pod's outcome.
     async fn forgotten(&mut self, uid: &PodUid) -> Result<(), StorageError> {
         if let Some(known) = self.known.get_mut(uid).filter(|known| !known.is_static)
             && self.objects.get(&known.key).await?.is_some_and(|object| uid_of(&object) == *uid)
@@ -321,7 +323,8 @@ impl Pods {
         written.await.map(drop)
     }
 
-    /// Who begins again knows by it whose pod it is while the file can't be read.
+    /// Records the manifest's file name in the mirror pod. After a restart, this identifies the pod of a file that
+    /// cannot be read.
     async fn write_file(&self, uid: &PodUid, file: &str) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid).filter(|known| known.is_static) else { return Ok(()) };
         let is_new = |object: &mut Value| {
@@ -343,7 +346,7 @@ impl Pods {
         self.objects.record_event(&pod, event, times, self.node.node_name()).await
     }
 
-    /// The node has ended it.
+    /// Removes the object of a pod that the node has terminated.
     async fn gone(&mut self, uid: &PodUid) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid) else { return Ok(()) };
         if known.is_static {
@@ -361,7 +364,7 @@ impl Known {
     }
 }
 
-/// Is nothing of it to be run, not even to its end?
+/// Returns whether the pod was deleted with a grace period of zero, so that nothing of it may run.
 fn is_over(object: &Value) -> bool {
     object["metadata"]["deletionGracePeriodSeconds"] == 0
 }

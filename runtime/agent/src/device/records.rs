@@ -1,4 +1,4 @@
-//! Pods' records, written to the store in its own rhythm (TERM-11, NODE-04).
+//! Writes pod records to the store, on the store's batching schedule (TERM-11, NODE-04).
 
 use std::io;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use super::health::Health;
 use crate::clock::Clock;
 use crate::local::Keeper;
 
-/// Keeps the records of a node.
+/// Persists the node's pod records.
 pub(crate) struct Records {
     store: Arc<Store>,
     clock: Clock,
@@ -22,7 +22,7 @@ pub(crate) struct Records {
     marked: Notify,
     /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
     writing: Mutex<()>,
-    /// Changes when something may have been written.
+    /// A counter that is incremented whenever records may have been written.
     written: watch::Sender<u64>,
 }
 
@@ -42,28 +42,28 @@ impl Records {
         Self { store, clock, health, marked: Notify::new(), writing: Mutex::new(()), written: watch::Sender::new(0) }
     }
 
-    /// Is there something new of a pod that isn't on the disk yet and must not be lost?
+    /// Returns whether a pod has a change that must be durable and is not on disk yet.
     pub(crate) fn is_pending(&self, pod: &PodUid) -> bool {
         self.store.is_pending(&pod.0)
     }
 
-    /// Nothing is left of a pod, nor of its object.
+    /// Removes the record of a pod whose containers and object are both gone.
     pub(crate) fn forget(&self, pod: &PodUid) {
         self.store.forget(self.clock.now(), &pod.0);
         self.marked.notify_one();
     }
 
-    /// Does the disk refuse what is to be written?
+    /// Returns whether writes to the disk are currently failing.
     pub(crate) fn is_refused(&self) -> bool {
         self.store.is_refused()
     }
 
-    /// Changes when something may have been written.
+    /// Returns a receiver that is notified whenever records may have been written.
     pub(crate) fn written(&self) -> watch::Receiver<u64> {
         self.written.subscribe()
     }
 
-    /// Writes what is due, for as long as the agent lives. `version` tells of what the API server writes.
+    /// Writes records as they become due, for the lifetime of the agent. `version` signals writes by the API server.
     pub(crate) async fn write(self: Arc<Self>, mut version: watch::Receiver<u64>) {
         loop {
             let wait = self.store.next_wake().map(|at| self.clock.until(at));
@@ -75,7 +75,7 @@ impl Records {
             };
             tokio::select! {
                 () = self.marked.notified() => {}
-                // Both live in the store that this holds.
+                // The sender is owned by the store, which `self` keeps alive, so this cannot fail.
                 _ = version.changed() => {}
                 () = due => log_failure(self.blocking(Store::advance).await),
             }

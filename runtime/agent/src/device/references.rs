@@ -1,4 +1,4 @@
-//! ConfigMaps and Secrets of the API, for the pods that refer to them.
+//! Provides the API's ConfigMaps and Secrets to the pods that refer to them.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::references::References;
 
-/// Looks into the store.
+/// Resolves references from the store.
 pub(crate) struct StoredReferences {
     store: Arc<Store>,
     changes: watch::Sender<u64>,
@@ -22,11 +22,12 @@ impl StoredReferences {
         Self { store, changes: watch::Sender::new(0) }
     }
 
-    /// Tells of changes, for as long as the agent lives.
+    /// Notifies subscribers of changes, for the lifetime of the agent.
     pub(crate) async fn follow(self: Arc<Self>, objects: Objects) {
         let resources = [&CONFIG_MAPS, &SECRETS];
         loop {
-            // What changes while those who are told look is told again.
+            // Start the watches before notifying, so that a change made while subscribers read triggers another
+            // notification.
             let watches = resources.map(|resource| {
                 let scope = resource.scope(None);
                 let since = objects.storage(&scope.resource).revision();
@@ -47,7 +48,7 @@ impl StoredReferences {
         match json.and_then(|json| from_json(&json).map_err(|error| error.to_string())) {
             Ok(read) => Some(Arc::new(read)),
             Err(error) => {
-                tracing::error!(object = %object.key, %error, "damaged in the store");
+                tracing::error!(object = %object.key, %error, "object is corrupt in the store");
                 None
             }
         }

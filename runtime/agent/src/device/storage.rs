@@ -1,4 +1,4 @@
-//! Objects of the API in the agent's store.
+//! Storage of API objects in the agent's store.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,22 +12,23 @@ use tokio::sync::watch;
 use super::health::Health;
 use crate::clock::Clock;
 
-/// Resources whose status is worked out anew by the agent after each start: it changes often and wears no flash.
+/// Resources whose status is kept only in memory and recomputed after each start, so that its frequent changes do not
+/// wear the flash.
 const STATUS_IN_MEMORY: [&str; 3] = ["nodes", "poddisruptionbudgets.policy", "pods"];
-/// Changes that a watch takes from the store at once.
+/// Maximum number of changes that a watch fetches from the store at once.
 const CHUNK: usize = 64;
 
-/// The store as the API server sees it.
+/// The API server's storage interface, implemented on the store.
 pub(crate) struct StoreStorage {
     store: Arc<Store>,
     clock: Clock,
-    /// The store's version, whenever that changes.
+    /// Receives the store's version whenever it changes.
     version: watch::Receiver<u64>,
     health: Arc<Health>,
 }
 
 impl StoreStorage {
-    /// `version` is told by the store.
+    /// Creates the storage. `version` must be updated by the store.
     pub(crate) fn new(store: Arc<Store>, clock: Clock, version: watch::Receiver<u64>, health: Arc<Health>) -> Self {
         Self { store, clock, version, health }
     }
@@ -83,7 +84,7 @@ impl Storage for StoreStorage {
         let before = self.store.object(&key);
         let same_body = before.is_some_and(|before| *before.uid == *uid && *before.body == *body);
         let batch = match status {
-            // A new status alone needs no disk.
+            // A change of only the status needs no disk write.
             Some(status) if same_body && expected != Expected::Absent => {
                 Batch::new().status(key, bytes_of(&status)?, expect)
             }
@@ -108,7 +109,7 @@ impl Storage for StoreStorage {
             waiting: VecDeque::new(),
             version: self.version.clone(),
         };
-        // Says at once if it can't begin there.
+        // Fetch once, so that an expired or future revision fails immediately.
         reader.take()?;
         Ok(Box::new(reader))
     }
@@ -117,16 +118,16 @@ impl Storage for StoreStorage {
 struct Reader {
     store: Arc<Store>,
     scope: Scope,
-    /// Changes up to here were taken from the store.
+    /// Version up to which changes have been fetched from the store.
     taken: u64,
-    /// And up to here given out.
+    /// Version up to which changes have been delivered.
     given: u64,
     waiting: VecDeque<Arc<husk_store::Change>>,
     version: watch::Receiver<u64>,
 }
 
 impl Reader {
-    /// Takes what there is. Says whether there may be more.
+    /// Fetches the available changes and returns whether there may be more.
     fn take(&mut self) -> Result<bool, StorageError> {
         let scope = husk_store::Scope { resource: &self.scope.resource, namespace: self.scope.namespace.as_deref() };
         let found = self.store.changes(scope, self.taken, CHUNK).map_err(|error| match error {
@@ -176,7 +177,7 @@ fn key_of(key: &Key) -> ObjectKey {
     ObjectKey::new(&key.resource, &key.namespace, &key.name)
 }
 
-/// An object as clients know it: with its version and its status.
+/// Returns an object as clients see it, with its resource version and status.
 fn value_of(object: &Object) -> Result<Shared, StorageError> {
     let read = |bytes: &[u8]| {
         let read = serde_json::from_slice::<Value>(bytes);
@@ -194,7 +195,7 @@ fn bytes_of(value: &Value) -> Result<Vec<u8>, StorageError> {
     serde_json::to_vec(value).map_err(|error| StorageError::Failed(error.to_string()))
 }
 
-/// What the last write of a batch made.
+/// Returns the object that the last write of a batch produced.
 fn written(committed: Committed) -> Result<Shared, StorageError> {
     let object = committed.objects.last().ok_or(StorageError::Conflict)?;
     value_of(object)

@@ -1,4 +1,4 @@
-//! What people's clocks say at an instant of the node's time.
+//! Conversion from node time to wall-clock time.
 
 use std::sync::Mutex;
 use std::sync::PoisonError;
@@ -8,11 +8,11 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::clock::Clock;
 
-/// The wall clock wanders a little without having been set.
+/// Offset change beyond which the wall clock is considered to have been set. Smaller changes are drift.
 const SET: SignedDuration = SignedDuration::from_secs(2);
 
-/// The wall clock beside the node's. When somebody sets it, as after the start of a board without a clock of its own, all that is
-/// shown from then on follows; no delay ever depends on it (RESTART-12).
+/// Tracks the offset between node time and the wall clock. When the wall clock is set, for example after a board
+/// without an RTC boots, all timestamps shown afterwards follow it. No delay depends on it (RESTART-12).
 pub(crate) struct WallClock {
     clock: Clock,
     zero: Mutex<Timestamp>,
@@ -23,7 +23,7 @@ impl WallClock {
         Self { clock, zero: Mutex::new(zero(&clock)) }
     }
 
-    /// How instants are shown now.
+    /// Returns the current mapping from node time to timestamps.
     pub(crate) fn now(&self) -> Wall {
         let present = zero(&self.clock);
         let mut known = self.zero.lock().unwrap_or_else(PoisonError::into_inner);
@@ -34,7 +34,7 @@ impl WallClock {
     }
 }
 
-/// When the node's time was zero, by the wall clock as it is now.
+/// Returns the wall-clock time at which node time was zero, according to the current wall clock.
 fn zero(clock: &Clock) -> Timestamp {
     Timestamp::now().checked_sub(clock.now().since_epoch()).unwrap_or(Timestamp::MIN)
 }

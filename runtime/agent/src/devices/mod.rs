@@ -1,8 +1,9 @@
-//! Devices of the node: which there are, which of them can be used, and who may (RES-14).
+//! The node's peripherals: which exist, which are available, and which container may use them (RES-14).
 //!
-//! A device is named by the node's configuration and claimed by a container in `resources.limits`. The core counts them as it counts
-//! processors, so that nobody gets one that another pod has; the engine opens them, and brings them into their safe state when their
-//! container has ended. Here it is looked now and then whether they are there, for what is not can't be given away.
+//! The node's configuration names a peripheral, and a container claims it in `resources.limits`. The core accounts for
+//! peripherals as it does for CPUs, so that no two pods get the same one. The engine opens them and returns them to
+//! their safe state when the container exits. This module periodically checks that they are present, because a missing
+//! one cannot be allocated.
 
 mod linux;
 
@@ -20,24 +21,24 @@ use tokio::time::Instant;
 pub(crate) use self::linux::device;
 pub use self::linux::serial::serial_port;
 
-/// How often it is looked whether they are there.
+/// Interval between availability checks.
 const LOOK: Duration = Duration::from_secs(10);
-/// One that can't be opened within this time doesn't answer.
+/// Time after which a peripheral that has not opened is considered unresponsive.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A look that has begun: why the device can't be used, if so.
+/// A check in progress. It yields the reason if the peripheral is unavailable.
 type Look = oneshot::Receiver<Result<(), String>>;
 
-/// The devices of a node. Clones are the same.
+/// The peripherals of a node. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Devices(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     all: BTreeMap<String, Device>,
-    /// Those that can't be used, and why.
+    /// The unavailable peripherals, each with the reason.
     unusable: watch::Sender<BTreeMap<String, String>>,
-    /// Looks that have not come back.
+    /// Checks that have not completed.
     looks: Mutex<BTreeMap<String, Look>>,
 }
 
@@ -48,14 +49,15 @@ impl Default for Devices {
 }
 
 impl Devices {
-    /// These. Until they are looked at all of them can be used.
+    /// Creates the set. All peripherals count as available until they are first checked.
     pub fn new(devices: impl IntoIterator<Item = Device>) -> Self {
         let all = devices.into_iter().map(|device| (device.name().to_owned(), device)).collect();
         let unusable = watch::Sender::new(BTreeMap::new());
         Self(Arc::new(Inner { all, unusable, looks: Mutex::default() }))
     }
 
-    /// Looks which can be used, and brings those that nobody has into their safe state. Doesn't wait for one that hangs.
+    /// Checks which peripherals are available and puts unclaimed ones in their safe state. Does not wait for one that
+    /// hangs.
     pub async fn look(&self) {
         let looks: Vec<_> = self.0.all.values().map(|device| (device.name(), self.begin(device))).collect();
         let over = Instant::now() + PATIENCE;
@@ -71,27 +73,27 @@ impl Devices {
         });
     }
 
-    /// A look that is under way already is waited for again.
+    /// Starts a check, or returns the one that is already in progress.
     fn begin(&self, device: &Device) -> Look {
         if let Some(before) = self.under_way().remove(device.name()) {
             return before;
         }
         let (device, (tell, look)) = (device.clone(), oneshot::channel());
-        // Not on a thread of the runtime: that doesn't end before they have, and this one may hang for ever.
+        // Use a dedicated thread: the check may hang forever, and the runtime waits for its own threads at shutdown.
         let looking = std::thread::Builder::new().spawn(move || drop(tell.send(device.check())));
         if let Err(error) = looking {
-            tracing::warn!(%error, "no thread to look at a device");
+            tracing::warn!(%error, "cannot spawn a thread to check a device");
         }
         look
     }
 
-    /// What a look has come to by then. One that hasn't come back is kept for whoever asks next.
+    /// Waits for a check until the deadline. A check that is still running is kept for the next caller.
     async fn seen(&self, name: &str, mut look: Look, over: Instant) -> Result<(), String> {
         match tokio::time::timeout_at(over, &mut look).await {
-            Ok(seen) => seen.unwrap_or_else(|_| Err("it can't be looked at".to_owned())),
+            Ok(seen) => seen.unwrap_or_else(|_| Err("the availability check failed".to_owned())),
             Err(_) => {
                 self.under_way().insert(name.to_owned(), look);
-                Err("it doesn't answer".to_owned())
+                Err("the device does not respond".to_owned())
             }
         }
     }
@@ -100,7 +102,7 @@ impl Devices {
         self.0.looks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks again and again.
+    /// Checks the peripherals periodically.
     pub(crate) async fn keep(self) {
         if self.0.all.is_empty() {
             return std::future::pending().await;
@@ -111,27 +113,27 @@ impl Devices {
         }
     }
 
-    /// Those that can't be used, and why; told when that changes.
+    /// Returns a receiver for the unavailable peripherals, each with the reason.
     pub(crate) fn unusable(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.0.unusable.subscribe()
     }
 
-    /// What the node has of them: one of each.
+    /// Returns the node's capacity, which is one of each peripheral.
     pub(crate) fn capacity(&self) -> ResourceList {
         self.0.all.keys().map(|name| (name.clone(), Quantity::new(1, Notation::Decimal))).collect()
     }
 
-    /// What of that can be used.
+    /// Returns the allocatable amounts: 1 for an available peripheral and 0 for an unavailable one.
     pub(crate) fn allocatable(&self) -> ResourceList {
         let unusable = self.0.unusable.borrow();
         let usable = |name: &String| i64::from(!unusable.contains_key(name));
         self.0.all.keys().map(|name| (name.clone(), Quantity::new(usable(name), Notation::Decimal))).collect()
     }
 
-    /// What a container claims.
+    /// Returns the peripherals that a container claims.
     ///
     /// # Errors
-    /// The node has no such device; the message says which it has.
+    /// Fails if the node has no such peripheral. The message lists those that it has.
     pub(crate) fn of(&self, container: &Container) -> Result<Vec<Device>, String> {
         claims(container)
             .map(|name| match self.0.all.get(name) {
@@ -141,7 +143,7 @@ impl Devices {
             .collect()
     }
 
-    /// What is known to keep a container from having what it claims, for each such device.
+    /// Returns the name and the reason for each claimed peripheral that is unknown or unavailable.
     pub(crate) async fn troubles(&self, container: &Container) -> Vec<(String, String)> {
         let mut troubles = Vec::new();
         for name in claims(container) {
@@ -161,7 +163,7 @@ impl Devices {
     }
 }
 
-/// Names of the devices that a container claims.
+/// Returns the names of the peripherals that a container claims.
 fn claims(container: &Container) -> impl Iterator<Item = &str> {
     let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
     let wanted = limits.filter(|(name, amount)| {
@@ -197,19 +199,19 @@ mod tests {
 
     // spec: RES-14
     #[tokio::test]
-    async fn what_is_not_there_can_not_be_had_until_it_is() {
+    async fn missing_device_is_not_allocatable_until_present() {
         let is_there = Arc::new(std::sync::atomic::AtomicBool::new(false));
         let devices = Devices::new([device("a", is_there.clone()), device("b", Arc::new(true.into()))]);
         let mut news = devices.unusable();
         devices.look().await;
-        assert!(news.has_changed().expect("it lives"));
+        assert!(news.has_changed().expect("the sender exists"));
         assert_eq!(news.borrow_and_update()["adc.husk.dev/a"], "/dev/x: not there");
         let amounts =
             |list: ResourceList| list.into_iter().map(|(name, amount)| format!("{name}={amount}")).collect::<Vec<_>>();
         assert_eq!(amounts(devices.allocatable()), ["adc.husk.dev/a=0", "adc.husk.dev/b=1"]);
         assert_eq!(amounts(devices.capacity()), ["adc.husk.dev/a=1", "adc.husk.dev/b=1"]);
         devices.look().await;
-        assert!(!news.has_changed().expect("it lives"), "nothing new");
+        assert!(!news.has_changed().expect("the sender exists"), "nothing new");
         is_there.store(true, std::sync::atomic::Ordering::SeqCst);
         devices.look().await;
         assert!(news.borrow_and_update().is_empty());
@@ -218,7 +220,7 @@ mod tests {
 
     // spec: RES-14
     #[tokio::test]
-    async fn a_container_has_what_it_claims() {
+    async fn container_gets_the_devices_it_claims() {
         let devices = Devices::new([device("a", Arc::new(true.into())), device("b", Arc::new(false.into()))]);
         let labels = |limits| {
             let claimed = devices.of(&container(limits));
@@ -242,7 +244,7 @@ mod tests {
 
     // spec: RES-14
     #[tokio::test]
-    async fn what_hangs_is_not_waited_for_and_can_not_be_had() {
+    async fn hung_device_times_out_as_unavailable() {
         let (free, hung) = std::sync::mpsc::channel::<()>();
         let hung = Mutex::new(hung);
         let stuck = Device::new(DeviceKind::I2c, "stuck", move || {
@@ -252,7 +254,7 @@ mod tests {
         let devices = Devices::new([stuck]);
         for _ in 0..2 {
             devices.look().await;
-            assert_eq!(devices.unusable().borrow()["i2c.husk.dev/stuck"], "it doesn't answer");
+            assert_eq!(devices.unusable().borrow()["i2c.husk.dev/stuck"], "the device does not respond");
         }
         drop(free);
         devices.look().await;

@@ -1,4 +1,4 @@
-//! Orders about a container: its image, its start, its probes and hooks.
+//! The core's actions on a container: image pulls, starts, resizes, probes and hooks.
 
 use std::time;
 
@@ -30,7 +30,7 @@ impl Driver {
             let found = match images.ensure(&image, &base, policy, &asker).await {
                 Ok(found) => match engine.prepare(&found.image).await {
                     Ok(()) => Ok(found),
-                    // The image is here. That no container can be made of it is said when one is to be made.
+                    // The image is present. A compile error is reported when the container is created.
                     Err(error) if error.is_of_compiler() => Ok(found),
                     Err(error) => Err(error.into()),
                 },
@@ -46,7 +46,7 @@ impl Driver {
         self.pulls.insert(wanted, task);
     }
 
-    /// A container that wants an image. What it hears becomes events.
+    /// Returns the credentials for a pull, and a callback that turns its progress into events.
     fn asker(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> Asker {
         let (keys, missing) = self.ground.keys(&local.pod);
         let (answer, instance, image) = (self.answer.clone(), instance.clone(), image.to_owned());
@@ -59,7 +59,7 @@ impl Driver {
         let told = move |news| match news {
             News::Begun => {
                 if !missing.is_empty() {
-                    // In upstream's words.
+                    // Upstream's message.
                     let names = missing.join(", ");
                     let message = format!(
                         "Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed."
@@ -69,14 +69,14 @@ impl Driver {
                 tell(Input::ImagePulling { instance: instance.clone() });
             }
             News::InVain(why) => {
-                let message = format!("Failed to pull image \"{image}\": {why}; the one that is on the node is taken");
+                let message = format!("Failed to pull image \"{image}\": {why}; using the image on the node");
                 tell(remark(&instance, "Failed", message));
             }
         };
         Asker { keys, told: Box::new(told) }
     }
 
-    /// Nothing is fetched any more that nobody waits for.
+    /// Cancels the pulls that no container is waiting for.
     pub(super) fn give_up_pulls(&mut self) {
         self.pulls.retain(|instance, task| {
             let is_wanted = self.node.awaits_image(instance);
@@ -87,7 +87,7 @@ impl Driver {
         });
     }
 
-    /// Removes images that the disk has no room for, but none that a pod of this node may need.
+    /// Runs image garbage collection, keeping the images that this node's pods may need.
     pub(super) fn collect_images(&self) {
         let wanted = self.pods.values().flat_map(LocalPod::image_names).collect();
         let images = self.ground.images.clone();
@@ -136,9 +136,9 @@ impl Driver {
         });
     }
 
-    /// Gives a running instance what was granted (RES-11).
+    /// Applies the allocated resources to a running instance (RES-11).
     pub(super) fn update_resources(&mut self, instance: InstanceRef, revision: u32, resources: &Resources) {
-        // One that starts has what was granted when it was ordered; the core tries again.
+        // A starting instance has the resources that were allocated at its start. The core retries.
         let changed = match self.instances.get(&instance) {
             Some(Slot::Running(running)) => {
                 let changed = running.change_memory_limit(shares::memory_limit(resources));
@@ -156,19 +156,20 @@ impl Driver {
         });
     }
 
-    /// What slows the growth of a container's memory that was granted this (RES-10).
+    /// Returns the memory throttle for a container with the given allocated resources (RES-10).
     fn throttle(&self, pod: &PodUid, granted: &Resources) -> Option<Throttle> {
         let allocatable = self.ground.machine.memory_for_pods()?;
         self.config.limits.memory_qos.throttle(self.node.spec(pod)?, granted, allocatable)
     }
 
-    /// Gives a pod as a whole what was granted: that is nobody's order, but its status says so.
+    /// Applies the allocated resources to the pod as a whole. There is no action for this; it follows each status
+    /// change.
     pub(super) fn grant(&self, pod: &PodUid) {
         let share = self.pods.get(pod).and_then(|local| local.share.as_ref());
         if let (Some(share), Some(spec)) = (share, self.node.spec(pod)) {
             share.change_cpu(shares::of_pod(spec));
             share.keep_memory(self.config.limits.memory_qos.reservation(spec));
-            // Tried again with the next status; until then it has what it had.
+            // Retried at the next status change. Until then the old limit applies.
             if let Err(error) = share.change_memory_limit(shares::memory_of_pod(spec)) {
                 tracing::debug!(%pod, %error, "the pod holds more memory than it was granted");
             }
@@ -183,7 +184,7 @@ impl Driver {
         });
         let (Some((probe, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
         else {
-            // Its instance ended meanwhile: the core will hear of that and drop this answer.
+            // The instance has exited. The core will receive the exit and discard this result.
             let (result, message) = (ProbeOutcome::Failure, "the container is not running".into());
             return self.fact(Input::ProbeResult { instance, kind, run, result, message });
         };
@@ -216,7 +217,7 @@ impl Driver {
         self.hooks.insert(key, task);
     }
 
-    /// Runs a probe or a hook, and abandons it without an answer if its container exits first.
+    /// Runs a probe or a hook, and abandons it without a result if its container exits first.
     ///
     /// A failure that the exit causes must not reach the core before the exit does. The core would stop the container for that
     /// failure, and under `OnFailure` it would restart a container that has succeeded.
@@ -240,7 +241,7 @@ impl Driver {
     }
 }
 
-/// What a debugger sees of its target is kept up to date while it runs.
+/// Keeps an ephemeral container's view of its target up to date while the container runs.
 async fn shown_while(container: Container, view: TargetView) {
     tokio::select! {
         _ = container.wait() => {}

@@ -1,4 +1,4 @@
-//! Disks under volumes: a pod whose volume can't be looked into any more has failed (PHASE-10).
+//! Monitors the disks that hold volumes. A pod fails when one of its volumes becomes inaccessible (PHASE-10).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -12,24 +12,24 @@ use super::{Answer, Driver};
 use crate::sandbox::Sandbox;
 use crate::volumes::DiskNumber;
 
-/// How often all disks are looked at.
+/// Interval at which all disks are checked.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// What was seen of disks.
+/// The shared state of the disk checks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disks(Arc<Mutex<Seen>>);
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// Disks that somebody looks at. A look may hang for as long as the disk does, and others are looked at all the same.
+    /// Disks with a check in progress. A check can hang with its disk, without blocking the checks of other disks.
     busy: HashSet<DiskNumber>,
-    /// Pods that had failed at the last look at a disk.
+    /// For each disk, the pods whose volumes failed its last check.
     suspects: HashMap<DiskNumber, HashSet<PodUid>>,
-    /// Pods of which it was told.
+    /// Pods whose failure has been reported.
     told: HashSet<PodUid>,
 }
 
-/// When to look.
+/// Returns the timer for the disk checks.
 pub(super) fn looks() -> Interval {
     let mut looks = tokio::time::interval(PERIOD);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -37,7 +37,7 @@ pub(super) fn looks() -> Interval {
 }
 
 impl Driver {
-    /// Looks at the disks of all pods, at each beside everything else: one that hangs keeps nobody from running.
+    /// Checks the disks of all pods, each in its own background thread, so that a hung disk blocks nothing else.
     pub(super) fn look_at_disks(&self) {
         let mut by_disk: BTreeMap<DiskNumber, Vec<(PodUid, Weak<Sandbox>)>> = BTreeMap::new();
         for (uid, local) in &self.pods {
@@ -56,7 +56,7 @@ impl Driver {
                 let failing =
                     |(pod, sandbox): (PodUid, Weak<Sandbox>)| Some((pod, sandbox.upgrade()?.volumes.failed_on(disk)?));
                 for (pod, message) in disks.end(disk, pods.into_iter().filter_map(failing).collect()) {
-                    // Should the driver be gone, its pods are as well.
+                    // If the driver is gone, so are its pods.
                     let _ = answer.send(Answer::Fact(Input::LimitExceeded { pod, message }));
                 }
             });
@@ -65,19 +65,20 @@ impl Driver {
 }
 
 impl Disks {
-    /// Forgets what is gone.
+    /// Drops the state of disks and pods that no longer exist.
     fn keep(&self, is_disk: impl Fn(DiskNumber) -> bool, is_pod: impl Fn(&PodUid) -> bool) {
         let mut seen = self.seen();
         seen.suspects.retain(|disk, _| is_disk(*disk));
         seen.told.retain(is_pod);
     }
 
-    /// Somebody is to look at a disk. False if somebody does still.
+    /// Starts a check of a disk. Returns `false` if one is already in progress.
     fn begin(&self, disk: DiskNumber) -> bool {
         self.seen().busy.insert(disk)
     }
 
-    /// What failed at two looks in a row is told, once: a stick that is pulled out and put in again has not failed.
+    /// Finishes a check and returns the pods that failed two checks in a row, each only once. Briefly unplugging a USB
+    /// drive is therefore not a failure.
     fn end(&self, disk: DiskNumber, failing: Vec<(PodUid, String)>) -> Vec<(PodUid, String)> {
         let mut seen = self.seen();
         seen.busy.remove(&disk);
@@ -104,25 +105,25 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_twice_in_a_row_is_told_once() {
+    fn two_consecutive_failures_are_reported_once() {
         let (disks, told) = (Disks::default(), vec![(PodUid::from("a"), "gone".to_owned())]);
         assert_eq!(look(&disks, STICK, &["a"]), Some(vec![]));
-        assert_eq!(look(&disks, OTHER, &[]), Some(vec![]), "that says nothing of another disk");
+        assert_eq!(look(&disks, OTHER, &[]), Some(vec![]), "disks are independent");
         assert_eq!(look(&disks, STICK, &["a", "b"]), Some(told.clone()));
         assert_eq!(look(&disks, STICK, &["a"]), Some(vec![]));
-        assert_eq!(look(&disks, STICK, &["a", "b"]), Some(vec![]), "b was well in between");
-        // Another pod of that uid, some day.
+        assert_eq!(look(&disks, STICK, &["a", "b"]), Some(vec![]), "b passed a check in between");
+        // A later pod with the same UID is reported again.
         disks.keep(|_| true, |_| false);
         assert_eq!(look(&disks, STICK, &["a"]), Some(told));
     }
 
     #[test]
-    fn a_disk_that_hangs_keeps_no_other_from_being_judged() {
+    fn hung_disk_does_not_block_other_checks() {
         let disks = Disks::default();
         assert!(disks.begin(STICK));
         assert_eq!(look(&disks, OTHER, &["a"]), Some(vec![]));
         assert_eq!(look(&disks, OTHER, &["a"]).map(|told| told.len()), Some(1));
-        assert_eq!(look(&disks, STICK, &["b"]), None, "one look at it is enough");
+        assert_eq!(look(&disks, STICK, &["b"]), None, "a check is already in progress");
         assert_eq!(disks.end(STICK, Vec::new()), []);
         assert_eq!(look(&disks, STICK, &[]), Some(vec![]));
     }

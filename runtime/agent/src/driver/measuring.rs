@@ -1,4 +1,4 @@
-//! What running pods use, looked at from time to time.
+//! Periodic sampling of the resource usage of running pods.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use super::{Answer, Driver, Slot};
 use crate::measures::{ContainerUse, PERIOD, PodUse};
 
-/// When to look.
+/// Returns the timer for sampling.
 pub(super) fn measurements() -> Interval {
     let mut measurements = tokio::time::interval_at(Instant::now() + PERIOD, PERIOD);
     measurements.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -18,7 +18,7 @@ pub(super) fn measurements() -> Interval {
 }
 
 impl Driver {
-    /// Containers that run.
+    /// Returns the running containers.
     pub(super) fn running(&self) -> impl Iterator<Item = (&InstanceRef, &Container)> {
         self.instances.iter().filter_map(|(instance, slot)| match slot {
             Slot::Running(container) => Some((instance, container)),
@@ -26,7 +26,7 @@ impl Driver {
         })
     }
 
-    /// Looks what pods use now.
+    /// Samples the current resource usage of all pods.
     pub(super) fn measure(&self) {
         let with_address = self.pods.iter().filter_map(|(uid, local)| Some((uid, local, local.share.as_ref()?)));
         let mut pods: HashMap<PodUid, PodUse> = with_address
@@ -45,7 +45,7 @@ impl Driver {
             });
             if container.take_log_throttled() {
                 let message = format!(
-                    "Container writes more than {} bytes a second to its log, and is kept waiting (husk.containerLogRate)",
+                    "Container writes more than {} bytes a second to its log and is being throttled (husk.containerLogRate)",
                     self.config.limits.log.rate
                 );
                 let remark = Input::Remark { instance: instance.clone(), reason: "LogThrottled".into(), message };

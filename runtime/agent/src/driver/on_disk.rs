@@ -1,4 +1,4 @@
-//! What pods have on the disk, and those that have more than they may (RES-06).
+//! Measures the disk usage of pods and enforces their ephemeral storage limits (RES-06).
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -14,31 +14,31 @@ use super::{Answer, Driver};
 use crate::local::pod_folder;
 use crate::volumes::DiskUse;
 
-/// How often pods are measured that may not have all of it: the kubelet's period.
+/// Interval at which pods with a storage limit are measured. It matches the kubelet's period.
 const PERIOD: Duration = Duration::from_secs(10);
-/// One part in so many of the time goes into that: many files on flash take long to be counted.
+/// Spend at most 1/50 of the time on measuring disk usage, because counting many files on flash is slow.
 const SHARE: u32 = 50;
 
-/// What a pod has on the disk.
+/// The disk usage of a pod.
 #[derive(Default)]
 pub(super) struct OnDisk {
-    /// All of it.
+    /// The pod's total usage.
     pub(super) total: DiskUse,
-    /// Of that the root directories of containers that run.
+    /// The part of the total in the root directory of each running container.
     pub(super) containers: Vec<(String, DiskUse)>,
 }
 
-/// Where a pod has it.
+/// The directories that count towards a pod's disk usage.
 pub(super) struct Places {
     pub(super) folder: PathBuf,
     pub(super) containers: Vec<(String, Vec<PathBuf>)>,
 }
 
-/// Somebody measures, or has done so just now. It ends with who holds it, however that ends.
+/// Tracks whether a measurement, or the pause after it, is in progress. It is released however the measuring task ends.
 #[derive(Default)]
 pub(super) struct Measuring(Weak<()>);
 
-/// When to look.
+/// Returns the timer for the storage limit checks.
 pub(super) fn looks() -> Interval {
     let mut looks = tokio::time::interval(PERIOD);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -46,7 +46,8 @@ pub(super) fn looks() -> Interval {
 }
 
 impl Driver {
-    /// Where these pods have what they have, whether they were set up or not: what they had before the agent started is there.
+    /// Returns the directories of these pods. Pods that are not set up are included, because their files from a
+    /// previous run remain.
     pub(super) fn places<'a>(&self, pods: impl Iterator<Item = &'a PodUid>) -> HashMap<PodUid, Places> {
         let of = |pod: &PodUid| {
             let folder = pod_folder(&self.config.data_dir, pod);
@@ -61,11 +62,11 @@ impl Driver {
         places
     }
 
-    /// Measures pods that may not have all of the disk, beside everything else, and ends those that have more than they may.
+    /// Measures the pods that have storage limits in the background, and terminates those that exceed them.
     pub(super) fn hold_to_storage_limits(&mut self) {
         let limits = |pod: &PodUid| {
             let spec = self.node.spec(pod)?;
-            // As upstream: who may not be evicted isn't for this either.
+            // As upstream, pods that are exempt from eviction are exempt from this too.
             let is_bound = !spec.has_critical_priority() && self.pods.get(pod)?.file().is_none();
             is_bound.then(|| StorageLimits::of(spec))?
         };
@@ -84,7 +85,7 @@ impl Driver {
                 let containers = used.containers.iter().map(|(name, used)| (name.as_str(), used.bytes));
                 let exceeded = limited.get(&pod).and_then(|limits| limits.exceeded(used.total.bytes, containers));
                 if let Some(message) = exceeded {
-                    // Should the driver be gone, its pods are as well.
+                    // If the driver is gone, so are its pods.
                     let _ = answer.send(Answer::Fact(Input::LimitExceeded { pod, message }));
                 }
             }
@@ -99,7 +100,7 @@ impl Driver {
 }
 
 impl Places {
-    /// Takes as long as there are files.
+    /// Measures the directories. The time it takes is proportional to the number of files.
     pub(super) fn measure(self) -> OnDisk {
         let mut on_disk = OnDisk { total: DiskUse::of(&self.folder), containers: Vec::new() };
         for (name, folders) in self.containers {

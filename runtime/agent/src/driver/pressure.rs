@@ -1,8 +1,8 @@
-//! The node is short of something: looked at from time to time, and told to the core, which says who has to go (RES-09).
+//! Detects node pressure periodically and reports it to the core, which selects the pods to evict (RES-09).
 //!
-//! Memory goes fast and is looked at often, in a moment. A disk is looked at in steps, each beside everything else and none before the one
-//! before has answered: what is left; if that is too little, what is left when all that nobody uses was removed; if that is too little as
-//! well, who uses how much. So a disk that is slow, or hangs, delays no look at memory.
+//! Memory runs out quickly and is cheap to measure, so it is checked often. The disk is checked in sequential
+//! background steps: measure the free space; if it is too low, remove unused images and code and measure again; if it
+//! is still too low, measure each pod's usage. A slow or hung disk therefore never delays a memory check.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -22,56 +22,58 @@ use crate::notice::Notice;
 use crate::pod::LocalPod;
 use crate::volumes::DiskUse;
 
-/// How often memory is looked at while there are pods: there is no kernel here that would tell when it goes.
+/// Interval between memory checks while pods run. Polling is needed because there is no kernel notification for low
+/// memory.
 const MEMORY_PERIOD: Duration = Duration::from_secs(1);
-/// How often a disk is, and memory without pods: the kubelet's period.
+/// Interval between disk checks, and between memory checks when no pods run. It matches the kubelet's period.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How long nothing is removed and nobody is measured after that was done and nobody could go: both take the disk's time, and who fills it
-/// is not a pod.
+/// Time for which cleanup and per-pod measurement are skipped after they found no pod to evict. Both cost disk I/O, and
+/// whatever fills the disk is not a pod.
 const IN_VAIN: Duration = Duration::from_secs(60);
 
-/// What the node is short of, as far as it was looked at.
+/// The node's pressure state as of the latest checks.
 pub(super) struct Shortages {
     judge: Judge,
-    /// Of what somebody has to go for.
+    /// The resources for which a pod must be evicted.
     urgent: BTreeSet<Pressure>,
-    /// Held by who looks at the disk.
+    /// The permit that is held by the disk check in progress.
     turn: Weak<Turn>,
-    /// When all was done for the disk that can be, and nobody went.
+    /// The time at which a complete disk check last found no pod to evict.
     in_vain: Option<Instant>,
 }
 
-/// There is one at a time, and it ends with who holds it, however that ends.
+/// The permit for a disk check. At most one exists, and it is released however its holder ends.
 pub(super) struct Turn;
 
-/// What was seen of the disk.
+/// The result of one step of a disk check.
 pub(super) struct Seen {
-    /// When the oldest of it was.
+    /// The time of the oldest measurement in this result.
     at: Instant,
     look: Look,
     step: Step,
     turn: Arc<Turn>,
 }
 
-/// How far a look at the disk went.
+/// The last completed step of a disk check.
 enum Step {
-    /// It was measured.
+    /// The free space was measured.
     Look,
-    /// What nobody uses was removed before.
+    /// Unused images and code were removed before the measurement.
     Cleaned,
-    /// What pods use was measured as well.
+    /// Each pod's usage was also measured.
     Walked(Vec<(PodUid, OnDisk)>),
 }
 
 impl Shortages {
-    /// Nobody goes before it is said by which thresholds: who is to hear of it has to be there.
+    /// Creates the state without thresholds. No pod is evicted until they are set, when subscribers are ready for the
+    /// events.
     pub(super) fn new() -> Self {
         let judge = Judge::new(EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() });
         Self { judge, urgent: BTreeSet::new(), turn: Weak::new(), in_vain: None }
     }
 
-    /// The turn to look at the disk, if nobody has it.
+    /// Returns the permit for a disk check, or `None` if a check is in progress.
     fn take_turn(&mut self) -> Option<Arc<Turn>> {
         if self.turn.strong_count() > 0 {
             return None;
@@ -82,7 +84,7 @@ impl Shortages {
     }
 }
 
-/// When to look at memory, and when at the rest.
+/// Returns the timers for the memory check and for the full check.
 pub(super) fn looks() -> [Interval; 2] {
     [MEMORY_PERIOD, PERIOD].map(|period| {
         let mut looks = tokio::time::interval(period);
@@ -92,13 +94,13 @@ pub(super) fn looks() -> [Interval; 2] {
 }
 
 impl Driver {
-    /// These thresholds hold from now on.
+    /// Sets the eviction thresholds and checks them immediately.
     pub(super) fn set_evictions(&mut self, config: EvictionConfig) {
         self.shortages.judge.configure(config);
         self.look_what_is_left();
     }
 
-    /// Looks at memory and begins to look at the disk.
+    /// Checks memory and starts a disk check.
     pub(super) fn look_what_is_left(&mut self) {
         self.look_at_memory();
         if let Some(turn) = self.shortages.take_turn() {
@@ -113,22 +115,23 @@ impl Driver {
         let (now, look) = (self.now(), machine::look_at_memory());
         self.bound_memory();
         for verdict in self.judge(now, &look) {
-            // What a compiler holds goes before any pod does, and is seen to be free at the next look.
+            // Stop a running compilation before evicting a pod. The next check sees the freed memory.
             let goes = verdict.is_urgent() && !self.engine.stop_compiling();
             let usage = goes.then(|| self.memory_by_pod());
             self.press(now, &verdict, usage);
         }
     }
 
-    /// Guests together may have what is for pods, and not more than there is: who grows faster than anybody looks meets that, and not the
-    /// kernel, which would end them all.
+    /// Limits the guests' total memory to the allocatable amount and to what the machine has available. A guest that
+    /// grows faster than the checks then hits this limit instead of the kernel's OOM killer, which would kill all
+    /// guests.
     pub(super) fn bound_memory(&self) {
         let there_is = machine::memory().map(|memory| self.engine.memory_used().saturating_add(memory.available));
         let bounds = [self.ground.machine.memory_for_pods(), there_is];
         self.engine.set_memory_limit(bounds.into_iter().flatten().min());
     }
 
-    /// Tells the core what was seen of the disk, or goes on to the next step before somebody has to go for it.
+    /// Reports a disk measurement to the core, and starts the next step if a pod would otherwise have to be evicted.
     pub(super) fn saw_disk(&mut self, seen: Seen) {
         let Seen { at, look, step, turn } = seen;
         let verdicts = self.judge(at, &look);
@@ -154,7 +157,7 @@ impl Driver {
         }
     }
 
-    /// What nobody uses goes before anybody has to: images, and compiled code.
+    /// Removes unused images and compiled code, so that eviction may be avoided.
     fn clean(&self, turn: Arc<Turn>) {
         let wanted = self.pods.values().flat_map(LocalPod::image_names).collect();
         let (images, engine) = (self.ground.images.clone(), self.engine.clone());
@@ -162,14 +165,15 @@ impl Driver {
         self.answer_blocking(move || {
             let freed = images.give_up_unused(&wanted).saturating_add(engine.forget_unused_code());
             if freed > 0 {
-                tracing::info!(bytes = freed, "removed images and compiled code that nobody uses: the disk is short");
+                tracing::info!(bytes = freed, "removed images and compiled code not in use, due to disk pressure");
             }
             let at = clock.now();
             Answer::SawDisk(Seen { at, look: machine::look_at_disk(&data_dir), step: Step::Cleaned, turn })
         });
     }
 
-    /// Looks who uses how much of the disk: any pod, whether it was set up or not, for what it had before the agent started is there.
+    /// Measures each pod's disk usage. Pods that are not set up are included, because their files from a previous run
+    /// remain.
     fn walk(&self, turn: Arc<Turn>) {
         let places = self.places(self.pods.keys());
         let (at, data_dir) = (self.now(), self.config.data_dir.clone());
@@ -179,7 +183,7 @@ impl Driver {
         });
     }
 
-    /// Holds what was seen against what has to be left, and tells those who want to know of what the node is short now.
+    /// Evaluates observations against the thresholds and publishes the node's pressure conditions.
     fn judge(&mut self, now: Instant, look: &Look) -> Vec<Verdict> {
         let before = self.conditions();
         let verdicts = self.shortages.judge.judge(now, look);
@@ -189,7 +193,7 @@ impl Driver {
         self.shortages.urgent.retain(|pressure| !looked_at.contains(pressure) || urgent.contains_key(pressure));
         for (pressure, verdict) in urgent {
             if self.shortages.urgent.insert(pressure) {
-                tracing::warn!("the node is short: {verdict}");
+                tracing::warn!("eviction threshold met: {verdict}");
                 let message = format!("Attempting to reclaim {}", pressure.resource());
                 self.tell_of_node(EventKind::Warning, "EvictionThresholdMet", message);
             }
@@ -205,12 +209,12 @@ impl Driver {
         verdicts
     }
 
-    /// Conditions of the node that are true.
+    /// Returns the node's pressure conditions that are true.
     fn conditions(&self) -> BTreeSet<&'static str> {
         self.shortages.judge.shortages().map(Pressure::condition).collect()
     }
 
-    /// Tells the core. If somebody goes for that he is counted.
+    /// Reports a verdict to the core and counts the eviction, if it causes one.
     fn press(&mut self, as_of: Instant, verdict: &Verdict, usage: Option<Vec<PodUsage>>) {
         let before = self.node.last_evicted().cloned();
         self.fact(verdict.input(as_of, usage));
@@ -225,8 +229,8 @@ impl Driver {
         self.tell(Notice::Node { at: self.now(), kind, reason, message });
     }
 
-    /// What pods hold of memory: what the engine counts of their containers, and volumes in it. All are in it: who hasn't begun holds
-    /// nothing.
+    /// Returns each pod's memory usage: its containers as counted by the engine, plus its memory-backed volumes. Pods
+    /// that have not started are included with zero.
     fn memory_by_pod(&self) -> Vec<PodUsage> {
         let of = |(uid, local): (&PodUid, &LocalPod)| {
             let guests = local.share.as_ref().map_or(0, |share| share.memory().used);
@@ -261,7 +265,7 @@ fn bytes(bytes: u64) -> Quantity {
     Quantity::new(i64::try_from(bytes).unwrap_or(i64::MAX), Notation::Binary)
 }
 
-/// The node's event when a condition changes, as upstream has it.
+/// Returns upstream's event reason for a change of a node condition.
 fn said(condition: &str, is_true: bool) -> &'static str {
     match (condition, is_true) {
         ("MemoryPressure", true) => "NodeHasInsufficientMemory",
@@ -280,13 +284,13 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn the_disk_is_looked_at_once_at_a_time_and_again_however_the_look_before_ended() {
+    fn disk_check_permit_is_exclusive_and_released() {
         let mut shortages = Shortages::new();
-        let turn = shortages.take_turn().expect("nobody looks");
+        let turn = shortages.take_turn().expect("no check is in progress");
         assert!(shortages.take_turn().is_none());
         let broken = std::thread::spawn(move || {
             let _turn = turn;
-            // As a fault in a look would, but without a word about it in the output.
+            // Simulate a panic in a check, without printing a panic message.
             std::panic::resume_unwind(Box::new("broken"));
         });
         assert!(broken.join().is_err());
@@ -295,8 +299,8 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn what_a_pod_has_on_the_disk_is_volumes_and_root_directories_in_bytes_and_in_files() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn disk_usage_counts_volumes_and_root_directories() {
+        let place = tempfile::tempdir().expect("a directory");
         let make = |name: &str, sizes: &[usize]| {
             let folder = place.path().join(name);
             std::fs::create_dir(&folder).expect("made");

@@ -1,4 +1,4 @@
-//! Orders about a pod as a whole: its sandbox, and the volumes in it, from the start to the teardown.
+//! The core's actions on a whole pod: setting up, updating and tearing down its sandbox and volumes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Driver {
             };
             let images = tokio::select! {
                 images = images => images,
-                // What can't be made without them is not wanted either.
+                // The pod is being torn down, so its image volumes are not needed.
                 () = unwanted.notified() => Mounted::default(),
             };
             let make = move || {
@@ -68,7 +68,7 @@ impl Driver {
             }
             memory.remove(&pod);
             remove(&folder);
-            // The address is free only now that nothing of the pod is left.
+            // Release the address only after everything else of the pod is gone.
             drop(sandbox);
             Answer::Fact(Input::TornDown { pod, attempt })
         });
@@ -81,7 +81,7 @@ impl Driver {
         version: u64,
         result: Result<Sandbox, (&'static str, String)>,
     ) {
-        // Forgotten only once it is torn down, which waits for this.
+        // The pod is forgotten only after its teardown, which waits for this setup.
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let work = std::mem::take(&mut local.work);
         local.wants = result.is_err();
@@ -110,12 +110,12 @@ impl Driver {
         }
     }
 
-    /// Ends the pod when its volumes hold more than they may.
+    /// Starts tasks that terminate the pod if its volumes exceed their size limits.
     fn watch_limits(&self, pod: &PodUid) {
         let Some(local) = self.pods.get(pod) else { return };
         let Some(sandbox) = &local.sandbox else { return };
         let spec = local.pod.spec.as_ref();
-        // Each for itself: memory goes fast, and many files on a disk take long.
+        // Use separate tasks, because memory fills quickly and counting many files on disk is slow.
         for limits in [Limits::on_disk(spec), Limits::in_memory(spec, self.memory_of(pod).as_ref())] {
             if limits.is_empty() {
                 continue;
@@ -130,7 +130,8 @@ impl Driver {
         }
     }
 
-    /// The most memory that a pod may have: what it is limited to if all its containers are, and never more than the node has for pods.
+    /// Returns the most memory that a pod may use: its limit, if the pod or all its containers have one, capped at the
+    /// node's allocatable memory.
     fn memory_of(&self, pod: &PodUid) -> Option<Quantity> {
         let memory = |list: &ResourceList| list.get("memory").cloned().filter(|amount| *amount > Quantity::ZERO);
         let limit = self.node.spec(pod).and_then(|spec| {
@@ -141,7 +142,8 @@ impl Driver {
         limit.into_iter().chain(memory(&self.ground.machine.allocatable())).min()
     }
 
-    /// ConfigMaps, Secrets or Services are others: files follow, and who waited for one is tried again.
+    /// Handles a change of ConfigMaps, Secrets or Services: updates the volumes and retries the pods that may be
+    /// waiting for one.
     pub(super) fn references_changed(&mut self) {
         let waiting: Vec<PodUid> =
             self.pods.iter().filter(|(_, local)| local.wants).map(|(pod, _)| pod.clone()).collect();
@@ -169,11 +171,11 @@ impl Driver {
     }
 }
 
-/// What of a pod is on the disk goes.
+/// Removes a pod's directory and logs a failure.
 pub(crate) fn remove(folder: &Path) {
     if let Err(error) = husk_engine::remove_tree(folder)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(folder = %folder.display(), %error, "can't remove the pod's folder");
+        tracing::warn!(folder = %folder.display(), %error, "can't remove the pod's directory");
     }
 }

@@ -1,4 +1,4 @@
-//! What there is to be seen of pods.
+//! Snapshots of pod state for observers.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::notice::Notice;
 use crate::view::{self, ContainerView};
 
 impl Driver {
-    /// All pods as they are now.
+    /// Returns the current state of all pods.
     pub(super) fn states(&self) -> Vec<PodState> {
         let state = |uid: &PodUid| {
             Some(PodState {
@@ -25,7 +25,7 @@ impl Driver {
         self.pods.keys().filter_map(state).collect()
     }
 
-    /// How a pod is now.
+    /// Returns a status update with a pod's current state.
     pub(super) fn status_of(&self, pod: PodUid) -> Option<Notice> {
         let (status, views) = (Arc::new(self.node.status(&pod)?.clone()), self.views(&pod));
         Some(Notice::Status { at: self.now(), status, deletion: self.node.deletion(&pod), views, pod })
@@ -39,7 +39,7 @@ impl Driver {
     fn view(&self, pod: &PodUid, container: &ContainerSpec) -> ContainerView {
         let name = &container.name;
         let local = self.pods.get(pod).and_then(|local| Some((local, local.container(name)?)));
-        // One that an earlier agent has started is who the manifest says.
+        // For a container that a previous run of the agent started, derive the user from the manifest.
         let user = local.and_then(|(local, container)| {
             let started = local.users.get(name).cloned();
             started.or_else(|| self.ground.users.of_manifest(&local.pod, container))

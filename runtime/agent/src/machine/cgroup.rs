@@ -1,11 +1,12 @@
-//! What of the machine's memory the agent and its guests may have, if a control group bounds it: a container, or `MemoryMax=` of a unit.
+//! The memory available to the agent and its guests under a cgroup limit, such as that of a container or a systemd
+//! unit's `MemoryMax=`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use husk_core::eviction::Left;
 
-/// The control groups that count the agent's memory: its own, and those above it as far as they can be seen.
+/// The cgroups that account for the agent's memory: its own and all visible ancestors.
 #[derive(Debug)]
 pub(super) struct ControlGroups(Vec<Group>);
 
@@ -21,7 +22,7 @@ enum Version {
     Two,
 }
 
-/// The files of a group: limit, what is used, and of that the line of `memory.stat` with what the kernel would give up first.
+/// The names of a cgroup's limit and usage files, and of the `memory.stat` entries for reclaimable memory.
 struct Files {
     limit: &'static str,
     usage: &'static str,
@@ -29,13 +30,13 @@ struct Files {
 }
 
 impl ControlGroups {
-    /// Those of this process.
+    /// Returns the cgroups of this process.
     pub(super) fn of_this_process() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         Self(groups(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo")))
     }
 
-    /// What the tightest of them leaves; none if none has a limit.
+    /// Returns the available memory under the tightest limit, or `None` if no cgroup has a limit.
     pub(super) fn left(&self) -> Option<Left> {
         let limited = self.0.iter().filter_map(Group::left);
         limited.reduce(super::tighter)
@@ -46,11 +47,11 @@ impl Group {
     fn left(&self) -> Option<Left> {
         let files = self.version.files();
         let read = |name: &str| fs::read_to_string(self.folder.join(name)).ok();
-        // `max` is no number, and no limit.
+        // `max` means no limit and fails to parse.
         let limit: u64 = read(files.limit)?.trim().parse().ok()?;
         let used: u64 = read(files.usage)?.trim().parse().ok()?;
         let stat = read("memory.stat").unwrap_or_default();
-        // What the kernel would take back before it ends anybody, as `MemAvailable` has it for the machine.
+        // Count reclaimable memory as available, as `MemAvailable` does for the machine.
         let part = |line: &str| {
             let (name, bytes) = line.split_once(' ')?;
             files.reclaimable.contains(&name).then(|| bytes.trim().parse::<u64>().ok())?
@@ -77,18 +78,19 @@ impl Version {
     }
 }
 
-/// From `/proc/self/cgroup` and `/proc/self/mountinfo`.
+/// Finds the cgroups from the contents of `/proc/self/cgroup` and `/proc/self/mountinfo`.
 fn groups(cgroup: &str, mounts: &str) -> Vec<Group> {
     let Some((version, path)) = memory_group(cgroup) else { return Vec::new() };
     let Some((root, place)) = mounts.lines().find_map(|line| mount(line, version)) else { return Vec::new() };
-    // In a namespace of its own, or with the mount of another one, all that can be seen is the top.
+    // In a cgroup namespace, or with another namespace's mount, only the root of the mount is visible.
     let below = Path::new(path).strip_prefix(root).ok().filter(|below| !below.starts_with(".."));
     let folder: PathBuf = Path::new(place).components().chain(below.unwrap_or(Path::new("")).components()).collect();
     let above = folder.ancestors().take_while(|folder| folder.starts_with(place));
     above.map(|folder| Group { folder: folder.to_owned(), version }).collect()
 }
 
-/// The group that counts memory, from lines as `4:memory:/a` and `0::/a`. Where both are there the controller is in the first.
+/// Returns the memory cgroup from lines such as `4:memory:/a` and `0::/a`. If both exist, the controller is in the v1
+/// hierarchy.
 fn memory_group(cgroup: &str) -> Option<(Version, &str)> {
     let lines = || cgroup.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let one = lines().find(|(controllers, _)| controllers.split(',').any(|name| name == "memory"));
@@ -96,7 +98,7 @@ fn memory_group(cgroup: &str) -> Option<(Version, &str)> {
     one.map(|(_, path)| (Version::One, path)).or_else(|| two().map(|(_, path)| (Version::Two, path)))
 }
 
-/// What is mounted where, if it is the hierarchy that counts memory.
+/// Returns the root and the mount point of a `mountinfo` line, if it mounts the memory hierarchy.
 fn mount(line: &str, version: Version) -> Option<(&str, &str)> {
     let (about, kind) = line.split_once(" - ")?;
     let mut about = about.split(' ').skip(3);
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_found_up_to_where_they_are_mounted() {
+    fn finds_cgroups_up_to_the_mount_point() {
         let own = ["/sys/fs/cgroup/system.slice/husk.service", "/sys/fs/cgroup/system.slice", "/sys/fs/cgroup"];
         assert_eq!(folders("0::/system.slice/husk.service\n", TWO), own);
         assert_eq!(folders("0::/\n", TWO), ["/sys/fs/cgroup"]);
@@ -136,8 +138,8 @@ mod tests {
 
     // spec: RES-09
     #[test]
-    fn the_tightest_limit_counts_and_what_could_go_at_once_is_free() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn tightest_limit_applies_and_reclaimable_is_available() {
+        let place = tempfile::tempdir().expect("a directory");
         let own = place.path().join("own");
         fs::create_dir(&own).expect("made");
         let write = |folder: &Path, files: &[(&str, &str)]| {
@@ -145,7 +147,7 @@ mod tests {
         };
         let all = [&own, place.path()].map(|folder| Group { folder: folder.to_owned(), version: Version::Two });
         let all = ControlGroups(all.into());
-        assert_eq!(all.left(), None, "the top has no such files");
+        assert_eq!(all.left(), None, "the root cgroup has no such files");
         write(&own, &[("memory.max", "max\n"), ("memory.current", "700\n")]);
         assert_eq!(all.left(), None);
         let stat = "anon 250\ninactive_file 200\nactive_file 200\nslab_reclaimable 50\n";

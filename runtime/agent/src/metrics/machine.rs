@@ -1,4 +1,5 @@
-//! Figures of the agent's own process, under the names that all clients of Prometheus use. They are read when they are asked for.
+//! Metrics of the agent's process, with the standard names of the Prometheus client libraries. They are read at each
+//! scrape.
 
 use std::fmt;
 use std::fs;
@@ -9,7 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-/// The process that this runs in.
+/// The collector for the current process.
 #[derive(Debug)]
 pub(super) struct ThisProcess {
     started: f64,
@@ -53,12 +54,12 @@ impl Collector for ThisProcess {
     }
 }
 
-/// What the kernel says of it in one line.
+/// The fields of `/proc/self/stat`.
 struct Stat {
-    /// In ticks.
+    /// CPU time, in clock ticks.
     cpu: u64,
     threads: u64,
-    /// In ticks since the machine was.
+    /// Start time, in clock ticks since boot.
     started: u64,
     virtual_bytes: u64,
     resident_pages: u64,
@@ -67,9 +68,9 @@ struct Stat {
 impl Stat {
     fn read() -> Option<Self> {
         let line = fs::read_to_string("/proc/self/stat").ok()?;
-        // The name, which may hold anything, ends with the last bracket.
+        // The process name can contain any character and ends at the last parenthesis.
         let fields: Vec<_> = line.rsplit_once(") ")?.1.split(' ').collect();
-        // proc(5) counts from 1, and these begin with its third.
+        // proc(5) numbers the fields from 1, and this list starts at field 3.
         let field = |number: usize| fields.get(number - 3)?.trim().parse::<u64>().ok();
         Some(Self {
             cpu: field(14)? + field(15)?,
@@ -86,7 +87,7 @@ fn in_seconds(ticks: u64) -> f64 {
 }
 
 fn open_files() -> u64 {
-    // Reading the folder opens one more.
+    // Reading the directory opens one more descriptor.
     fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1) as u64)
 }
 

@@ -1,4 +1,4 @@
-//! Figures of pods, from what is told of them.
+//! Pod metrics, derived from the node's updates.
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -19,14 +19,14 @@ use prometheus_client::registry::{Metric, Registry};
 
 use crate::notice::Notice;
 
-/// In seconds: upstream's, and below them what a Wasm module takes.
+/// Buckets for pod start durations, in seconds: upstream's, plus smaller ones for Wasm modules.
 const START_TIMES: [f64; 29] = [
     0.005, 0.02, 0.1, 0.25, 0.5, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 20.0, 30.0, 45.0, 60.0, 120.0, 180.0, 240.0,
     300.0, 360.0, 480.0, 600.0, 900.0, 1200.0, 1800.0, 2700.0, 3600.0,
 ];
-/// In seconds, as all clients of Prometheus have them by default.
+/// Buckets for probe durations, in seconds: the default of the Prometheus client libraries.
 const PROBE_TIMES: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// What a container waits for if it couldn't be started.
+/// The waiting reasons that mean that a container could not be started.
 const START_ERRORS: [&str; 8] = [
     "CreateContainerConfigError",
     "CreateContainerError",
@@ -38,7 +38,7 @@ const START_ERRORS: [&str; 8] = [
     "PostStartHookError",
 ];
 
-/// How a probe ended.
+/// Values of a probe's `result` label.
 const SUCCESSFUL: &str = "successful";
 const FAILED: &str = "failed";
 const UNKNOWN: &str = "unknown";
@@ -76,7 +76,7 @@ struct ContainerLabels {
     namespace: String,
 }
 
-/// Without a uid, as upstream has them for durations.
+/// Labels of the probe duration, which upstream reports without the pod's UID.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct ProbeLabels {
     probe_type: &'static str,
@@ -95,7 +95,7 @@ struct ResultLabels {
     pod_uid: String,
 }
 
-/// Everything about pods that is counted.
+/// All pod metrics.
 pub(super) struct Pods {
     epoch: SystemTime,
     known: HashMap<PodUid, Known>,
@@ -110,29 +110,29 @@ pub(super) struct Pods {
     start_durations: Histogram,
     start_times: Family<ContainerLabels, Gauge<f64, AtomicU64>>,
     fallbacks: Counter,
-    /// It counts, but upstream's name of it doesn't say so.
+    /// A counter that is registered as a gauge, because upstream's name has no `_total` suffix.
     evictions: Family<SignalLabels, Gauge>,
     probes: Family<ResultLabels, Counter>,
     probe_durations: Family<ProbeLabels, Histogram, fn() -> Histogram>,
 }
 
-/// A pod as it was last seen.
+/// The last observed state of a pod.
 #[derive(Default)]
 struct Known {
     namespace: String,
     name: String,
-    /// It wants users of its own.
+    /// Whether the pod has its own user namespace.
     has_users: bool,
-    /// It was pending when it was last seen, and ever before.
+    /// Whether the pod has been pending in every status so far.
     starts: bool,
     now: Counts,
-    /// What those wait for that couldn't be started, by their names.
+    /// The name and waiting reason of each container that could not be started.
     errors: Vec<(String, String)>,
     containers: Vec<ContainerLabels>,
     probes: Vec<ProbeLabels>,
 }
 
-/// What of a pod is part of a sum.
+/// A pod's contribution to the node's totals.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     sandboxes: i64,
@@ -145,7 +145,7 @@ impl Pods {
         let node = Family::<NodeLabels, Gauge>::default();
         node.get_or_create(&NodeLabels { node: node_name.to_owned() }).set(1);
         add(registry, "kubelet_node_name", "The node's name. The count is always 1", node);
-        // The `_total` of a counter is added when it is written.
+        // The encoder appends `_total` to the name of a counter.
         Self {
             epoch,
             known: HashMap::new(),
@@ -245,14 +245,14 @@ impl Pods {
         }
     }
 
-    /// There is a pod of that name.
+    /// Registers a pod.
     pub(super) fn take(&mut self, uid: PodUid, namespace: String, name: String, has_users: bool) {
         let new = || Known { namespace, name, has_users, starts: true, ..Known::default() };
         self.known.entry(uid).or_insert_with(new);
     }
 
     pub(super) fn probed(&mut self, instance: &InstanceRef, kind: ProbeKind, outcome: ProbeOutcome, took: Duration) {
-        // What comes after its pod is gone would stay for ever.
+        // Ignore results for removed pods, whose series would never be deleted.
         let Some(known) = self.known.get_mut(&instance.pod) else { return };
         let (container, probe_type) = (&*instance.container, kind.as_str());
         let is_it = |labels: &ProbeLabels| *labels.container == *container && labels.probe_type == probe_type;
@@ -349,7 +349,7 @@ impl Pods {
 
     fn forget(&mut self, pod: &PodUid) {
         let Some(known) = self.known.remove(pod) else { return };
-        // What has no uid may be another's by now, who has the same name.
+        // Series without a UID label may now belong to a new pod with the same name.
         let has_heir = self.known.values().any(|heir| heir.name == known.name && heir.namespace == known.namespace);
         for labels in &known.probes {
             for result in [SUCCESSFUL, FAILED, UNKNOWN] {
@@ -382,13 +382,13 @@ impl ProbeLabels {
     }
 }
 
-/// A counter or the like, as it is known and as it is kept.
+/// Registers a metric and returns a handle to it.
 fn add<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
     registry.register(name, help, metric.clone());
     metric
 }
 
-/// All containers, with how upstream calls their kind.
+/// Returns all container statuses, each with upstream's `container_type` label.
 fn containers(status: &PodStatus) -> impl Iterator<Item = (&'static str, &ContainerStatus)> {
     let init = status.init_container_statuses.iter().map(|container| ("init_container", container));
     let apps = status.container_statuses.iter().map(|container| ("container", container));
@@ -396,7 +396,7 @@ fn containers(status: &PodStatus) -> impl Iterator<Item = (&'static str, &Contai
     init.chain(apps).chain(ephemeral)
 }
 
-/// Of the container that an event is about.
+/// Returns the `container_type` label for an event's field path.
 fn container_type(field_path: &str) -> &'static str {
     match field_path.split('{').next() {
         Some("spec.initContainers") => "init_container",

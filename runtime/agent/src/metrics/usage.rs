@@ -1,4 +1,4 @@
-//! What pods use of processors and memory, under the names of cAdvisor and of the kubelet's `/metrics/resource`.
+//! CPU and memory usage of pods, with the metric names of cAdvisor and the kubelet's `/metrics/resource`.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::measures::{ContainerUse, Measured, Measures, PodUse};
 
-/// What was measured last.
+/// The collector that exports the latest usage sample.
 #[derive(Debug)]
 pub(super) struct WhatPodsUse(pub(super) Measures);
 
@@ -28,10 +28,10 @@ struct OfPod {
     namespace: String,
 }
 
-/// A figure: its name, its explanation, and where it is.
+/// A metric's name, help text and accessor.
 type Figure<T, N> = (&'static str, &'static str, fn(&T) -> N);
 
-/// `_total` is added when they are written.
+/// Per-container counters in seconds. The encoder appends `_total` to their names.
 const SECONDS_OF_CONTAINERS: [Figure<ContainerUse, f64>; 2] = [
     ("container_cpu_usage_seconds", "Cumulative cpu time consumed by the container in core-seconds", |container| {
         container.cpu.cpu.as_secs_f64()
@@ -53,7 +53,7 @@ const COUNTS_OF_CONTAINERS: [Figure<ContainerUse, u64>; 3] = [
     }),
 ];
 
-/// What is read as it is: the first one counts, but cAdvisor's name of it doesn't say so.
+/// Per-container gauges. The first is really a counter, but cAdvisor's name for it has no `_total` suffix.
 const GAUGES_OF_CONTAINERS: [Figure<ContainerUse, u64>; 4] = [
     ("container_memory_failcnt", "Number of memory usage hits limits", |container| container.memory.refused),
     ("container_memory_working_set_bytes", "Current working set of the container in bytes", |container| {
@@ -129,7 +129,7 @@ fn of_pods<M: EncodeMetric + Kind>(
     Ok(())
 }
 
-/// What is said of a family before there is any metric of it.
+/// Provides the type of a metric family without needing a value of it.
 trait Kind {
     const KIND: MetricType;
 }

@@ -1,4 +1,4 @@
-//! Inputs that measure, by the files of the kernel's industrial I/O.
+//! ADC inputs, through the sysfs files of the kernel's Industrial I/O (IIO) subsystem.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ struct Channel {
 
 pub(super) fn open(configuration: &AdcChannel) -> Result<Hardware, String> {
     let (device, channel) = (configuration.device(), &configuration.channel);
-    // Of this channel, or of all channels of its kind.
+    // An attribute is either specific to this channel or shared by all channels of its type.
     let kind = channel.trim_end_matches(|letter: char| letter.is_ascii_digit());
     let of = |what: &str, otherwise: f64| {
         let own = device.join(format!("in_{channel}_{what}"));

@@ -1,4 +1,4 @@
-//! Pins: lines of chips, by the second interface of the kernel's character devices.
+//! GPIO lines, through version 2 of the kernel's character device API.
 
 use std::fs::File;
 use std::io;
@@ -15,14 +15,14 @@ use tokio::io::unix::AsyncFd;
 use super::{about, registered};
 use crate::config::{Direction, GpioLine, LineId, PinState};
 
-/// Who has the line, for `gpioinfo`.
+/// The consumer label, which `gpioinfo` shows.
 const CONSUMER: &str = "husk";
-/// Bytes of an event of the kernel.
+/// Size of a kernel edge event, in bytes.
 const EVENT: usize = size_of::<LineEdgeEvent>();
-/// Values are bits, by the place of a line in its request: each of ours has one line.
+/// Bit mask of the first line in a request. Each request here has exactly one line.
 const ONLY_LINE: u64 = 1;
 
-// The kernel has the same sizes with 32 and with 64 bits. A board that gets others is not built.
+// The kernel ABI has the same sizes on 32-bit and 64-bit targets. Fail the build on a target where they differ.
 const _: () = assert!(EVENT == 48 && size_of::<LineRequest>() == 592 && size_of::<v2::LineInfo>() == 256);
 
 pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
@@ -34,13 +34,13 @@ pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
         v2::get_line(&chip, request(offset, flags, is_high)).map(Line).map_err(|error| {
             let info = v2::get_line_info(&chip, offset).ok().filter(|info| info.flags.contains(LineFlags::USED));
             let holder = info.map(|info| match info.consumer.is_empty() {
-                true => " (somebody else has it)".to_owned(),
-                false => format!(" ({} has it)", String::from(&info.consumer)),
+                true => " (in use by another consumer)".to_owned(),
+                false => format!(" (in use by {})", String::from(&info.consumer)),
             });
             failed(format!("line {offset}: {error}{}", holder.unwrap_or_default()))
         })
     };
-    // What is active is the engine's to know: here it is high or low.
+    // The engine applies `active_low`. This layer deals only with high and low levels.
     let active_low = configuration.active_low;
     match configuration.direction {
         Direction::Output => {
@@ -52,27 +52,27 @@ pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
                 let events = line.0.try_clone().map_err(|error| failed(error.to_string()))?;
                 Ok(Hardware::input(line, active_low, Some(Box::new(Events::Of(events.into())))))
             }
-            // Its chip raises no interrupts, maybe.
+            // The chip may not support interrupts. Retry without edge detection.
             Err(_) => Ok(Hardware::input(take(LineFlags::INPUT, false)?, active_low, None)),
         },
     }
 }
 
-/// The number of a line on its chip.
+/// Returns the offset of a line on its chip.
 fn find(chip: &File, id: &LineId) -> Result<u32, String> {
-    let many = v2::get_chip_info(chip).map_err(|error| format!("it is no chip with pins: {error}"))?.num_lines;
+    let many = v2::get_chip_info(chip).map_err(|error| format!("not a GPIO chip: {error}"))?.num_lines;
     match id {
         LineId::Number(number) if *number < many => Ok(*number),
-        LineId::Number(number) => Err(format!("it has no line {number}: it has {many}, from 0 on")),
+        LineId::Number(number) => Err(format!("no line {number}: the chip has {many} lines, numbered from 0")),
         LineId::Name(name) => {
             let is_it =
                 |offset: &u32| v2::get_line_info(chip, *offset).is_ok_and(|info| info.name.as_os_str() == &**name);
-            (0..many).find(is_it).ok_or_else(|| format!("it has no line `{name}`"))
+            (0..many).find(is_it).ok_or_else(|| format!("no line named `{name}`"))
         }
     }
 }
 
-/// Asks for one line. An output is at its level from the first moment on.
+/// Builds the request for one line. An output has its initial level from the moment it is requested.
 fn request(offset: u32, flags: LineFlags, is_high: bool) -> LineRequest {
     let mut request = LineRequest { consumer: CONSUMER.into(), num_lines: 1, ..LineRequest::default() };
     request.offsets.set(0, offset);
@@ -87,11 +87,11 @@ fn level(is_high: bool) -> LineValues {
     LineValues { bits: is_high.into(), mask: ONLY_LINE }
 }
 
-/// A line that is ours for as long as the file is open.
+/// A requested line, which is held for as long as the file is open.
 struct Line(File);
 
 fn said(error: gpiocdev_uapi::Error) -> ErrorKind {
-    tracing::debug!(%error, "a line");
+    tracing::debug!(%error, "GPIO line operation failed");
     ErrorKind::Other
 }
 
@@ -121,7 +121,8 @@ impl InputPin for Line {
     }
 }
 
-/// The changes. They are registered with whatever runtime first waits for one, which is that of the guests.
+/// The edge events of a line. The descriptor is registered lazily with the first runtime that waits on it, which is the
+/// guests' runtime.
 enum Events {
     Of(OwnedFd),
     Registered(AsyncFd<OwnedFd>),
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_output_is_asked_for_with_its_level() {
+    fn output_request_carries_initial_level() {
         for is_high in [false, true] {
             let asked = request(5, LineFlags::OUTPUT, is_high);
             assert_eq!((asked.num_lines, asked.offsets.get(0), asked.config.num_attrs), (1, 5, 1));
@@ -181,10 +182,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_of_the_kernel_are_changes() {
+    async fn kernel_edge_events_become_changes() {
         let (line, mut kernel) = io::pipe().expect("a pipe");
         for id in [1_u32, 2, 1] {
-            // `gpio_v2_line_event`: the time, what has happened, and 36 bytes more.
+            // `gpio_v2_line_event`: the timestamp, the event ID, and 36 more bytes.
             kernel.write_all(&[&[7; 8][..], &id.to_ne_bytes(), &[0; 36]].concat()).expect("written");
         }
         drop(kernel);

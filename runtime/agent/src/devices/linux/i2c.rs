@@ -1,4 +1,4 @@
-//! Buses of I2C.
+//! I2C buses.
 
 use embedded_hal::i2c::{Error, ErrorKind, ErrorType, I2c, NoAcknowledgeSource, Operation};
 use husk_engine::Hardware;
@@ -14,7 +14,7 @@ pub(super) fn open(configuration: &I2cBus) -> Result<Hardware, String> {
     Ok(Hardware::i2c(Bus(bus), configuration.addresses.clone()))
 }
 
-/// A bus whose errors mean what most adapters mean by them.
+/// An I2C bus that maps errno values according to the conventions of most adapter drivers.
 struct Bus(I2cdev);
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Error for Failed {
         };
         let is = |errno: Errno| number == Some(errno.raw_os_error());
         if is(Errno::REMOTEIO) {
-            // Nobody acknowledged, as half of the adapters say it.
+            // About half of the adapter drivers report a NACK as EREMOTEIO.
             ErrorKind::NoAcknowledge(NoAcknowledgeSource::Unknown)
         } else if is(Errno::TIMEDOUT) {
             ErrorKind::Bus

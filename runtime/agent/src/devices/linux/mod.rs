@@ -1,4 +1,4 @@
-//! How Linux has devices: what drives those of a configuration.
+//! Linux drivers for the configured peripherals.
 
 mod adc;
 mod gpio;
@@ -18,7 +18,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::config::DeviceConfiguration;
 
-/// The device of that name, as it is configured.
+/// Creates the peripheral with the given name and configuration.
 pub(crate) fn device(name: &str, configuration: &DeviceConfiguration) -> Device {
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let configuration = configuration.clone();
@@ -47,13 +47,13 @@ fn open(configuration: &DeviceConfiguration) -> Result<Hardware, String> {
     }
 }
 
-/// Registers a file that doesn't block with the runtime that calls.
+/// Registers a non-blocking file with the current runtime.
 fn registered(file: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: it owns its descriptor, which stays open and the same for as long as it lives.
+    // SAFETY: the `OwnedFd` owns its descriptor, which stays open and unchanged for its whole lifetime.
     Ok(unsafe { AsyncFd::register(file) }?)
 }
 
-/// Names the file that an error is about.
+/// Returns a function that prefixes an error with the file's path.
 fn about<E: Display>(path: &Path) -> impl Fn(E) -> String {
     move |error| format!("{}: {error}", path.display())
 }
@@ -64,9 +64,9 @@ mod tests {
 
     // spec: RES-14
     #[test]
-    fn what_is_no_device_is_named_with_what_is_wrong() {
+    fn open_errors_name_the_path_and_cause() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let (file, folder) = (file.path().display(), file.path().parent().expect("a folder").display());
+        let (file, folder) = (file.path().display(), file.path().parent().expect("a directory").display());
         for (device, said) in [
             (
                 "gpio.husk.dev/a: {chip: /nowhere/gpiochip0, line: 1, direction: output}".into(),
@@ -74,7 +74,7 @@ mod tests {
             ),
             (
                 format!("gpio.husk.dev/a: {{chip: {file}, line: 1, direction: input}}"),
-                ": it is no chip with pins: Inappropriate ioctl",
+                ": not a GPIO chip: Inappropriate ioctl",
             ),
             ("i2c.husk.dev/a: {path: /nowhere/i2c-1}".into(), "/nowhere/i2c-1: No such file"),
             (format!("i2c.husk.dev/a: {{path: {file}}}"), ": ENOTTY"),
@@ -98,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_is_asked_for_if_it_is_not_there() {
-        let chip = tempfile::tempdir().expect("a folder");
+    fn missing_pwm_channel_is_exported() {
+        let chip = tempfile::tempdir().expect("a directory");
         std::fs::write(chip.path().join("export"), "").expect("written");
         let text = format!(
             "husk: {{devices: {{pwm.husk.dev/a: {{chip: {}, channel: 2, period: 1us}}}}}}",
@@ -107,7 +107,7 @@ mod tests {
         );
         let read = AgentConfiguration::parse(&text).expect("valid");
         let (name, configured) = read.husk.devices.0.iter().next().expect("one");
-        let error = super::device(name, configured).check().expect_err("nobody makes it");
+        let error = super::device(name, configured).check().expect_err("no kernel creates the channel");
         assert!(error.contains("pwm2/duty_cycle: No such file"), "{error}");
         assert_eq!(std::fs::read_to_string(chip.path().join("export")).expect("a file"), "2");
     }

@@ -1,4 +1,4 @@
-//! Outputs that are on for a part of the time, by the kernel's files about them.
+//! PWM outputs, through the kernel's sysfs interface.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use husk_engine::Hardware;
 use super::sysfs;
 use crate::config::PwmChannel;
 
-/// Until a channel is there that was asked for, and whoever gives rights has done so.
+/// Number of attempts to open an exported channel, while the kernel creates it and udev sets its permissions.
 const LOOKS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -34,25 +34,26 @@ pub(super) fn open(configuration: &PwmChannel) -> Result<Hardware, String> {
         period_before_ns: sysfs::read(&folder.join("period"))?,
         period_ns,
         on_ns: channel.on_ns(safe),
-        // Some chips begin inversed, where off would be on all the time.
+        // Some chips start with inverted polarity, where a duty cycle of 0 would be always on.
         polarity: sysfs::read::<String>(&folder.join("polarity")).is_ok_and(|is| is != polarity).then_some(polarity),
     };
     change.make(|file, value| sysfs::write(&folder.join(file), value))?;
     Ok(Hardware::pwm(channel, safe))
 }
 
-/// From what a channel is to what it is to be.
+/// The transition from a channel's current settings to the desired ones.
 struct Change {
-    /// 0 if nobody has used it yet.
+    /// The current period, or 0 if the channel has never been used.
     period_before_ns: u64,
     period_ns: u64,
     on_ns: u64,
-    /// None if it stays.
+    /// The new polarity, or `None` to keep the current one.
     polarity: Option<&'static str>,
 }
 
 impl Change {
-    /// The kernel judges the whole channel after each file that is written: it has a period, and isn't on for longer than that.
+    /// Writes the settings in a valid order. After each write the kernel checks that the period is non-zero and not
+    /// shorter than the duty cycle.
     fn make(&self, mut write: impl FnMut(&str, &dyn Display) -> Result<(), String>) -> Result<(), String> {
         let mut times = [("duty_cycle", self.on_ns), ("period", self.period_ns)];
         if self.period_before_ns < self.on_ns.max(1) {
@@ -62,7 +63,7 @@ impl Change {
             write(file, &ns)?;
         }
         if let Some(polarity) = self.polarity {
-            // Not every chip takes it while it runs.
+            // Some chips reject a polarity change while enabled.
             write("enable", &0)?;
             write("polarity", &polarity)?;
         }
@@ -102,7 +103,9 @@ impl SetDutyCycle for Channel {
 
     fn set_duty_cycle(&mut self, duty: u16) -> Result<(), ErrorKind> {
         let written = sysfs::write(&self.duty_cycle, self.on_ns(duty));
-        written.inspect_err(|error| tracing::debug!(error, "a channel")).map_err(|_| ErrorKind::Other)
+        written
+            .inspect_err(|error| tracing::debug!(error, "cannot set the PWM duty cycle"))
+            .map_err(|_| ErrorKind::Other)
     }
 }
 
@@ -110,7 +113,7 @@ impl SetDutyCycle for Channel {
 mod tests {
     use super::*;
 
-    /// A channel as the kernel keeps it.
+    /// A model of the kernel's state for a channel.
     #[derive(Clone, Copy, Debug, PartialEq)]
     struct Kernel {
         period: u64,
@@ -133,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_is_set_in_an_order_that_the_kernel_takes_whatever_it_was() {
+    fn write_order_is_valid_from_any_state() {
         for (period, on) in [(0, 0), (100, 0), (100, 100), (1000, 750), (9000, 0), (9000, 9000)] {
             for (on_ns, is_inversed) in [(0, false), (0, true), (200, false), (200, true), (1000, false)] {
                 let before = Kernel { period, on, is_inversed, is_enabled: period != 0 };

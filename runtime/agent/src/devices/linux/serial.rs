@@ -1,4 +1,4 @@
-//! Serial ports: terminals that only carry bytes.
+//! Serial ports, as terminals in raw mode.
 
 use std::fs::File;
 use std::io;
@@ -26,8 +26,9 @@ pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
     Ok(Hardware::serial(Terminal(registered(file.into()).map_err(failed)?)))
 }
 
-/// Says whether a port can be used. To open and close one moves DTR, which resets an Arduino and hangs up a modem: one that could be
-/// opened isn't again for as long as its file is the same, with the same rights.
+/// Returns a function that checks whether a port is usable. Opening and closing a port toggles DTR, which resets an
+/// Arduino and hangs up a modem. After one successful open, the check therefore opens the port again only if its file
+/// or permissions have changed.
 pub(super) fn look(port: SerialPort) -> impl Fn() -> Result<(), String> {
     let good = Mutex::new(None);
     move || {
@@ -43,12 +44,12 @@ pub(super) fn look(port: SerialPort) -> impl Fn() -> Result<(), String> {
     }
 }
 
-/// Opens a serial port, which never blocks.
+/// Opens a serial port in non-blocking mode.
 ///
 /// # Errors
-/// It is none, or can't have that speed.
+/// Fails if the file is not a serial port or does not support the baud rate.
 pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
-    // A modem's lines are not waited for, and it doesn't become the agent's own terminal.
+    // Do not wait for the modem control lines, and do not make the port the agent's controlling terminal.
     let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
     let flags = i32::try_from(flags.bits()).unwrap_or_default();
     let file = File::options().read(true).write(true).custom_flags(flags).open(path)?;
@@ -59,7 +60,7 @@ pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
     Ok(file)
 }
 
-/// Eight bits, no parity, one stop bit, and nothing is made of what goes through.
+/// Configures the port for 8 data bits, no parity, one stop bit and raw mode.
 fn set(file: &File, baud_rate: u32) -> io::Result<()> {
     let mut mode = tcgetattr(file)?;
     mode.make_raw();
@@ -67,7 +68,7 @@ fn set(file: &File, baud_rate: u32) -> io::Result<()> {
     mode.control_modes -= ControlModes::CSTOPB | ControlModes::CRTSCTS;
     mode.set_speed(baud_rate)?;
     tcsetattr(file, OptionalActions::Now, &mode)?;
-    // What came before, and what was not sent, is nobody's.
+    // Discard stale input and unsent output.
     Ok(tcflush(file, QueueSelector::IOFlush)?)
 }
 
@@ -94,7 +95,7 @@ impl AsyncWrite for Terminal {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The kernel has it, and sends it when it can.
+        // The kernel has buffered the data and transmits it on its own.
         Poll::Ready(Ok(()))
     }
 

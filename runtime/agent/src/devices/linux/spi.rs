@@ -1,4 +1,4 @@
-//! Devices on buses of SPI.
+//! Devices on SPI buses.
 
 use embedded_hal::spi::{ErrorType, Operation, SpiDevice};
 use husk_engine::Hardware;
@@ -8,7 +8,7 @@ use linux_embedded_hal::spidev::{SpiModeFlags, SpidevOptions};
 use super::about;
 use crate::config::SpiChip;
 
-/// The longest delay of one transfer, in microseconds.
+/// Maximum delay of one transfer, in microseconds.
 const MOST_DELAY_US: u32 = u16::MAX as u32;
 
 pub(super) fn open(configuration: &SpiChip) -> Result<Hardware, String> {
@@ -25,12 +25,13 @@ fn options(configuration: &SpiChip) -> SpidevOptions {
         2 => SpiModeFlags::SPI_MODE_2,
         _ => SpiModeFlags::SPI_MODE_3,
     };
-    // For the kernel the order of bits is a part of the mode: set on its own, it is lost when the mode is written.
+    // The kernel stores the bit order in the mode. If it is set separately, writing the mode resets it.
     mode.set(SpiModeFlags::SPI_LSB_FIRST, configuration.lsb_first);
     SpidevOptions::new().bits_per_word(8).max_speed_hz(configuration.max_speed_hz).mode(mode).build()
 }
 
-/// A device that waits no less than it is asked to. linux-embedded-hal rounds a delay down, and cuts it to what one transfer can have.
+/// A wrapper that never delays for less than requested. linux-embedded-hal rounds delays down and truncates them to the
+/// maximum of one transfer.
 struct WholeDelays<D>(D);
 
 impl<D: ErrorType> ErrorType for WholeDelays<D> {
@@ -68,14 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_order_of_bits_is_in_the_mode() {
+    fn bit_order_is_part_of_the_mode() {
         for (mode, lsb_first, bits) in [(0, false, 0), (3, false, 0x03), (0, true, 0x08), (2, true, 0x0a)] {
             let options = options(&SpiChip { path: "/dev/spidev0.0".into(), max_speed_hz: 1, mode, lsb_first });
             assert_eq!(options.spi_mode.map(|mode| mode.bits()), Some(bits));
         }
     }
 
-    /// Counts the microseconds that the kernel would be told, and answers a read with how many there were before it.
+    /// A fake device that sums the delays passed to the kernel, in microseconds, and returns the sum so far for a read.
     struct Kernel(u32);
 
     impl ErrorType for Kernel {
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn no_delay_is_shorter_than_it_was_asked_for() {
+    fn delays_are_never_shorter_than_requested() {
         for (ns, us) in [(0, 0), (1999, 2), (65_535_000, 65_535), (65_535_001, 65_536), (u32::MAX, 4_294_968)] {
             let mut waited = [0xff; 4];
             let Ok(()) =
