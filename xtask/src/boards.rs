@@ -1,6 +1,6 @@
-//! `cargo xtask boards`: images for boards that run Linux and nothing but Husk, and firmware for [microcontrollers](mcu).
+//! `cargo xtask boards`: builds images for Linux boards that run only Husk, and firmware for [microcontrollers](mcu).
 //!
-//! A board is a folder of `boards/linux`; nothing here knows one by name.
+//! A Linux board is a directory in `boards/linux`. This module does not hard-code any board.
 
 mod board;
 mod card;
@@ -32,43 +32,44 @@ use crate::{Verb, guests, no_more, setup};
 
 pub(crate) const VERB: Verb = Verb {
     name: "boards",
-    summary: "Build an image for a board, run it under QEMU, test it there",
+    summary: "Build an image for a board, and run or test it under QEMU",
     help: "\
 Usage: cargo xtask boards list
-       cargo xtask boards build BOARD [--compiler] [--data FOLDER | --pods FILE...]
-       cargo xtask boards run BOARD [--compiler] [--data FOLDER | --pods FILE...] [--memory SIZE]
+       cargo xtask boards build BOARD [--compiler] [--data DIR | --pods FILE...]
+       cargo xtask boards run BOARD [--compiler] [--data DIR | --pods FILE...] [--memory SIZE]
        cargo xtask boards test BOARD [--compiler] [NAME...]
        cargo xtask boards prepare [--all]
 
-build   fetches the kernel (a package of Debian, unpacked and not installed), compiles husk for the
-        board, statically, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
-        the first process, and a data partition; for a real board all of it as card.img. The same
-        inputs give the same bytes. It fails if husk is bigger than the board's budget.toml says.
-run     builds, and starts the board under QEMU; its serial console is your terminal (type `help`;
-        Ctrl-A X ends QEMU, which for the board is a power cut). Without --data and --pods a virt
-        machine has the data partition of its last run.
-test    builds, and boots the board again and again: power cuts, devices, hostile guests, kubectl,
-        budgets. With names, only the tests that have one of them in theirs.
+build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
+        board, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
+        PID 1, and a data partition. For a real board these are combined in card.img. Builds are
+        reproducible. The build fails if husk exceeds the size in the board's budget.toml.
+run     builds and starts the board under QEMU; its serial console is your terminal (type `help`;
+        Ctrl-A X quits QEMU, which is a power cut for the board). Without --data or --pods, a virt
+        machine keeps the data partition from its last run.
+test    builds the board and runs its tests: power cuts, peripherals, hostile guests, kubectl,
+        budgets. With NAMEs, runs only the tests whose names contain one of them.
 prepare builds the boards that `cargo xtask test [--all]` tests, and installs their emulators.
 
---compiler   a husk that compiles modules and pulls images, in place of the run-only one
---data       what the data partition has: bundles/, trust.d/, credentials/, board.yaml, config.yaml
---pods       a data partition with this manifest and its images in a signed bundle, and credentials
-             for kubectl; the keys are made here, for trying things out
+--compiler   build a husk that can compile modules and pull images, instead of the run-only one
+--data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
+--pods       fill the data partition with a signed bundle of these manifests, and with credentials
+             for kubectl; the keys are generated locally, for testing only
 
-For a microcontroller (`mcu` names them all) build writes firmware.bin, and run flashes it with the
-pods of --pods or of the example and has its serial line on 127.0.0.1:14444, for `husk --device`.
+For a microcontroller (`mcu` selects all), build writes firmware.bin. run flashes it with the
+pods from --pods or the example, and exposes its serial port on 127.0.0.1:14444, for `husk --device`.
 
-The sources of Rust's library come from rustup or Debian, cross compilers and C libraries from Debian.",
+The Rust standard library sources come from rustup or Debian; cross compilers and C libraries from Debian.",
     run: boards,
 };
 
-/// When everything in an image was made, in seconds since 1970: a board without a clock begins there. (2026-01-01)
+/// Timestamp of everything in an image, in seconds since the Unix epoch (2026-01-01). A board without an RTC starts at
+/// this time.
 const TIME: u64 = 1_767_225_600;
 
 fn boards(mut arguments: Arguments) -> Result<()> {
     let Some(what) = arguments.subcommand()? else {
-        bail!("say what to do: list, build, run, test; `cargo xtask boards --help` says more");
+        bail!("missing subcommand: list, build, run or test; see `cargo xtask boards --help`");
     };
     if what == "prepare" {
         let tier = if arguments.contains("--all") { Tier::All } else { Tier::Default };
@@ -86,7 +87,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     let Some(name) = arguments.subcommand()? else {
-        bail!("{what}: name a board; `cargo xtask boards list` shows them");
+        bail!("{what}: missing board name; see `cargo xtask boards list`");
     };
     let mut small = Mcu::all()?;
     small.retain(|board| name == "mcu" || name == board.name);
@@ -107,14 +108,14 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             let memory: Option<String> = arguments.opt_value_from_str("--memory")?;
             let data = content(&board, arguments)?;
             let image = image::build(&board, flavour)?;
-            // A card has the program as well, which may be a new one.
+            // An SD card image also contains the husk binary, which may have changed.
             if data.is_some() || board.card.is_some() || !image.disk.is_file() {
                 image.make_disk(&board, data.as_deref())?;
             }
             machine::run(&board, &image, memory.as_deref())
         }
         "test" if board.card.is_some() => {
-            bail!("QEMU has too little of {name} for the tests; `cargo xtask boards run {name}` boots its card")
+            bail!("QEMU emulates too little of {name} for the tests; boot it with `cargo xtask boards run {name}`")
         }
         "test" => {
             machine::prepare(&board, &image::build(&board, flavour)?)?;
@@ -122,18 +123,18 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             guests::build_all()?;
             run_tests(&board.name, "boards", &arguments.finish())
         }
-        other => bail!("`{other}` is nothing that can be done with a board: list, build, run, test"),
+        other => bail!("unknown subcommand `{other}`; expected list, build, run or test"),
     }
 }
 
-/// The folder with what the data partition is to have, by the rest of the arguments.
+/// Returns the directory with the data partition's contents, according to `--data` or `--pods`.
 fn content(board: &Board, mut arguments: Arguments) -> Result<Option<PathBuf>> {
     let folder: Option<PathBuf> = arguments.opt_value_from_str("--data")?;
     let manifests: Vec<PathBuf> = arguments.values_from_str("--pods")?;
     no_more(arguments)?;
     match folder {
-        Some(_) if !manifests.is_empty() => bail!("--data and --pods both say what the data partition has: give one"),
-        Some(folder) if !folder.is_dir() => bail!("--data {}: no folder", folder.display()),
+        Some(_) if !manifests.is_empty() => bail!("--data cannot be used with --pods; remove one of them"),
+        Some(folder) if !folder.is_dir() => bail!("--data {}: not a directory", folder.display()),
         None if !manifests.is_empty() => data::of_pods(board, &manifests).map(Some),
         folder => Ok(folder),
     }

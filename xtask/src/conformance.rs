@@ -1,7 +1,7 @@
-//! `cargo xtask conformance`: which rows of the lifecycle contract are held by a test that ran.
+//! `cargo xtask conformance`: reports which rows of the lifecycle contract are covered by a test that ran.
 //!
-//! A test that drives a row through the public surface carries `// spec: ID` on a line above its `#[test]`. The edge cases
-//! with a history are rows as well (`EDGE-01` to `EDGE-36`); their tests are named for them: `edge_01_…`.
+//! A test that exercises a row through the public interface has `// spec: ID` on a line above its `#[test]`. The known
+//! edge cases are rows too (`EDGE-01` to `EDGE-36`), and their tests are named after them: `edge_01_…`.
 
 mod evidence;
 mod page;
@@ -22,7 +22,7 @@ use rows::{Area, EXCLUSIONS};
 
 pub(crate) const VERB: Verb = Verb {
     name: "conformance",
-    summary: "List the rows of the lifecycle contract, and the tests that hold them",
+    summary: "List the rows of the lifecycle contract, and the tests that cover them",
     help: "\
 Usage: cargo xtask conformance [--check] [ROW...]
 
@@ -30,9 +30,9 @@ Finds `// spec: ID` above tests and tests named edge_NN_..., prints what is cove
 excluded and missing, and writes docs/conformance.md. With rows (INIT-03, EDGE-07, INIT)
 it lists their tests instead, and writes nothing.
 
-  --check   write nothing; it is an error if docs/conformance.md is not up to date
+  --check   write nothing; fail if docs/conformance.md is not up to date
 
-It is an error if a tag names no row or stands above no test, if a test that claims a
+The command fails if a tag names an unknown row or is not above a test, if a test that claims a
 row is ignored, or did not run and pass in the last `cargo xtask test`, and if a row of
 tier core has neither a test nor an exclusion.
 
@@ -42,24 +42,24 @@ without any other test is printed as not earned; after a skip that is an error u
         let check = arguments.contains("--check");
         let rows: Vec<String> = arguments.finish().iter().map(|row| row.to_string_lossy().into_owned()).collect();
         if let Some(option) = rows.iter().find(|row| row.starts_with('-')) {
-            bail!("unexpected argument {option:?}; add --help to see what is possible");
+            bail!("unexpected argument {option:?}; see --help");
         }
         if rows.is_empty() { conformance(check) } else { list(&rows) }
     },
 };
 
 const PAGE: &str = "docs/conformance.md";
-/// So many errors are shown.
+/// Maximum number of errors to print.
 const SHOWN: usize = 20;
-/// Where tests claim rows.
+/// Directories that are scanned for tests that claim rows.
 const SOURCES: [&str; 4] = ["runtime", "tests", "guest-sdk", "examples"];
 
-/// The contract and what is known about it.
+/// The contract's rows with their tests and exclusions.
 struct Table {
     areas: Vec<Area>,
-    /// Row → its tests, in the order of files.
+    /// The tests of each row, in file order.
     tests: BTreeMap<String, Vec<Test>>,
-    /// Row → reason.
+    /// The reason for each excluded row.
     exclusions: BTreeMap<String, String>,
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn conformance(check: bool) -> Result<()> {
     Ok(())
 }
 
-/// Prints the tests of rows, or of whole areas.
+/// Prints the tests of the given rows or areas.
 fn list(wanted: &[String]) -> Result<()> {
     let (table, _) = read(&root())?;
     for name in wanted {
@@ -153,13 +153,13 @@ fn list(wanted: &[String]) -> Result<()> {
             }
         }
         if !known {
-            bail!("there is no row or area {name:?}; {} lists them", rows::ROWS);
+            bail!("unknown row or area {name:?}; {} lists them", rows::ROWS);
         }
     }
     Ok(())
 }
 
-/// The table, and what is wrong with the tags themselves.
+/// Reads the table. Also returns the errors in the tags themselves.
 fn read(root: &Path) -> Result<(Table, Vec<String>)> {
     let (areas, exclusions) = (rows::read_rows(root)?, rows::read_exclusions(root)?);
     let mut table = Table { areas, tests: BTreeMap::new(), exclusions };
@@ -179,15 +179,16 @@ fn read(root: &Path) -> Result<(Table, Vec<String>)> {
     Ok((table, errors))
 }
 
-/// Tags and exclusions of rows that are none, rows that are both excluded and tested, and core rows that are neither.
+/// Returns an error for each tag or exclusion of an unknown row, each row that is both excluded and tested, and each
+/// core row that is neither.
 fn contradictions(table: &Table) -> Vec<String> {
     let rows = table.rows();
     let unknown = table.tests.iter().filter(|(row, _)| !rows.contains(&***row)).flat_map(|(row, tests)| {
-        tests.iter().map(move |test| format!("{}:{}: {row} is no row of {}", test.file, test.line, rows::ROWS))
+        tests.iter().map(move |test| format!("{}:{}: {row} is not a row of {}", test.file, test.line, rows::ROWS))
     });
     let excluded = table.exclusions.keys().filter_map(|row| match (rows.contains(&**row), table.tests.get(row)) {
-        (false, _) => Some(format!("{EXCLUSIONS}: {row} is no row of {}", rows::ROWS)),
-        (true, Some(_)) => Some(format!("{EXCLUSIONS}: {row} has a test: take it out")),
+        (false, _) => Some(format!("{EXCLUSIONS}: {row} is not a row of {}", rows::ROWS)),
+        (true, Some(_)) => Some(format!("{EXCLUSIONS}: {row} has a test: remove the exclusion")),
         (true, None) => None,
     });
     let of_core = table.areas.iter().flat_map(|area| &area.rows).filter(|row| row.tier == "core");
@@ -202,7 +203,7 @@ fn rust_files(dir: &Path) -> Vec<PathBuf> {
     entries.sort();
     for path in entries {
         if path.is_dir() {
-            // `target` of a nested workspace: not ours to count.
+            // Skip the `target` directory of a nested workspace.
             if path.file_name().is_none_or(|name| name != "target") {
                 files.extend(rust_files(&path));
             }
@@ -222,16 +223,16 @@ mod tests {
     }
 
     #[test]
-    fn the_contract_is_complete_and_every_row_stands_once() {
+    fn contract_is_complete_without_duplicates() {
         let areas = rows::read_rows(&root()).expect("the project's own rows");
         let ids: Vec<_> = areas.iter().flat_map(|area| &area.rows).map(|row| &row.id).collect();
-        assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "a row stands twice");
+        assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ids.len(), "duplicate row");
         assert_eq!(ids.iter().filter(|id| id.starts_with("EDGE-")).count(), 36);
         assert_eq!(ids.len(), 145 + 36);
     }
 
     #[test]
-    fn what_does_not_go_together_is_an_error() {
+    fn contradictions_are_errors() {
         let row = |id: &str, tier: &str| rows::Row { id: id.into(), tier: tier.into(), behaviour: String::new() };
         let rows = vec![row("POD-01", "agent"), row("POD-02", "core"), row("POD-03", "core"), row("POD-04", "core")];
         let table = Table {
@@ -241,8 +242,8 @@ mod tests {
         };
         let errors = contradictions(&table);
         let about = |row: &str, what: &str| errors.iter().any(|error| error.contains(row) && error.contains(what));
-        assert!(about("POD-09", "is no row of docs/rows.tsv") && about("POD-08", "is no row of docs/rows.tsv"));
-        assert!(about("POD-03", "has a test: take it out") && about("POD-02", "has no test"));
+        assert!(about("POD-09", "is not a row of docs/rows.tsv") && about("POD-08", "is not a row of docs/rows.tsv"));
+        assert!(about("POD-03", "has a test: remove the exclusion") && about("POD-02", "has no test"));
         assert_eq!(errors.len(), 4, "{errors:?}");
     }
 }

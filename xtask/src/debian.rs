@@ -1,4 +1,4 @@
-//! What Debian offers where rustup has nothing: packages, and single packages of a newer suite.
+//! Installs Debian packages, or unpacks single packages of a newer suite, for tools that rustup does not provide.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,26 +10,26 @@ use anyhow::{Context, Result, bail};
 
 use crate::run::{line, output, run, which};
 
-/// Debian's security updates carry a recent compiler for Firefox; its sources include the standard library.
+/// Debian's security updates include a recent Rust compiler for Firefox, with the sources of the standard library.
 pub(crate) const RUST_PACKAGES: &[&str] = &["rustc-web", "cargo-web", "rust-web-src"];
 /// The C library of WASI preview 1.
 pub(crate) const LIBC_PACKAGES: &[&str] = &["wasi-libc"];
-/// What guests in C need.
+/// Packages needed to compile C guests.
 pub(crate) const C_PACKAGES: &[&str] = &["clang-14", "lld-14", "wasi-libc", "libclang-rt-14-dev-wasm32"];
-/// What libFuzzer needs.
+/// Packages needed to compile libFuzzer.
 pub(crate) const CXX_PACKAGES: &[&str] = &["g++"];
 
-/// Waits for another apt instead of giving up at once.
+/// Option that waits for another apt process instead of failing immediately.
 const WAIT_FOR_LOCK: &str = "DPkg::Lock::Timeout=300";
-/// The suite in which wasi-libc knows WASI preview 2.
+/// The suite whose wasi-libc supports WASI preview 2.
 const NEWER_SUITE: &str = "sid";
 
-/// Whether Debian's tools are there at all.
+/// Returns whether this is a Debian-based system with apt.
 pub(crate) fn is_debian() -> bool {
     Path::new("/etc/debian_version").exists() && which("apt-get").is_some()
 }
 
-/// Makes sure that packages are installed.
+/// Installs any of the packages that are missing.
 pub(crate) fn install(packages: &[&str]) -> Result<()> {
     let missing: Vec<&str> = packages.iter().copied().filter(|package| !is_installed(package)).collect();
     if missing.is_empty() {
@@ -40,7 +40,7 @@ pub(crate) fn install(packages: &[&str]) -> Result<()> {
         bail!("packages are missing and only root can install them: sudo apt-get install {names}");
     }
     eprintln!("setup: installing Debian packages: {names}");
-    // A source that is out of reach may have nothing to do with us: the installation shows whether it matters.
+    // An unreachable source may be irrelevant. The installation fails if it matters.
     let _ = apt(&["-qq", "update"]);
     let mut install = vec!["-qq", "-o", "Dpkg::Use-Pty=0", "install", "--yes", "--no-install-recommends"];
     install.extend(&missing);
@@ -52,17 +52,18 @@ pub(crate) fn install(packages: &[&str]) -> Result<()> {
     })
 }
 
-/// A program, for which a package is installed if it isn't there.
+/// Returns a command for a program, after installing its package if it is missing.
 pub(crate) fn program(name: &str, package: &str) -> Result<Command> {
-    // Tools for file systems are not on everybody's PATH.
+    // File system tools are in `/sbin`, which may not be on the PATH.
     let find = || which(name).or(Some(Path::new("/sbin").join(name)).filter(|file| file.is_file()));
     if find().is_none() && is_debian() {
         install(&[package])?;
     }
-    find().map(Command::new).with_context(|| format!("no {name}: install {package}"))
+    find().map(Command::new).with_context(|| format!("{name} not found: install {package}"))
 }
 
-/// The folder with the libraries of WASI preview 2, from a newer suite, without touching what is installed.
+/// Unpacks wasi-libc from a newer suite, without installing it, and returns the directory with the WASI preview 2
+/// libraries.
 pub(crate) fn newer_wasi_libc(scratch: &Path) -> Result<PathBuf> {
     eprintln!("setup: fetching a newer wasi-libc ({NEWER_SUITE}; unpacked into the cache, not installed)");
     let apt = Apt::new(scratch, NEWER_SUITE, None)?;
@@ -71,10 +72,10 @@ pub(crate) fn newer_wasi_libc(scratch: &Path) -> Result<PathBuf> {
     Ok(unpacked.join("usr/lib"))
 }
 
-/// Unpacks a package of a suite, or of this machine's, into a folder, which is there as a whole or not at all. Nothing is installed.
+/// Atomically unpacks a package into a directory, without installing it. `suite` defaults to the host's.
 pub(crate) fn unpack(package: &str, suite: Option<&str>, component: &str, into: &Path) -> Result<()> {
     if !is_debian() {
-        bail!("this is not Debian or a relative of it");
+        bail!("this is not a Debian-based system");
     }
     let suite = suite.map(str::to_owned).or_else(own_suite).context("/etc/os-release names no suite")?;
     let scratch = into.with_extension(format!("new-{}", std::process::id()));
@@ -91,8 +92,8 @@ pub(crate) fn unpack(package: &str, suite: Option<&str>, component: &str, into: 
     outcome
 }
 
-/// An `apt` of our own, in a folder: for packages of another suite or another architecture, which are unpacked and not installed. Only
-/// the machine's own sources say where they come from.
+/// A private `apt` state in a directory, for unpacking packages of another suite or architecture. The mirror is always
+/// taken from the host's own sources.
 pub(crate) struct Apt<'a> {
     folder: &'a Path,
     suite: &'a str,
@@ -100,7 +101,7 @@ pub(crate) struct Apt<'a> {
 }
 
 impl<'a> Apt<'a> {
-    /// Reads the lists of a suite.
+    /// Downloads the package lists of a suite.
     pub(crate) fn new(folder: &'a Path, suite: &'a str, architecture: Option<&str>) -> Result<Self> {
         Self::of_component(folder, suite, "main", architecture)
     }
@@ -132,7 +133,8 @@ impl<'a> Apt<'a> {
         Ok(apt)
     }
 
-    /// The package that a package without content stands for: `linux-image-arm64` for the newest kernel.
+    /// Resolves a metapackage to its dependency that starts with `prefix`, such as `linux-image-arm64` to the latest
+    /// kernel.
     pub(crate) fn real(&self, package: &str, prefix: &str) -> Result<String> {
         let mut command = Command::new("apt-cache");
         command.current_dir(self.folder).args(self.options()).args(["depends", "--important", package]);
@@ -142,7 +144,7 @@ impl<'a> Apt<'a> {
         found.map(str::to_owned).with_context(|| format!("{package} of {} depends on no {prefix}…", self.suite))
     }
 
-    /// Fetches a package and unpacks it into a folder.
+    /// Downloads a package and unpacks it into a directory.
     pub(crate) fn unpack(&self, package: &str, into: &Path) -> Result<()> {
         self.run(&["-qq", "download", package])?;
         let archive = (self.folder.read_dir()?.flatten().map(|entry| entry.path()))
@@ -163,13 +165,14 @@ impl<'a> Apt<'a> {
         let mut command = Command::new("apt-get");
         let status = command.current_dir(self.folder).args(self.options()).args(arguments).status();
         if !status.is_ok_and(|status| status.success()) {
-            bail!("apt could not do `{}` for {}. Is there a network?", arguments.join(" "), self.suite);
+            bail!("`apt-get {}` failed for {}. Is there a network?", arguments.join(" "), self.suite);
         }
         Ok(())
     }
 }
 
-/// `apt-get`, patient with an `apt-get update` of somebody else, which the lock option does not cover.
+/// Runs `apt-get`, retrying while another `apt-get update` holds its lock. The lock timeout option does not cover that
+/// case.
 fn apt(arguments: &[&str]) -> Result<()> {
     let mut command = Command::new("apt-get");
     command.args(["-o", WAIT_FOR_LOCK]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
@@ -193,13 +196,13 @@ fn is_installed(package: &str) -> bool {
     query.is_ok_and(|status| status == "installed")
 }
 
-/// As in `bookworm`.
+/// Returns the host's suite, such as `bookworm`.
 fn own_suite() -> Option<String> {
     let release = fs::read_to_string("/etc/os-release").ok()?;
     Some(release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="))?.trim_matches('"').to_owned())
 }
 
-/// The machine's own source for Debian, as a line for another suite, up to its component.
+/// Returns the host's Debian source as a `sources.list` line for another suite, without the component.
 fn source_of(wanted: &str) -> Option<String> {
     let suite = own_suite()?;
     let parts = fs::read_dir("/etc/apt/sources.list.d").ok();
@@ -214,7 +217,7 @@ fn source_of(wanted: &str) -> Option<String> {
     })
 }
 
-/// `deb [options] URI SUITE COMPONENT…`
+/// Searches sources in the format `deb [options] URI SUITE COMPONENT…`.
 fn from_one_line_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
     text.lines().find_map(|line| {
         let rest = line.trim().strip_prefix("deb ")?.trim();
@@ -229,7 +232,7 @@ fn from_one_line_style(text: &str, suite: &str, wanted: &str) -> Option<String> 
     })
 }
 
-/// Paragraphs of `Field: value` lines.
+/// Searches sources in the deb822 format: paragraphs of `Field: value` lines.
 fn from_deb822_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
     text.split("\n\n").find_map(|paragraph| {
         let field =
@@ -239,7 +242,7 @@ fn from_deb822_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
             return None;
         }
         let uri = field("URIs")?.split_whitespace().next()?;
-        // A key that is written out in the paragraph (it begins with an empty line) can't be named on one line.
+        // An inline key, which starts with an empty line, cannot be expressed in the one-line format.
         let key = field("Signed-By").filter(|key| key.starts_with('/'));
         let options = key.map(|key| format!("[signed-by={key}] ")).unwrap_or_default();
         Some(format!("deb {options}{uri} {wanted}"))
@@ -251,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newer_suite_comes_from_where_this_one_comes_from() {
+    fn other_suite_uses_the_host_mirror() {
         let line = "# a comment\ndeb mirror:/x bookworm-security main\ndeb [arch=amd64] mirror:/debian bookworm main non-free\n";
         let expected = "deb [arch=amd64] mirror:/debian sid";
         assert_eq!(from_one_line_style(line, "bookworm", "sid").as_deref(), Some(expected));
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn deb822_paragraphs_are_told_apart() {
+    fn deb822_paragraphs_are_parsed_separately() {
         let text = "Types: deb\nURIs: mirror:/security\nSuites: bookworm-security\nComponents: main\n\n\
                     Types: deb\n# a comment\nURIs: mirror:/debian\nSuites: bookworm bookworm-updates\nComponents: main\n\
                     Signed-By: /usr/share/keyrings/key.gpg\n";

@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: from nothing to a running pod.
+//! `cargo xtask demo`: builds everything from a fresh checkout and runs a pod.
 
 use std::process::Command;
 
@@ -11,23 +11,23 @@ use crate::{Verb, guests, setup};
 
 pub(crate) const VERB: Verb = Verb {
     name: "demo",
-    summary: "Run a pod (init container, sidecar, app) through its whole life",
+    summary: "Run a pod (init container, sidecar, app) through its whole lifecycle",
     help: "\
 Usage: cargo xtask demo [OPTIONS OF husk run]
 
 Sets up what is missing, compiles the guests and husk, and runs
 examples/pods/demo.yaml in the foreground. Ctrl-C stops the pod as `kubectl delete`
-would, again shortens the grace period, a third time kills.",
+would. A second Ctrl-C shortens the grace period, and a third kills the containers.",
     run: demo,
 };
 
-/// The pod that is shown.
+/// Manifest of the demo pod.
 const POD: &str = "examples/pods/demo.yaml";
 
 fn demo(arguments: Arguments) -> Result<()> {
     setup::targets(&[WASIP2, WASIP1])?;
     guests::build_all_rust()?;
-    eprintln!("demo: building husk (some minutes the first time: a compiler is part of it)");
+    eprintln!("demo: building husk (several minutes the first time, because it includes a compiler)");
     let mut husk = Command::new(build("husk")?);
     husk.current_dir(root()).arg("run").args(arguments.finish()).arg(POD);
     eprintln!("demo: {}", line(&husk));

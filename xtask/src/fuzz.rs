@@ -1,7 +1,7 @@
-//! `cargo xtask fuzz`: bytes that nobody thought of.
+//! `cargo xtask fuzz`: builds and runs the fuzz targets.
 //!
-//! `tests/fuzz` is an ordinary cargo-fuzz project. Here its targets are compiled with the flags that cargo-fuzz would give, which any
-//! stable compiler takes, and libFuzzer is called directly: nothing has to be installed for it but a C++ compiler.
+//! `tests/fuzz` is an ordinary cargo-fuzz project. This task compiles its targets with cargo-fuzz's flags, which any
+//! stable compiler accepts, and runs libFuzzer directly, so it needs only a C++ compiler.
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,30 +16,30 @@ use crate::{Verb, no_more, setup};
 
 pub(crate) const VERB: Verb = Verb {
     name: "fuzz",
-    summary: "Look for inputs that break something: manifests, records, lives of a node",
+    summary: "Fuzz the handling of manifests, checkpoints and node lifecycles",
     help: "\
 Usage: cargo xtask fuzz [TARGET...] [--seconds N | --runs N] [--address] [-- LIBFUZZER OPTIONS]
        cargo xtask fuzz --short
 
-Targets are the files of tests/fuzz/fuzz_targets; all of them, one after the other, if
-none is named. Each runs for 60 seconds if nothing else is asked for. What leads somewhere new is kept
-in target/fuzz/corpus/TARGET and is where the next run begins. An input that breaks something is written to
-target/fuzz/artifacts/TARGET; give it to the target again with
+Targets are the files in tests/fuzz/fuzz_targets; all are run in sequence if
+none is named. Each runs for 60 seconds by default. Inputs that add coverage are kept
+in target/fuzz/corpus/TARGET and seed the next run. A failing input is written to
+target/fuzz/artifacts/TARGET; replay it with
 
   cargo xtask fuzz TARGET -- target/fuzz/artifacts/TARGET/FILE
 
-  --seconds N   stop after so many seconds (each target)
-  --runs N      stop after so many inputs (each target)
-  --short       lints, then some hundred inputs for each target, the same ones each time
-  --address     with AddressSanitizer: slower, finds what is wrong with unsafe code of dependencies
-  --            what follows is for libFuzzer: -help=1 lists its options, a file is run once
+  --seconds N   stop each target after N seconds
+  --runs N      stop each target after N inputs
+  --short       run clippy, then each target on 500 fixed inputs
+  --address     use AddressSanitizer: slower, but finds memory errors in the unsafe code of dependencies
+  --            pass the remaining arguments to libFuzzer: -help=1 lists its options; a file is run once
 
-A C++ compiler is needed (libFuzzer is written in it). The folder is a cargo-fuzz project
+libFuzzer needs a C++ compiler. The directory is a cargo-fuzz project
 as well: with cargo-fuzz installed, `RUSTC_BOOTSTRAP=1 cargo fuzz run --fuzz-dir tests/fuzz -s none TARGET`.",
     run: fuzz,
 };
 
-/// Seeds that others have: what a target reads beside its own corpus.
+/// Additional seed directories of each target, besides its own corpus.
 const SEEDS: &[(&str, &[&str])] = &[("manifest", &["examples/pods", "tests/manifests", "runtime/api/tests/seeds"])];
 
 /// The flags that cargo-fuzz compiles with.
@@ -53,13 +53,13 @@ const COVERAGE: &[&str] = &[
     "-Cllvm-args=-sanitizer-coverage-trace-compares",
 ];
 
-/// Bounds for every input: these are much, and an input that needs more is a finding.
+/// Limits for each input. They are generous, so an input that exceeds one is a finding.
 const BOUNDS: &[&str] = &["-timeout=30", "-rss_limit_mb=2048", "-malloc_limit_mb=512", "-max_len=65536"];
 
 /// How the targets are compiled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Build {
-    /// In half the time, and half as fast.
+    /// Unoptimized: builds in half the time and runs at half the speed.
     Quick,
     Optimised,
     /// Optimised, with AddressSanitizer.
@@ -80,11 +80,11 @@ fn fuzz(mut arguments: Arguments) -> Result<()> {
         None => Vec::new(),
     };
     if let Some(option) = names.iter().find(|name| name.to_string_lossy().starts_with('-')) {
-        bail!("unexpected argument {option:?}; options of libFuzzer come behind `--`");
+        bail!("unexpected argument {option:?}; libFuzzer options go after `--`");
     }
     let chosen = choose(&names)?;
     let bound = match (runs, seconds) {
-        (Some(_), Some(_)) => bail!("--runs and --seconds: which of them? Remove one"),
+        (Some(_), Some(_)) => bail!("--runs cannot be used with --seconds; remove one of them"),
         (Some(runs), None) => format!("-runs={runs}"),
         (None, seconds) => format!("-max_total_time={}", seconds.unwrap_or(60)),
     };
@@ -102,7 +102,7 @@ pub(crate) fn short() -> Result<()> {
     clippy()?;
     let bin = build(Build::Quick)?;
     for target in &targets()? {
-        // What an earlier run found would make this one another.
+        // Start with an empty corpus, so that the run is deterministic.
         let corpus = scratch("short", target)?;
         fs::remove_dir_all(&corpus)?;
         fs::create_dir(&corpus)?;
@@ -116,12 +116,12 @@ pub(crate) fn short() -> Result<()> {
     Ok(())
 }
 
-/// No warnings in the targets.
+/// Runs clippy on the fuzz targets.
 fn clippy() -> Result<()> {
     run(targets_cargo("clippy", Build::Quick)?.args(["--all-targets", "--", "-D", "warnings"]))
 }
 
-/// Where the project is.
+/// Returns the manifest of the fuzz project.
 pub(crate) fn manifest() -> PathBuf {
     project().join("Cargo.toml")
 }
@@ -132,7 +132,7 @@ fn project() -> PathBuf {
 
 fn targets() -> Result<Vec<String>> {
     let folder = project().join("fuzz_targets");
-    let files = folder.read_dir().with_context(|| format!("can't read {}", folder.display()))?;
+    let files = folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))?;
     let name = |file: fs::DirEntry| Some(file.path().file_stem()?.to_str()?.to_owned());
     let mut names: Vec<String> = files.flatten().filter_map(name).collect();
     names.sort();
@@ -146,15 +146,14 @@ fn choose(names: &[OsString]) -> Result<Vec<String>> {
     }
     let known = |name: &OsString| {
         let target = all.iter().find(|target| name == target.as_str()).cloned();
-        target.with_context(|| format!("there is no target {name:?}; the targets are {}", all.join(", ")))
+        target.with_context(|| format!("unknown target {name:?}; the targets are {}", all.join(", ")))
     };
     names.iter().map(known).collect()
 }
 
-/// A cargo command for the targets, with their flags.
+/// Returns a cargo command with the flags for the fuzz targets.
 ///
-/// The flags are for the targets alone: with a target that is named, even if it is this machine, cargo keeps them from build
-/// scripts and macros.
+/// An explicit `--target`, even the host's, keeps cargo from applying the flags to build scripts and proc macros.
 fn targets_cargo(verb: &str, how: Build) -> Result<Command> {
     setup::cxx()?;
     let host = host()?;
@@ -165,7 +164,7 @@ fn targets_cargo(verb: &str, how: Build) -> Result<Command> {
         command.arg("--release");
     }
     if how == Build::Address {
-        // Its runtime comes with every compiler, but the option is for nightly ones.
+        // Every compiler ships the sanitizer runtime, but the flag is nightly-only.
         flags.push("-Zsanitizer=address");
         command.env("RUSTC_BOOTSTRAP", "1");
     }
@@ -173,13 +172,13 @@ fn targets_cargo(verb: &str, how: Build) -> Result<Command> {
     Ok(command)
 }
 
-/// Compiles all targets, and says in which folder they are.
+/// Builds all targets and returns the directory of the binaries.
 fn build(how: Build) -> Result<PathBuf> {
     run(&mut targets_cargo("build", how)?)?;
     Ok(dir().join(host()?).join(if how == Build::Quick { "debug" } else { "release" }))
 }
 
-/// Runs a target until it has done what the options say, or found something. New inputs are kept in `corpus`.
+/// Runs a target until it reaches the limit in `options` or finds a failure. New inputs are kept in `corpus`.
 fn play(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result<()> {
     let artifacts = scratch("artifacts", target)?;
     let mut command = Command::new(bin.join(target));
@@ -191,7 +190,7 @@ fn play(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result
     }
     let files = options.iter().any(|option| !option.to_string_lossy().starts_with('-'));
     if !files {
-        // New inputs are written to the first folder and read from all.
+        // libFuzzer reads all directories and writes new inputs to the first.
         let seeds = SEEDS.iter().filter(|(name, _)| *name == target).flat_map(|(_, folders)| *folders);
         let own = project().join("corpus").join(target);
         command.arg(corpus).args(own.is_dir().then_some(own)).args(seeds.map(|folder| root().join(folder)));
@@ -199,17 +198,17 @@ fn play(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result
     eprintln!("fuzz: {target}");
     run(&mut command).with_context(|| {
         format!(
-            "target {target} found something; what led to it is in {0} (see above).\n\
-             `cargo xtask fuzz {target} -- FILE` shows it again, with -minimize_crash=1 -runs=10000 before FILE it is made smaller",
+            "target {target} failed; the input is in {0} (see above).\n\
+             `cargo xtask fuzz {target} -- FILE` replays it; add -minimize_crash=1 -runs=10000 before FILE to minimize it",
             artifacts.display()
         )
     })
 }
 
-/// A folder of that name for a target.
+/// Creates and returns the working directory `name` of a target.
 fn scratch(name: &str, target: &str) -> Result<PathBuf> {
     let folder = dir().join(name).join(target);
-    fs::create_dir_all(&folder).with_context(|| format!("can't make {}", folder.display()))?;
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     Ok(folder)
 }
 
@@ -217,9 +216,9 @@ fn dir() -> PathBuf {
     target_dir().join("fuzz")
 }
 
-/// This machine, as the compiler names it.
+/// Returns the host's target triple.
 fn host() -> Result<String> {
     let version = output(cargo().args(["--version", "--verbose"]))?;
     let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("cargo does not say which machine it is made for")?.to_owned())
+    Ok(host.context("`cargo --version --verbose` printed no host triple")?.to_owned())
 }

@@ -1,15 +1,15 @@
 //! `cargo xtask guests`: compiles every example guest to WebAssembly.
 //!
-//! Nothing here knows a guest by name. Rust guests are the binaries of the workspace `examples/guests`; a package
-//! that wants other targets than WASI preview 2 says so in its manifest:
+//! This module does not hard-code any guest. Rust guests are the binaries of the workspace `examples/guests`. A package
+//! that needs targets other than WASI preview 2 lists them in its manifest:
 //!
 //! ```toml
 //! [package.metadata.husk]
 //! targets = ["wasm32-wasip2", "wasm32-wasip1"]
 //! ```
 //!
-//! Guests in C are the folders of `examples/guests` that have `.c` files and no `Cargo.toml`; those called `mcu-…` are for
-//! microcontrollers.
+//! C guests are the directories in `examples/guests` that have `.c` files and no `Cargo.toml`. Those named `mcu-…` are
+//! for microcontrollers.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -31,10 +31,10 @@ pub(crate) const VERB: Verb = Verb {
     help: "\
 Usage: cargo xtask guests
 
-Compiles what has changed. NAME.wasm is a component for WASI preview 2, NAME.p1.wasm a
+Rebuilds changed guests. NAME.wasm is a component for WASI preview 2, NAME.p1.wasm a
 core module for preview 1. Rust guests are the binaries of the workspace examples/guests
-(`[package.metadata.husk] targets = [...]` asks for more than preview 2), guests in C
-are its folders with .c files and no Cargo.toml; they become core modules.",
+(`[package.metadata.husk] targets = [...]` selects other targets than preview 2). C guests
+are its directories with .c files and no Cargo.toml; they become core modules.",
     run: |arguments: Arguments| {
         no_more(arguments)?;
         setup::targets(&[WASIP2, WASIP1, BARE_WASM])?;
@@ -42,33 +42,33 @@ are its folders with .c files and no Cargo.toml; they become core modules.",
     },
 };
 
-/// Where the modules go.
+/// Returns the output directory for the modules.
 pub(crate) fn dir() -> PathBuf {
     target_dir().join("guests")
 }
 
-/// The folder with the guests' sources.
+/// Returns the directory with the guests' sources.
 pub(crate) fn sources() -> PathBuf {
     root().join("examples/guests")
 }
 
-/// Compiles all guests. Says only what it did.
+/// Compiles all guests. Prints only the modules that changed.
 pub(crate) fn build_all() -> Result<()> {
     let mut modules = build_all_rust()?;
     modules.extend(build_bare()?);
     modules.extend(build_all_c()?);
-    // A guest that exists no longer must not make tests pass here that fail elsewhere.
+    // Delete the modules of removed guests, so that tests cannot pass here and fail on a clean checkout.
     for entry in dir().read_dir()?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.ends_with(".wasm") && !modules.contains(&name) {
             fs::remove_file(entry.path())?;
-            eprintln!("guests: {name} is gone");
+            eprintln!("guests: removed {name}");
         }
     }
     Ok(())
 }
 
-/// Compiles all guests in Rust, and names their modules.
+/// Compiles all Rust guests and returns the names of their modules.
 pub(crate) fn build_all_rust() -> Result<Vec<String>> {
     fs::create_dir_all(dir())?;
     let mut modules = Vec::new();
@@ -112,7 +112,7 @@ fn build_all_c() -> Result<Vec<String>> {
     c_folders()?.iter().filter(|folder| !is_for_mcu(folder)).map(|folder| build_c(folder)).collect()
 }
 
-/// The name of a guest's module among all modules.
+/// Returns the file name of a guest's module for a target.
 fn module_name(guest: &str, target: &str) -> String {
     match target {
         WASIP1 => format!("{guest}.p1.wasm"),
@@ -126,7 +126,7 @@ struct Binary {
     name: String,
 }
 
-/// Per target, the binaries to build for it.
+/// Returns the binaries to build for each target.
 fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
     let manifest = sources().join("Cargo.toml");
     let mut guests: BTreeMap<String, Vec<Binary>> = BTreeMap::new();
@@ -147,7 +147,7 @@ fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
             for target in &targets {
                 if ![WASIP1, WASIP2, BARE_WASM].contains(target) {
                     bail!(
-                        "{}: guests can't be built for {target}, only for {WASIP2}, {WASIP1} and {BARE_WASM}",
+                        "{}: guests cannot be built for {target}, only for {WASIP2}, {WASIP1} and {BARE_WASM}",
                         package["name"]
                     );
                 }
@@ -209,7 +209,7 @@ fn build_c(folder: &Path) -> Result<String> {
     let mut compile = clang.command();
     compile.args(["-O2", "-Wall", "-Wextra", "-Werror", "-I"]).arg(headers).args(c_files(folder)).arg("-o");
     let compiled = if is_for_mcu(folder) {
-        // Rust's linker is new enough to know pages of one byte.
+        // Use Rust's linker, which is recent enough to support one-byte pages.
         let (object, mut link) = (built.with_extension("o"), Command::new(rust_lld()?));
         link.args(["-flavor", "wasm", "--page-size=1", "-zstack-size=512", "--strip-all"])
             .arg(&object)
@@ -223,7 +223,7 @@ fn build_c(folder: &Path) -> Result<String> {
     publish(&built, module)
 }
 
-/// Whether a file is missing, or older than anything in a folder.
+/// Returns whether a file is missing or older than any entry of a directory.
 fn is_older(file: &Path, folder: &Path) -> Result<bool> {
     let Ok(built) = file.metadata().and_then(|metadata| metadata.modified()) else { return Ok(true) };
     for entry in folder.read_dir()? {
@@ -234,14 +234,14 @@ fn is_older(file: &Path, folder: &Path) -> Result<bool> {
     Ok(false)
 }
 
-/// Copies a module to where it is looked for, if it is not there already, and hands its name back.
+/// Copies a module to the output directory unless it is unchanged, and returns its name.
 fn publish(built: &Path, name: String) -> Result<String> {
     let module = fs::read(built).with_context(|| format!("could not read {}", built.display()))?;
     let place = dir().join(&name);
     if fs::read(&place).is_ok_and(|present| present == module) {
         return Ok(name);
     }
-    // Moved there when it is complete: a test may be looking.
+    // Replace the file atomically, because a test may be reading it.
     let stage = dir().join(format!("{name}.new"));
     fs::write(&stage, &module)?;
     fs::rename(&stage, &place).with_context(|| format!("could not write {}", place.display()))?;
@@ -249,13 +249,14 @@ fn publish(built: &Path, name: String) -> Result<String> {
     Ok(name)
 }
 
-/// A C compiler that makes core modules for WASI preview 1.
+/// A C compiler that produces core modules for WASI preview 1.
 pub(crate) struct Clang {
     pub(crate) program: PathBuf,
 }
 
 impl Clang {
-    /// A wasi-sdk if one is named, else the distribution's clang if all that belongs to it is there.
+    /// Finds the wasi-sdk in `WASI_SDK_PATH`, or else the distribution's clang if its linker and libraries are
+    /// installed.
     pub(crate) fn find() -> Option<Self> {
         if let Some(sdk) = env::var_os("WASI_SDK_PATH") {
             let program = PathBuf::from(sdk).join("bin/clang");

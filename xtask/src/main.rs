@@ -1,4 +1,4 @@
-//! The tasks of this repository: `cargo xtask VERB`. One verb, one file.
+//! Development tasks of this repository: `cargo xtask COMMAND`. Each subcommand has its own file.
 
 mod bench;
 mod boards;
@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use pico_args::Arguments;
 
-/// One verb: what the help says about it and what it does.
+/// A subcommand: its help text and its entry point.
 struct Verb {
     name: &'static str,
     summary: &'static str,
@@ -34,7 +34,7 @@ struct Verb {
     run: fn(Arguments) -> Result<()>,
 }
 
-/// In the order in which somebody new to the repository needs them.
+/// The subcommands, in the order in which a newcomer needs them.
 const VERBS: &[Verb] = &[
     demo::VERB,
     test::VERB,
@@ -54,21 +54,21 @@ const VERBS: &[Verb] = &[
 const ABOUT: &str = "\
 Tasks of the Husk repository.
 
-New here? `cargo xtask demo` fetches what is missing, builds everything and runs a
-pod (init container, sidecar, app) through its whole life. `cargo xtask test` runs
-the checks of CI.
+To get started, `cargo xtask demo` installs missing tools, builds everything and runs a
+pod (init container, sidecar, app) through its whole lifecycle. `cargo xtask test` runs
+the CI checks.
 
-Usage: cargo xtask VERB [OPTIONS]
+Usage: cargo xtask COMMAND [OPTIONS]
 ";
 
 const AFTER: &str = "
-`cargo xtask VERB --help` says more about one of them.
+See `cargo xtask COMMAND --help` for details on a command.
 
 Environment:
-  CARGO_TARGET_DIR   where builds go; guests end up in its folder guests/ (default: target)
-  XDG_CACHE_HOME     where Rust's standard library for Wasm is kept, if Husk had to build it (default: ~/.cache)
-  HUSK_TOOLCHAIN     rustup or debian: take the Wasm targets from there only (default: rustup, then debian)
-  WASI_SDK_PATH      a wasi-sdk for the guests in C (default: the distribution's clang and wasi-libc)";
+  CARGO_TARGET_DIR   build directory; guests are written to guests/ in it (default: target)
+  XDG_CACHE_HOME     cache for the Wasm standard library, if it has to be built (default: ~/.cache)
+  HUSK_TOOLCHAIN     rustup or debian: use only this source for the Wasm targets (default: rustup, then debian)
+  WASI_SDK_PATH      a wasi-sdk for the C guests (default: the distribution's clang and wasi-libc)";
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_env();
@@ -89,7 +89,7 @@ fn dispatch(arguments: &mut Arguments) -> Result<()> {
         return Ok(());
     };
     let Some(verb) = VERBS.iter().find(|verb| verb.name == name) else {
-        bail!("there is no verb {name:?}; `cargo xtask --help` lists them");
+        bail!("unknown command {name:?}; `cargo xtask --help` lists them");
     };
     if asks_for_help {
         println!("{}\n\n{}", verb.summary, verb.help.trim_end());
@@ -99,17 +99,17 @@ fn dispatch(arguments: &mut Arguments) -> Result<()> {
 }
 
 fn print_help() {
-    println!("{ABOUT}\nVerbs:");
+    println!("{ABOUT}\nCommands:");
     for verb in VERBS {
         println!("  {:<12} {}", verb.name, verb.summary);
     }
     println!("{AFTER}");
 }
 
-/// Refuses arguments that a verb did not ask for: a misspelt option must not be ignored in silence.
+/// Rejects leftover arguments, so that a misspelt option is not silently ignored.
 fn no_more(arguments: Arguments) -> Result<()> {
     match arguments.finish().as_slice() {
         [] => Ok(()),
-        [first, ..] => bail!("unexpected argument {first:?}; add --help to see what is possible"),
+        [first, ..] => bail!("unexpected argument {first:?}; see --help"),
     }
 }

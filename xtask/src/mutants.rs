@@ -1,4 +1,4 @@
-//! `cargo xtask mutants`: do the tests of husk-core notice when its code is changed?
+//! `cargo xtask mutants`: mutation testing of husk-core.
 
 mod listed;
 mod sample;
@@ -18,29 +18,29 @@ use tool::{Outcomes, Tool};
 
 pub(crate) const VERB: Verb = Verb {
     name: "mutants",
-    summary: "Change husk-core in many small ways, one at a time, and see whether tests notice",
+    summary: "Run mutation tests: check that tests detect small changes to husk-core",
     help: "\
 Usage: cargo xtask mutants [--files GLOB]... [--sample N] [--seed S]
 
-  --files GLOB   files to change, such as `phase.rs` or `runtime/core/src/pod/*.rs`
+  --files GLOB   files to mutate, such as `phase.rs` or `runtime/core/src/pod/*.rs`
                  (default: restart, probes, termination and phase)
-  --sample N     so many changes, drawn by the seed (default: 300)
-  --seed S       another seed draws others (default: 1)
+  --sample N     number of mutants to sample (default: 300)
+  --seed S       seed for the sample (default: 1)
 
-Each mutant costs some seconds: husk-core is compiled anew in a copy of the repository,
-and its fast tests run. Those that live are tried again with every test that is about
-husk-core, upstream's answers among them.
+Each mutant takes a few seconds: husk-core is rebuilt in a copy of the repository,
+and its fast tests run. Survivors are retried with every test of
+husk-core, including the upstream test vectors.
 
 Mutants that no test can catch are listed with the reason in runtime/core/mutants.txt.
-It is an error if more than 5 % of the others live, and if a listed one doesn't.
-Takes cargo-mutants, and installs it under the target folder if it isn't there.",
+The command fails if more than 5 % of the others survive, or if a listed one is caught.
+Uses cargo-mutants, which is installed in the target directory if it is missing.",
     run: mutants,
 };
 
-/// More alive than that, in percent, is an error.
+/// Maximum percentage of surviving mutants.
 const MOST_ALIVE: usize = 5;
 
-/// What decides about restarts, probes, termination and the phase.
+/// The files that are mutated by default: the logic for restarts, probes, termination and the pod phase.
 const DECISIONS: &[&str] = &[
     "actions.rs",
     "actions/*.rs",
@@ -74,18 +74,18 @@ fn mutants(mut arguments: Arguments) -> Result<()> {
     let tool = Tool::at_hand(files)?;
     let all = tool.list()?;
     let drawn = sample(&all, seed, size);
-    eprintln!("mutants: {} of {}, drawn by seed {seed}", drawn.len(), all.len());
+    eprintln!("mutants: {} of {}, sampled with seed {seed}", drawn.len(), all.len());
 
     let mut outcomes = tool.run("fast", &tool::FAST, &all, &drawn)?;
     let alive: Vec<Mutant> = drawn.iter().filter(|mutant| outcomes.missed.contains(&mutant.name)).cloned().collect();
     if !alive.is_empty() {
-        eprintln!("mutants: {} live; once more with every test", alive.len());
+        eprintln!("mutants: {} survived; retrying with every test", alive.len());
         outcomes.replace(tool.run("all", &tool::ALL, &all, &alive)?);
     }
     report(&drawn, &outcomes, &listed)
 }
 
-/// How many mutants of one file met which fate.
+/// Number of mutants with each outcome.
 #[derive(Clone, Copy, Default)]
 struct Row {
     caught: usize,
@@ -115,7 +115,7 @@ impl Row {
         row
     }
 
-    /// Those that a test could have caught.
+    /// Returns the number of mutants that a test could have caught.
     fn fair(self) -> usize {
         self.caught + self.timeout + self.alive
     }
@@ -144,13 +144,13 @@ fn report(drawn: &[Mutant], outcomes: &Outcomes, listed: &Listed) -> Result<()> 
     for mutant in others.into_iter().filter(lives) {
         println!("alive: {}", mutant.name);
     }
-    println!("logs of each: {}", tool::folder().display());
+    println!("logs: {}", tool::folder().display());
     if let Some(mutant) = listed.into_iter().find(|mutant| !lives(mutant)) {
-        bail!("a test catches a mutant that is listed in {LIST}; take it out: {}", mutant.id());
+        bail!("a test catches a mutant that is listed in {LIST}; remove it: {}", mutant.id());
     }
     if sum.alive * 100 > sum.fair() * MOST_ALIVE {
         bail!(
-            "{} of {} mutants live, more than {MOST_ALIVE} %: write tests for them, or list in {LIST} why none can catch them",
+            "{} of {} mutants survived, more than {MOST_ALIVE} %: write tests for them, or list in {LIST} why none can catch them",
             sum.alive,
             sum.fair()
         );

@@ -1,4 +1,4 @@
-//! Starting other programs, and where things are.
+//! Helpers for running commands and locating directories.
 
 use std::env;
 use std::ffi::OsStr;
@@ -8,20 +8,20 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-/// The root of the workspace.
+/// Returns the root of the workspace.
 pub(crate) fn root() -> PathBuf {
-    // `cargo xtask` sets the variable at run time: right even after the repository was moved.
+    // `cargo xtask` sets the variable at run time, so it is correct even if the repository has moved.
     let xtask =
         env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
     xtask.parent().map_or_else(|| xtask.clone(), Path::to_path_buf)
 }
 
-/// Where cargo puts what it builds for this workspace.
+/// Returns this workspace's target directory.
 pub(crate) fn target_dir() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), |dir| root().join(dir))
 }
 
-/// Where things are kept that outlive a `cargo clean`.
+/// Returns the cache directory, which survives `cargo clean`.
 pub(crate) fn cache_dir() -> Result<PathBuf> {
     husk_prerequisites::cache_dir().context("no home directory: set HOME or XDG_CACHE_HOME")
 }
@@ -46,28 +46,29 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Builds a program of the workspace, and says where it is.
+/// Builds a binary of the workspace and returns its path.
 ///
-/// As a part of the whole workspace: for its package alone cargo would choose other features for shared dependencies
-/// and compile them, wasmtime among them, a second time. And with an example, for which it chooses those that tests have.
+/// Builds with `--workspace`, because for a single package cargo would select other features for shared dependencies,
+/// including wasmtime, and compile them again. An example is included so that cargo selects the same features as for
+/// tests.
 pub(crate) fn build(binary: &str) -> Result<PathBuf> {
     run_quietly(cargo().args(["build", "--workspace", "--bin", binary, "--example", "clock"]))?;
     Ok(target_dir().join("debug").join(binary))
 }
 
-/// Builds a program for a run of an hour: optimised, with all its assertions.
+/// Builds a binary for long runs: optimised, with all assertions enabled.
 pub(crate) fn build_for_long(package: &str, binary: &str) -> Result<PathBuf> {
     run_quietly(cargo().args(["build", "--profile", "long", "--package", package, "--bin", binary]))?;
     Ok(target_dir().join("long").join(binary))
 }
 
-/// A program of this name in one of the folders of `PATH`.
+/// Searches `PATH` for a program.
 pub(crate) fn which(program: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
     env::split_paths(&path).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
-/// Runs a command to its end, with its output on our terminal.
+/// Runs a command to completion, inheriting the terminal.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("could not start {}", program(command)))?;
     if !status.success() {
@@ -76,7 +77,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command and hands back what it wrote to its standard output.
+/// Runs a command and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("could not start {}", program(command)))?;
     if !output.status.success() {
@@ -86,7 +87,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
 }
 
-/// Runs a cargo command and passes its messages on, but keeps silent about builds where nothing was to be done.
+/// Runs a cargo command and forwards its messages except `Finished`, so that an up-to-date build prints nothing.
 pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
     let colour = if std::io::stderr().is_terminal() { "always" } else { "never" };
     let mut child = command
@@ -109,7 +110,7 @@ pub(crate) fn run_quietly(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// The command as somebody would type it.
+/// Formats a command line for messages.
 pub(crate) fn line(command: &Command) -> String {
     let arguments = command.get_args().map(|argument| argument.to_string_lossy().into_owned());
     std::iter::once(program(command)).chain(arguments).collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! `cargo xtask setup`: makes sure of what the other verbs need.
+//! `cargo xtask setup`: installs the prerequisites of the other tasks.
 
 use std::env;
 use std::fs;
@@ -16,16 +16,16 @@ use crate::{Verb, debian, no_more};
 
 pub(crate) const VERB: Verb = Verb {
     name: "setup",
-    summary: "Install what demo and test need: Wasm targets, compilers, test tools",
+    summary: "Install the prerequisites of demo and test: Wasm targets, compilers, test tools",
     help: "\
 Usage: cargo xtask setup
 
-Can be run again at any time; where nothing is missing it only looks.
+Safe to run repeatedly; it changes nothing if nothing is missing.
 
-Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and wasm32v1-none (guests of
-microcontrollers). Rustup is asked first. Where it can't help,
-Debian's packages are taken (rustc-web cargo-web rust-web-src wasi-libc, and a newer
-wasi-libc that is unpacked and not installed), and the standard library is built from
+Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and wasm32v1-none (guests for
+microcontrollers). Rustup is tried first. If that fails,
+Debian's packages are used (rustc-web cargo-web rust-web-src wasi-libc, and a newer
+wasi-libc that is unpacked but not installed), and the standard library is built from
 their sources: once per target and compiler, one to two minutes each, kept in
 ~/.cache/husk. Installing packages needs root.
 
@@ -43,7 +43,7 @@ a program which cannot be obtained are skipped; under CI=true that is an error."
     },
 };
 
-/// The registry of the Distribution project, as Debian calls it.
+/// Debian's name for the registry of the Distribution project.
 const REGISTRY: &str = "docker-registry";
 
 /// Debian's suite with a recent kubectl. That of Debian 12 is version 1.20.
@@ -66,7 +66,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
 /// Lowest minor version of Rust 1.x that the workspace builds with.
 const MINOR_VERSION: u32 = 95;
 
-/// What `test` needs.
+/// Installs all prerequisites of `cargo xtask test`.
 pub(crate) fn everything() -> Result<()> {
     targets(&[WASIP2, WASIP1, BARE_WASM])?;
     clang()?;
@@ -90,7 +90,7 @@ fn optional(name: &str, installed: Result<()>) -> Result<()> {
     }
 }
 
-/// Makes sure that the targets can be compiled for.
+/// Ensures that a compiler and standard library exist for each target.
 pub(crate) fn targets(targets: &[&str]) -> Result<()> {
     for source in Source::allowed()? {
         let missing = missing(targets)?;
@@ -102,7 +102,7 @@ pub(crate) fn targets(targets: &[&str]) -> Result<()> {
             Source::Debian => by_debian(&missing),
         };
         if let Err(problem) = outcome {
-            eprintln!("setup: {source:?} can't help: {problem:#}");
+            eprintln!("setup: installing from {source:?} failed: {problem:#}");
         }
     }
     let missing = missing(targets)?;
@@ -138,7 +138,7 @@ fn missing<'a>(targets: &[&'a str]) -> Result<Vec<&'a str>> {
 fn by_rustup(targets: &[&str]) -> Result<()> {
     let rustup = which("rustup").context("there is no rustup on the PATH")?;
     eprintln!("setup: rustup target add {}", targets.join(" "));
-    // One by one: a target that rustup does not have must not keep the others away.
+    // Add the targets one at a time, so that an unavailable one does not block the others.
     let outcomes: Vec<_> =
         targets.iter().map(|target| run(Command::new(&rustup).args(["target", "add", target]))).collect();
     outcomes.into_iter().collect()
@@ -146,12 +146,12 @@ fn by_rustup(targets: &[&str]) -> Result<()> {
 
 fn by_debian(targets: &[&str]) -> Result<()> {
     if !debian::is_debian() {
-        bail!("this is not Debian or a relative of it");
+        bail!("this is not a Debian-based system");
     }
     debian::install(debian::RUST_PACKAGES)?;
     let compiler = Compiler::find()?.context("the packages are installed, but the compiler is not under /usr")?;
     if compiler.minor().is_none_or(|minor| minor < MINOR_VERSION) {
-        bail!("its compiler is {}, and 1.{MINOR_VERSION} is needed; are the security updates on?", compiler.release());
+        bail!("Debian's rustc is {}, but 1.{MINOR_VERSION} is needed; enable the security updates", compiler.release());
     }
     for target in targets {
         eprintln!(
@@ -225,13 +225,13 @@ fn is_at_least(version: &str, oldest: &str) -> bool {
     numbers(version) >= numbers(oldest)
 }
 
-/// Makes sure that guests in C can be compiled.
+/// Ensures that C guests can be compiled.
 pub(crate) fn clang() -> Result<()> {
     if Clang::find().is_none() {
         let remedy = || {
             anyhow!(
-                "no C compiler for Wasm. On Debian, as root: apt-get install {}. Elsewhere: unpack a wasi-sdk and name \
-                 its folder in WASI_SDK_PATH",
+                "no C compiler for Wasm. On Debian, as root: apt-get install {}. Elsewhere: unpack a wasi-sdk and put \
+                 its path in WASI_SDK_PATH",
                 debian::C_PACKAGES.join(" ")
             )
         };
@@ -245,7 +245,7 @@ pub(crate) fn clang() -> Result<()> {
     Ok(())
 }
 
-/// Makes sure that libFuzzer can be compiled: only the fuzz targets need that.
+/// Ensures that a C++ compiler exists. Only the fuzz targets need it, for libFuzzer.
 pub(crate) fn cxx() -> Result<()> {
     let remedy =
         || anyhow!("no C++ compiler, and libFuzzer is written in C++. On Debian, as root: apt-get install g++");

@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: random lives of pods in virtual time, and the rules that must hold in all of them.
+//! `cargo xtask sim`: simulates random pod lifecycles in virtual time and checks invariants.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -10,16 +10,16 @@ use crate::run::{build, build_for_long, root, run, target_dir};
 
 pub(crate) const VERB: Verb = Verb {
     name: "sim",
-    summary: "Play random lives of pods and check the rules at every step",
+    summary: "Simulate random pod lifecycles and check the invariants at every step",
     help: "\
 Usage: cargo xtask sim [--steps N] [--seed S] [--long] [--threads N]
 
-Plays one seed after the other, S (default: 1) and those after it, until there were N steps
-(default: 10 million; --long: a billion, with the simulator optimised). Prints what happened how often, and the rate.
+Runs consecutive seeds, starting at S (default: 1), until N steps have been simulated
+(default: 10 million; --long: a billion, with the simulator optimised). Prints event counts and the step rate.
 
-If a rule is broken, the pods and what happens to them are made as small as they get and
-written to the folder sim/SEED of the build folder, as files that `husk simulate` plays.
-The same seed always means the same life: `cargo xtask sim --seed SEED` plays it again.",
+If an invariant is violated, the pods and the scenario are shrunk to a minimal case and
+written to sim/SEED in the target directory, as files that `husk simulate` can replay.
+Seeds are deterministic: `cargo xtask sim --seed SEED` repeats a run.",
     run: |arguments| sim(&arguments.finish()),
 };
 

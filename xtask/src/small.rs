@@ -1,8 +1,8 @@
-//! Compiling for boards, where every byte counts.
+//! Size-optimized builds for boards.
 //!
-//! Rust's library is compiled with the program, for size. The one that is handed out is made for speed, and its tables for unwinding
-//! make the linker keep such tables for all the rest: 1.7 MB on aarch64. That takes flags which are not stable, so that a new compiler
-//! may ask for a change here; the sources need none of them.
+//! The standard library is rebuilt for size together with the program. The prebuilt one is optimized for speed, and its
+//! unwind tables make the linker keep such tables for all other code: 1.7 MB on aarch64. This needs unstable flags, so
+//! a new compiler may require changes here. The sources themselves use no unstable features.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,39 +16,40 @@ use crate::run::{cargo, output, root, run, target_dir};
 use crate::sysroot::Compiler;
 use crate::toolchain::{Source, rust_lld, sysroot_in_use};
 
-/// For all that is compiled.
+/// Flags for all crates.
 const FLAGS: &[&str] = &[
-    // Nobody unwinds: a panic ends the program.
+    // Panics abort, so nothing unwinds.
     "-Cforce-unwind-tables=no",
-    // A panic says its message and its file.
+    // Panics report only their message and file.
     "-Zlocation-detail=file",
-    // What derives `Debug` says its name and not its fields.
+    // Derived `Debug` prints only the type's name, not its fields.
     "-Zfmt-debug=shallow",
-    // Names that say which types a function was made for, for who looks at what takes the room.
+    // Include generic arguments in symbol names, for size analysis.
     "-Csymbol-mangling-version=v0",
     "-Clinker-flavor=ld.lld",
-    // One function in place of several that are the same.
+    // Merge identical functions.
     "-Clink-arg=--icf=all",
     "-Clink-arg=-O2",
 ];
 
-/// For the program itself, when all is made machine code together. Each was measured; together they are a thirtieth.
+/// Flags for the final binary's link-time code generation. Each was measured; together they save about a thirtieth.
 pub(crate) const AT_THE_END: &[&str] = &[
-    // What repeats itself is looked for everywhere. Once: for Arm with 32 bits, LLVM 22 loses the link register in a second round.
+    // Outline repeated code in all functions, in a single round: on 32-bit Arm, LLVM 22 clobbers the link register in a
+    // second round.
     "-Cllvm-args=-enable-machine-outliner=always",
-    // Loops are not made faster with more code.
+    // Disable loop optimizations that increase code size.
     "-Cllvm-args=-disable-machine-licm -disable-lsr",
-    // What is called once is inlined however big it is, and hardly anything else.
+    // Inline functions with a single caller regardless of their size, and almost nothing else.
     "-Cllvm-args=-inline-instr-cost=1 -inline-threshold=1 -inline-call-penalty=0",
     "-Cllvm-args=-split-spill-mode=size",
 ];
 
-/// `cargo VERB` for a target, with these crates of Rust's library and more flags for rustc.
+/// Returns a cargo command for a target that rebuilds the standard library crates in `library`, with extra rustc flags.
 pub(crate) fn cargo_for(verb: &str, target: &str, library: &str, more: &[&str]) -> Result<Command> {
     let mut flags: Vec<String> = FLAGS.iter().chain(more).map(ToString::to_string).collect();
     flags.push(format!("-Clinker={}", rust_lld()?.display()));
     let (mut command, sources) = with_sources()?;
-    // No path of this machine is in the program.
+    // Keep host paths out of the binary.
     let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cargo")));
     let registries = home.into_iter().flat_map(|home| home.join("registry/src").read_dir()).flatten().flatten();
     let places = registries.map(|registry| registry.path()).chain([sources, root()]);
@@ -64,7 +65,8 @@ pub(crate) fn cargo_for(verb: &str, target: &str, library: &str, more: &[&str]) 
     Ok(command)
 }
 
-/// A file that describes a target as Rust has it, but for the frame pointer: on Thumb that is one of eight registers, and no flag frees it.
+/// Writes a target spec that is Rust's own except that it allows omitting the frame pointer, and returns its path. On
+/// Thumb the frame pointer takes one of eight registers, and no flag frees it.
 pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
     let mut ask = Command::new("rustc");
     ask.args(["-Zunstable-options", "--print", "target-spec-json", "--target", target]).env("RUSTC_BOOTSTRAP", "1");
@@ -76,10 +78,10 @@ pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
     Ok(file.display().to_string())
 }
 
-/// A cargo whose compiler has the sources of its library, and where they are.
+/// Returns a cargo whose compiler has the standard library sources, and the path of those sources.
 fn with_sources() -> Result<(Command, PathBuf)> {
     const SOURCES: &str = "lib/rustlib/src/rust/library";
-    // Two rustups at once get in each other's way.
+    // Concurrent rustup invocations interfere with each other.
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock();
     for source in Source::allowed()? {
@@ -98,5 +100,5 @@ fn with_sources() -> Result<(Command, PathBuf)> {
             Source::Debian => {}
         }
     }
-    bail!("the sources of Rust's library are missing: rustup component add rust-src")
+    bail!("the Rust standard library sources are missing: run rustup component add rust-src")
 }

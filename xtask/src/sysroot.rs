@@ -1,8 +1,8 @@
-//! Rust's standard library for targets for which nobody offers it ready-made.
+//! Builds the Rust standard library for targets that have no prebuilt one.
 //!
-//! Built once per target and compiler from the sources that the distribution ships, and kept in the cache in the
-//! shape of a compiler's own library folder. Later builds only say `--sysroot`; they need neither `-Z build-std` nor
-//! linker flags, since the C library and the linkers are in the places where the compiler looks for them.
+//! It is built once per target and compiler from the distribution's sources, and cached in the layout of a sysroot.
+//! Later builds pass only `--sysroot`. They need neither `-Z build-std` nor linker flags, since the C library and the
+//! linkers are where the compiler expects them.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -15,19 +15,19 @@ use anyhow::{Context, Result, bail};
 use crate::run::{cache_dir, output, root, run};
 use crate::toolchain::sysroot_in_use;
 
-/// Part of the key: grows when the way in which the library is built changes.
+/// Part of the cache key. Increment it when the build procedure changes.
 const RECIPE: u32 = 3;
 
 /// The distribution's compiler, with the sources of its standard library.
 pub(crate) struct Compiler {
     pub(crate) rustc: PathBuf,
     cargo: PathBuf,
-    /// `rustc -vV`: names the exact compiler.
+    /// Output of `rustc -vV`, which identifies the exact compiler.
     version: String,
 }
 
 impl Compiler {
-    /// The compiler under `/usr`, if it can build a standard library.
+    /// Returns the compiler under `/usr`, if it can build a standard library.
     pub(crate) fn find() -> Result<Option<Self>> {
         let (rustc, cargo) = (PathBuf::from("/usr/bin/rustc"), PathBuf::from("/usr/bin/cargo"));
         let sources = Path::new("/usr/lib/rustlib/src/rust/library/std/Cargo.toml");
@@ -38,7 +38,7 @@ impl Compiler {
         Ok(Some(Self { rustc, cargo, version }))
     }
 
-    /// Its cargo, still without arguments.
+    /// Returns a cargo command that uses this compiler.
     pub(crate) fn cargo(&self) -> Command {
         let mut command = Command::new(&self.cargo);
         command.current_dir(root()).env("RUSTC", &self.rustc);
@@ -49,32 +49,33 @@ impl Compiler {
         self.version.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
-    /// The release, for people: `1.96.0`.
+    /// Returns the release, such as `1.96.0`.
     pub(crate) fn release(&self) -> &str {
         self.field("release").unwrap_or("unknown")
     }
 
-    /// Minor version of the release.
+    /// Returns the minor version of the release.
     pub(crate) fn minor(&self) -> Option<u32> {
         self.release().split('.').nth(1)?.parse().ok()
     }
 
     fn key(&self) -> String {
-        // FNV-1a: the same in every build of this tool, unlike the hash of the standard library.
+        // FNV-1a is stable across builds of this tool, unlike the standard library's hasher.
         let hash =
             self.version.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
         format!("{}-{hash:08x}-r{RECIPE}", self.release())
     }
 }
 
-/// The folder to give to this compiler as its `--sysroot`, whether it exists or not.
+/// Returns the `--sysroot` directory for this compiler. It may not exist yet.
 pub(crate) fn path(compiler: &Compiler) -> Result<PathBuf> {
     Ok(cache_dir()?.join("sysroot").join(compiler.key()))
 }
 
-/// Builds the library for a target. `libc` is the folder with the C library to link, for targets that have one.
+/// Builds the standard library for a target. `libc` is the directory of the C library to link, for targets that have
+/// one.
 ///
-/// Whoever looks for the library sees all of it or nothing: it is moved to its place when it is complete.
+/// The result is moved into place atomically.
 pub(crate) fn build(compiler: &Compiler, target: &str, libc: Option<&Path>) -> Result<()> {
     let begun = Instant::now();
     let sysroot = path(compiler)?;
@@ -83,7 +84,7 @@ pub(crate) fn build(compiler: &Compiler, target: &str, libc: Option<&Path>) -> R
     let _ = fs::remove_dir_all(&stage);
     let outcome = build_in(&stage, compiler, target, libc).and_then(|built| {
         fs::create_dir_all(sysroot.join("lib/rustlib"))?;
-        // What is there is incomplete, or else nobody would have asked for it.
+        // An existing directory must be incomplete, or this build would not have been requested.
         let _ = fs::remove_dir_all(&place);
         fs::rename(&built, &place).with_context(|| format!("could not move the library to {}", place.display()))
     });
@@ -97,13 +98,13 @@ pub(crate) fn build(compiler: &Compiler, target: &str, libc: Option<&Path>) -> R
 fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>) -> Result<PathBuf> {
     let seed = stage.join("seed");
     fs::create_dir_all(&seed).with_context(|| format!("could not create {}", seed.display()))?;
-    // An empty crate: what is wanted are its dependencies.
+    // An empty crate, built only for its dependencies.
     fs::write(seed.join("Cargo.toml"), "[package]\nname = \"seed\"\nedition = \"2024\"\n[lib]\npath = \"seed.rs\"\n")?;
     fs::write(seed.join("seed.rs"), "#![no_std]\n")?;
 
     let (crates, features) = match libc {
         Some(_) => ("std,panic_abort,proc_macro", "panic-unwind"),
-        // Without an operating system nobody else brings memcpy.
+        // Without a C library, compiler-builtins must provide `memcpy`.
         None => ("core,alloc", "compiler-builtins-mem"),
     };
     let mut cargo = compiler.cargo();
@@ -134,13 +135,13 @@ fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>
             fs::copy(&file, own.join(file_name(&file)))?;
         }
         if !own.join("crt1-command.o").is_file() {
-            bail!("{} is no WASI C library: there is no crt1-command.o in it", libc.display());
+            bail!("{} is not a WASI C library: crt1-command.o is missing", libc.display());
         }
     }
     Ok(library)
 }
 
-/// Offers the linkers of the Rust in use to the distribution's compiler, which comes without.
+/// Symlinks the active toolchain's linkers into the sysroot, because the distribution's compiler ships none.
 fn link_linkers(compiler: &Compiler, sysroot: &Path) -> Result<()> {
     let host = compiler.field("host").context("`rustc -vV` names no host")?;
     let theirs = sysroot_in_use()?.join("lib/rustlib").join(host).join("bin");

@@ -1,7 +1,7 @@
-//! Which compiler makes code for a target, and how to call it.
+//! Selects the compiler for a target.
 //!
-//! Rustup's, if it has the target. Else the distribution's compiler together with a standard library that
-//! [`sysroot`] has built. Looking for them changes nothing and takes a few milliseconds.
+//! Rustup's is used if it has the target. Otherwise the distribution's compiler is used, with a standard library that
+//! [`sysroot`] has built. The lookup has no side effects and takes a few milliseconds.
 
 use std::env;
 use std::ffi::OsString;
@@ -14,14 +14,14 @@ use anyhow::{Result, bail};
 use crate::run::{cargo, output};
 use crate::sysroot::{self, Compiler};
 
-/// Guests that are WASI components.
+/// Target for guests that are WASI components.
 pub(crate) const WASIP2: &str = "wasm32-wasip2";
-/// Guests that are core modules.
+/// Target for guests that are core modules.
 pub(crate) const WASIP1: &str = "wasm32-wasip1";
-/// Guests of microcontrollers: nothing but `core` and `alloc` exists there.
+/// Target for microcontroller guests, which have only `core` and `alloc`.
 pub(crate) const BARE_WASM: &str = "wasm32v1-none";
 
-/// Where the targets may come from.
+/// A source of Wasm targets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Source {
     Rustup,
@@ -29,7 +29,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// The sources to ask, in order.
+    /// Returns the sources to try, in order.
     pub(crate) fn allowed() -> Result<&'static [Self]> {
         match env::var("HUSK_TOOLCHAIN").as_deref() {
             Err(_) | Ok("") => Ok(&[Self::Rustup, Self::Debian]),
@@ -40,16 +40,16 @@ impl Source {
     }
 }
 
-/// A way to compile for a target.
+/// A toolchain that can compile for a target.
 pub(crate) enum Toolchain {
-    /// The compiler in use knows the target.
+    /// The active compiler supports the target.
     InUse,
-    /// Another compiler, with a standard library of ours.
+    /// The distribution's compiler, with a locally built standard library.
     Distribution { compiler: Compiler, sysroot: PathBuf },
 }
 
 impl Toolchain {
-    /// Looks for what is installed already.
+    /// Finds an installed toolchain for a target.
     pub(crate) fn find(target: &str) -> Result<Option<Self>> {
         for source in Source::allowed()? {
             let found = match source {
@@ -66,7 +66,7 @@ impl Toolchain {
         Ok(None)
     }
 
-    /// As [`find`](Self::find), for verbs that can't do without.
+    /// Like [`find`](Self::find), but fails if there is none.
     pub(crate) fn require(target: &str) -> Result<Self> {
         match Self::find(target)? {
             Some(toolchain) => Ok(toolchain),
@@ -74,22 +74,22 @@ impl Toolchain {
         }
     }
 
-    /// A cargo command, still without arguments, whose `--target TARGET` works.
+    /// Returns a cargo command that can build with `--target TARGET`.
     pub(crate) fn cargo(&self, target: &str) -> Command {
         let Self::Distribution { compiler, sysroot } = self else { return cargo() };
         let mut flags = OsString::from("--sysroot=");
         flags.push(sysroot);
-        // The flags are for the target alone: build scripts keep the compiler's own library.
+        // The flags apply only to the target, so build scripts keep the compiler's own library.
         let variable = format!("CARGO_TARGET_{}_RUSTFLAGS", target.to_uppercase().replace('-', "_"));
         let mut command = compiler.cargo();
         command.env(variable, flags).env_remove("RUSTFLAGS");
         command
     }
 
-    /// For people: where it comes from.
+    /// Returns a human-readable description of the toolchain.
     pub(crate) fn origin(&self) -> String {
         match self {
-            Self::InUse => "the Rust in use".to_owned(),
+            Self::InUse => "the active Rust toolchain".to_owned(),
             Self::Distribution { compiler, sysroot } => {
                 format!("{} with {}", compiler.rustc.display(), sysroot.display())
             }
@@ -97,7 +97,7 @@ impl Toolchain {
     }
 }
 
-/// The library folder of the `rustc` that cargo calls.
+/// Returns the sysroot of the `rustc` that cargo uses.
 pub(crate) fn sysroot_in_use() -> Result<PathBuf> {
     static FOUND: OnceLock<PathBuf> = OnceLock::new();
     if let Some(found) = FOUND.get() {
@@ -108,12 +108,12 @@ pub(crate) fn sysroot_in_use() -> Result<PathBuf> {
     Ok(FOUND.get_or_init(|| sysroot).clone())
 }
 
-/// The linker that comes with it.
+/// Returns the path of the active toolchain's `rust-lld`.
 pub(crate) fn rust_lld() -> Result<PathBuf> {
     Ok(Path::new(&output(Command::new("rustc").args(["--print", "target-libdir"]))?).join("../bin/rust-lld"))
 }
 
-/// Whether there is a standard library for the target.
+/// Returns whether the sysroot has a standard library for the target.
 fn has_target(sysroot: &Path, target: &str) -> bool {
     let libraries = sysroot.join("lib/rustlib").join(target).join("lib");
     let Ok(entries) = libraries.read_dir() else { return false };

@@ -1,4 +1,4 @@
-//! `cargo xtask vectors`: what Kubernetes' own functions answer, asked of ours.
+//! `cargo xtask vectors`: compares Husk's functions with the recorded results of their Kubernetes counterparts.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -10,7 +10,7 @@ use crate::run::{build, root, run};
 
 pub(crate) const VERB: Verb = Verb {
     name: "vectors",
-    summary: "Compare our decisions with the answers of upstream's functions",
+    summary: "Compare Husk's decisions with the results of upstream's functions",
     help: "\
 Usage: cargo xtask vectors [--show N] [FAMILY...]
 

@@ -1,4 +1,4 @@
-//! Figures of several runs.
+//! Timing samples from repeated runs.
 
 use std::fmt;
 use std::process::{Command, Stdio};
@@ -8,17 +8,17 @@ use anyhow::{Context, Result, bail};
 
 use crate::run::line;
 
-/// Times of one command.
+/// The measured durations of one command.
 pub(super) struct Sample {
-    /// Sorted, not empty.
+    /// Sorted and never empty.
     times: Vec<Duration>,
 }
 
 impl Sample {
-    /// Runs a command that often, from its start to its end.
+    /// Runs a command `runs` times and measures the wall-clock time of each run.
     ///
     /// # Errors
-    /// If it can't be started or ends with another exit code than 0.
+    /// Fails if the command cannot be started or exits with a non-zero code.
     pub(super) fn of(runs: usize, command: impl Fn() -> Result<Command>) -> Result<Self> {
         let mut times = Vec::with_capacity(runs);
         for _ in 0..runs.max(1) {
@@ -34,7 +34,7 @@ impl Sample {
         Ok(Self::from(times))
     }
 
-    /// The middle one.
+    /// Returns the median duration.
     pub(super) fn median(&self) -> Duration {
         self.times[self.times.len() / 2]
     }

@@ -1,4 +1,4 @@
-//! Whole commands, side by side.
+//! End-to-end timings of `husk run`, compared with other runtimes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,14 @@ use anyhow::{Context, Result};
 use super::sample::Sample;
 use crate::run::{cargo, line as line_of, output, run, target_dir, which};
 
-/// Containers that run one after the other in the pod that measures a container's life.
+/// Number of containers that run in sequence in the container lifecycle benchmark.
 const IN_A_ROW: usize = 100;
 
-/// Runtimes of Linux containers, which need root, with what they need to run where no systemd keeps the cgroups.
+/// Linux container runtimes (which need root), each with the flags it needs on a host where systemd does not manage
+/// cgroups.
 const OCI_RUNTIMES: &[(&str, &[&str])] = &[("crun", &["--cgroup-manager=disabled"]), ("runc", &[])];
 
-/// Measures and prints.
+/// Runs the benchmarks and prints the results.
 pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     let folder = target_dir().join("bench");
     fs::create_dir_all(&folder)?;
@@ -26,7 +27,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
         fs::write(&path, text)?;
         Ok::<_, anyhow::Error>(path)
     };
-    // It imports nothing of Husk's, so that wasmtime can run it, too.
+    // This guest uses no Husk-specific imports, so wasmtime can run it too.
     let crasher = guests.join("crasher.wasm");
     let hello = write("hello.yaml", pod("hello", "", &container("app", &crasher, "[crasher, log, '1']")))?;
     let row: String = (0..IN_A_ROW).map(|n| container(&format!("i{n}"), &crasher, "[crasher, exit, '0']")).collect();
@@ -41,7 +42,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
         command.arg("run").arg(manifest).args(["-o", "json", "--cache-dir"]).arg(&cache);
         Ok::<_, anyhow::Error>(command)
     };
-    println!("whole commands, {runs} runs each");
+    println!("end-to-end commands, {runs} runs each");
     let cold = Sample::of(runs.min(5), || husk_run(&hello, false))?;
     println!("  husk run, cold (compiles)   {cold}");
     let warm = Sample::of(runs, || husk_run(&hello, true))?;
@@ -55,13 +56,13 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
         })
     });
     match of_wasmtime {
-        Ok(sample) => println!("  wasmtime run, its cache     {sample}, {:.2} of husk", times(&sample)),
+        Ok(sample) => println!("  wasmtime run, cached        {sample}, {:.2} of husk", times(&sample)),
         Err(error) => println!("  wasmtime run                does not work here: {error:#}"),
     }
     let bundle = bundle(&folder)?;
     for (runtime, flags) in OCI_RUNTIMES {
         let Some(program) = which(runtime) else {
-            println!("  {runtime} run                    not installed: it is in most distributions");
+            println!("  {runtime} run                    not installed: most distributions package it");
             continue;
         };
         let sample = Sample::of(runs, || {
@@ -71,7 +72,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
             Ok(command)
         });
         match sample {
-            Ok(sample) => println!("  {runtime} run, echo of the host  {sample}, {:.2} of husk", times(&sample)),
+            Ok(sample) => println!("  {runtime} run, host's echo       {sample}, {:.2} of husk", times(&sample)),
             Err(error) => println!("  {runtime} run                    does not work here: {error:#}"),
         }
     }
@@ -84,7 +85,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     Ok(())
 }
 
-/// The wasmtime of the line that husk is built on, from the registry.
+/// Installs the wasmtime CLI from crates.io, in the major version that husk uses, and returns its path.
 fn wasmtime() -> Result<PathBuf> {
     let tools = target_dir().join("bench").join("tools");
     let program = tools.join("bin").join("wasmtime");
@@ -94,7 +95,7 @@ fn wasmtime() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// Time from the first event of a pod to the first line that its guest wrote.
+/// Returns the time from a pod's first event to its guest's first log line.
 fn first_output(mut command: Command) -> Result<Duration> {
     let output = output(&mut command)?;
     let time = |kind: &str| {
@@ -103,7 +104,7 @@ fn first_output(mut command: Command) -> Result<Duration> {
         let seconds = stamp.and_then(|(stamp, _)| stamp.rsplit_once(':')).and_then(|(_, s)| s.parse::<f64>().ok());
         seconds.with_context(|| format!("no {kind} with a time in the output of {}", line_of(&command)))
     };
-    // Only the seconds are read: a run takes less than a minute.
+    // Only the seconds field is parsed, because a run takes less than a minute.
     let took = (time("log")? - time("event")?).rem_euclid(60.0);
     Ok(Duration::from_secs_f64(took))
 }
@@ -119,7 +120,7 @@ fn container(name: &str, image: &Path, command: &str) -> String {
     format!("  - {{name: {name}, image: '{}', command: {command}}}\n", image.display())
 }
 
-/// A container of the host's own files, to be run by an OCI runtime.
+/// Creates an OCI runtime bundle that bind-mounts the host's system directories.
 fn bundle(folder: &Path) -> Result<PathBuf> {
     let bundle = folder.join("bundle");
     fs::create_dir_all(bundle.join("root"))?;

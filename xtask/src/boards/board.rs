@@ -1,4 +1,4 @@
-//! What the folder of a board says of it.
+//! A Linux board's description, read from its directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,39 +10,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::run::{root, target_dir};
 
-/// A board, as its file says.
+/// The contents of a `board.toml`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Board {
     #[serde(skip)]
     pub(super) name: String,
     pub(super) summary: String,
-    /// Rust's name of the machine.
+    /// Rust target triple.
     pub(super) target: String,
-    /// What guests are compiled to, as `husk bundle build --target` calls it.
+    /// Target that guests are compiled for, as named by `husk bundle build --target`.
     pub(super) code: String,
     pub(super) kernel: Kernel,
     pub(super) machine: Machine,
-    /// Of a real board, which starts from one.
+    /// SD card layout. Set only for real boards, which boot from a card.
     pub(super) card: Option<Card>,
-    /// `husk.devices` of its agent.
+    /// The agent's `husk.devices` setting.
     pub(super) devices: Option<serde_json::Value>,
     #[serde(skip)]
     pub(super) budget: Budget,
 }
 
-/// What a boot partition has beside kernel and initramfs.
+/// Contents of the boot partition, in addition to the kernel and the initramfs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Card {
     pub(super) firmware: Option<Firmware>,
-    /// By their paths there: their paths among those of the kernel.
+    /// Maps a path on the boot partition to a path among the kernel's device trees.
     pub(super) device_trees: BTreeMap<String, String>,
-    /// The address of memory that keeps what it has over a reset, for the last words of a kernel.
+    /// Address of a memory region that survives a reset, for kernel crash logs.
     pub(super) ramoops: Option<u32>,
 }
 
-/// A folder of a package of Debian.
+/// A directory of firmware files in a Debian package.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Firmware {
@@ -51,7 +51,7 @@ pub(super) struct Firmware {
     pub(super) folder: String,
 }
 
-/// What husk may take of a board; `budget.toml` says what each figure is.
+/// Resource budgets for husk on a board. `budget.toml` documents each value.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Budget {
@@ -60,7 +60,7 @@ pub(super) struct Budget {
     pub(super) running: Option<Running>,
 }
 
-/// The part of it that is seen only when the board is on.
+/// The budgets that can be checked only on a running board.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Running {
@@ -69,35 +69,36 @@ pub(super) struct Running {
     boot: Option<f64>,
 }
 
-/// Where its kernel comes from.
+/// Source of a board's kernel.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Kernel {
-    /// The package that stands for the newest one.
+    /// Metapackage that depends on the latest kernel.
     pub(super) package: String,
     pub(super) suite: String,
     pub(super) architecture: String,
-    /// What is loaded beside it.
+    /// Kernel modules to load.
     pub(super) modules: Vec<String>,
-    /// What of `boards/linux/modules` is compiled for it, and loaded after those.
+    /// Modules from `boards/linux/modules` to compile for this kernel and load after `modules`.
     #[serde(default)]
     pub(super) own: Vec<String>,
 }
 
-/// How it is started under QEMU.
+/// How to start a board under QEMU.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Machine {
-    /// Debian's packages with the emulator.
+    /// Debian packages that provide the emulator.
     pub(super) packages: Vec<String>,
-    /// `DISK` stands for the card, and paths are relative to what was built.
+    /// Emulator command. `DISK` stands for the disk image, and paths are relative to the board's output directory.
     pub(super) command: Vec<String>,
-    /// The serial console, as the kernel calls it, of a machine `virt`: kernel, disk and network are added to its command.
+    /// Kernel name of the serial console. Set only for `virt` machines, whose command gets kernel, disk and network
+    /// options appended.
     pub(super) console: Option<String>,
     pub(super) memory: String,
 }
 
-/// The folder with all boards.
+/// Returns the directory that contains all Linux boards.
 pub(super) fn folder() -> PathBuf {
     root().join("boards/linux")
 }
@@ -121,15 +122,15 @@ impl Board {
 
     pub(super) fn find(name: &str) -> Result<Self> {
         let found = Self::all()?.into_iter().find(|board| board.name == name);
-        found.with_context(|| format!("there is no board {name:?}; `cargo xtask boards list` shows them"))
+        found.with_context(|| format!("unknown board {name:?}; see `cargo xtask boards list`"))
     }
 
-    /// Where what is made for it goes.
+    /// Returns the board's output directory.
     pub(super) fn output(&self) -> PathBuf {
         target_dir().join("boards").join(&self.name)
     }
 
-    /// A folder of files that every board has, and one of its own.
+    /// Returns the root file system directories: the shared one, then the board's own.
     pub(super) fn rootfs(&self) -> [PathBuf; 2] {
         [folder().join("rootfs"), folder().join(&self.name).join("rootfs")]
     }

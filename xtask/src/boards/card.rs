@@ -1,4 +1,4 @@
-//! The card of a real board: a partition of FAT that its firmware starts from, and the data partition.
+//! The SD card image of a real board: a FAT boot partition and the data partition.
 
 use std::fs::{self, File};
 use std::ops::Range;
@@ -13,12 +13,12 @@ use super::{TIME, disk};
 use crate::debian;
 use crate::run::{cache_dir, output, run};
 
-/// Bytes of the card. Each partition begins where an erase block does.
+/// Byte ranges of the partitions. Each starts at an erase block boundary.
 const BOOT: Range<u64> = 4 << 20..132 << 20;
 pub(super) const DATA: Range<u64> = BOOT.end..1 << 30;
 const SECTOR: u64 = 512;
 
-/// Puts into a folder what the firmware needs beside kernel and initramfs.
+/// Copies the files that the firmware needs, other than the kernel and the initramfs, into `boot`.
 pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path) -> Result<()> {
     let mut folders = vec![folder().join(&board.name).join("boot")];
     if let Some(Firmware { package, component, folder }) = &card.firmware {
@@ -42,7 +42,7 @@ pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path)
     card.device_trees.keys().try_for_each(|tree| add_ramoops(&boot.join(tree), address))
 }
 
-/// Sets 256 KiB aside in a device tree, for four crashes.
+/// Reserves 256 KiB for ramoops in a device tree, enough for four crash logs.
 fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
     let tool = |name| debian::program(name, "device-tree-compiler");
     let mut place = Vec::new();
@@ -59,7 +59,7 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
     put("reg", "u", &place)
 }
 
-/// Writes the table of partitions into an image, and the boot partition with what is in a folder.
+/// Writes the partition table to an image, and creates the boot partition from the `boot` directory.
 pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
     File::options().write(true).open(image)?.write_all_at(&partitions(), 446)?;
     let tool = |name: &str| -> Result<_> {
@@ -76,7 +76,8 @@ pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
     })
 }
 
-/// The end of a master boot record, which every firmware reads: four entries and a mark.
+/// Returns the end of a master boot record: four partition entries and the boot signature. Every firmware can read an
+/// MBR.
 fn partitions() -> Vec<u8> {
     const BY_SECTOR_ONLY: [u8; 3] = [0xfe, 0xff, 0xff];
     let sectors = |bytes: u64| ((bytes / SECTOR) as u32).to_le_bytes();

@@ -1,4 +1,4 @@
-//! The archive that a kernel unpacks into memory when it starts: `newc` cpio.
+//! Writes an initramfs: the `newc` cpio archive that the kernel unpacks at boot.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,49 +10,49 @@ use anyhow::{Context, Result};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-/// Files by their paths, without the slash at the beginning. The order is theirs, and so are the bytes.
+/// Entries keyed by path, without the leading slash. They are sorted, so the output is reproducible.
 #[derive(Default)]
 pub(super) struct Archive(BTreeMap<String, Entry>);
 
 struct Entry {
     mode: u32,
-    /// Of a device.
+    /// Device number, for device nodes.
     major_minor: (u32, u32),
     content: Vec<u8>,
 }
 
-/// Kinds of files.
+/// File type bits of the mode.
 const FOLDER: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const CHARACTER_DEVICE: u32 = 0o020_000;
 
 impl Archive {
-    /// Adds a file and the folders that it is in.
+    /// Adds a file and its parent directories.
     pub(super) fn file(&mut self, path: &str, mode: u32, content: Vec<u8>) {
         self.parents(path);
         self.0.insert(path.into(), Entry { mode: FILE | mode, major_minor: (0, 0), content });
     }
 
-    /// Adds to the end of a text, which need not be there yet.
+    /// Appends to a text file, creating it if necessary.
     pub(super) fn append(&mut self, path: &str, text: &str) {
         let before = self.0.remove(path).map(|entry| entry.content).unwrap_or_default();
         self.file(path, 0o644, [&before, text.as_bytes()].concat());
     }
 
-    /// Adds a folder.
+    /// Adds a directory.
     pub(super) fn folder(&mut self, path: &str) {
         self.parents(path);
         self.0.entry(path.into()).or_insert(Entry { mode: FOLDER | 0o755, major_minor: (0, 0), content: Vec::new() });
     }
 
-    /// Adds a device.
+    /// Adds a character device.
     pub(super) fn device(&mut self, path: &str, mode: u32, major: u32, minor: u32) {
         self.parents(path);
         let entry = Entry { mode: CHARACTER_DEVICE | mode, major_minor: (major, minor), content: Vec::new() };
         self.0.insert(path.into(), entry);
     }
 
-    /// Adds all that is in a folder, if there is one.
+    /// Adds the contents of a directory recursively, if it exists.
     pub(super) fn tree(&mut self, from: &Path, to: &str) -> Result<()> {
         let Ok(entries) = fs::read_dir(from) else { return Ok(()) };
         for entry in entries {
@@ -78,7 +78,7 @@ impl Archive {
         }
     }
 
-    /// The archive, compressed. All files have one time, in seconds since 1970.
+    /// Returns the compressed archive. All entries get the mtime `time`, in seconds since the Unix epoch.
     pub(super) fn write(&self, time: u64) -> Result<Vec<u8>> {
         let mut out = GzEncoder::new(Vec::new(), Compression::default());
         let end = Entry { mode: 0, major_minor: (0, 0), content: Vec::new() };
@@ -114,7 +114,7 @@ impl Archive {
     }
 }
 
-/// Everything begins at a multiple of four.
+/// Pads to the four-byte alignment of headers and contents.
 fn pad(out: &mut GzEncoder<Vec<u8>>, length: usize) -> Result<()> {
     Ok(out.write_all(&[0; 3][..length.next_multiple_of(4) - length])?)
 }
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_has_folders_before_what_is_in_them_and_is_the_same_each_time() {
+    fn archive_is_ordered_and_reproducible() {
         let mut archive = Archive::default();
         archive.file("etc/husk/board.yaml", 0o644, b"x".to_vec());
         archive.device("dev/console", 0o600, 5, 1);

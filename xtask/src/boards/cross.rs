@@ -1,6 +1,7 @@
-//! What a program for a Linux machine of another kind than this one is linked with: musl, which is 600 kB less of it than glibc.
+//! Cross toolchains for Linux targets. Binaries are linked with musl, which makes them 600 kB smaller than glibc does.
 //!
-//! With 32 bits it is glibc all the same: on musl Rust's library (1.95) counts seconds in 32 bits, and the first process would end in 2038.
+//! 32-bit targets use glibc anyway: on musl, Rust's standard library (1.95) has a 32-bit `time_t`, so PID 1 would exit
+//! in 2038.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,24 +13,24 @@ use super::board::folder;
 use crate::debian::{self, Apt};
 use crate::run::{cache_dir, output, run, which};
 
-/// The suite of Debian that musl is of.
+/// The Debian suite that musl is taken from.
 const SUITE: &str = "trixie";
 
-/// A kind of machine.
+/// A cross-compilation target.
 pub(crate) struct Cross {
-    /// Rust's name for it.
+    /// Rust target triple.
     target: &'static str,
-    /// Debian's.
+    /// Debian architecture name.
     architecture: &'static str,
-    /// Debian's C compiler for it.
+    /// Debian's C cross compiler.
     pub(crate) gcc: &'static str,
-    /// For rustc: what makes its code smaller.
+    /// Flags for rustc that reduce code size.
     pub(super) flags: &'static [&'static str],
-    /// The same, for the program itself.
+    /// Size flags that apply only to the final binary.
     pub(super) at_the_end: &'static [&'static str],
 }
 
-/// Flags by which the compilers find a C library.
+/// Flags with which the compilers find the C library.
 pub(super) struct Libc {
     pub(super) rustc: Vec<String>,
     pub(super) gcc: String,
@@ -67,7 +68,7 @@ const CROSS: &[Cross] = &[
 ];
 
 impl Cross {
-    /// With its C compiler installed.
+    /// Returns the toolchain for a Rust target, after installing its C compiler.
     pub(super) fn find(target: &str) -> Result<&'static Self> {
         let cross = CROSS.iter().find(|cross| cross.target == target);
         let cross = cross.with_context(|| format!("no board has the target {target}"))?;
@@ -98,17 +99,17 @@ impl Cross {
         debian::install(&[&format!("libc6-dev-{}-cross", self.architecture)])
     }
 
-    /// As in `aarch64-linux-gnu`.
+    /// Returns the GNU triplet, such as `aarch64-linux-gnu`.
     fn triplet(&self) -> &str {
         self.gcc.trim_end_matches("-gcc")
     }
 
-    /// One of the binutils.
+    /// Returns a command for one of the target's binutils.
     pub(super) fn tool(&self, name: &str) -> Command {
         Command::new(format!("{}-{name}", self.triplet()))
     }
 
-    /// Where its C library is.
+    /// Installs the target's C library and returns the flags that locate it.
     pub(super) fn libc(&self) -> Result<Libc> {
         if self.target.contains("musl") {
             let musl = self.musl()?.display().to_string();
@@ -117,7 +118,7 @@ impl Cross {
         }
         self.install_glibc()?;
         let mut rustc = Vec::new();
-        // What gcc would tell the linker. The libraries are beside these.
+        // Pass the startup files that gcc would pass to the linker. The libraries are in the same directories.
         for name in ["crt1.o", "crti.o", "crtbeginT.o", "crtend.o", "crtn.o"] {
             let file = self.file(name)?;
             rustc.extend([format!("-Clink-arg={file}"), format!("-Lnative={}", file.trim_end_matches(name))]);
@@ -125,12 +126,12 @@ impl Cross {
         Ok(Libc { rustc, gcc: String::new() })
     }
 
-    /// The path of a file that its C compiler links programs with.
+    /// Returns the path of a file that the C compiler links into programs.
     fn file(&self, name: &str) -> Result<String> {
         output(self.tool("gcc").arg(format!("-print-file-name={name}")))
     }
 
-    /// A folder with `include` and `lib`, which is fetched once.
+    /// Returns a directory with musl's `include` and `lib`, which is fetched once and cached.
     fn musl(&self) -> Result<PathBuf> {
         let kept = cache_dir()?.join("musl").join(self.architecture);
         if !kept.is_dir() {

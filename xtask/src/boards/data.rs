@@ -1,4 +1,4 @@
-//! What a workstation puts on a board's data partition: a signed bundle with pods, the key that says it may be trusted, and credentials.
+//! Prepares a board's data partition: a signed bundle of pods, the public key to trust, and API credentials.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -11,7 +11,7 @@ use super::{Board, machine};
 use crate::guests;
 use crate::run::{build, output, run, target_dir};
 
-/// Makes a folder for [`disk::make`](super::disk::make) from manifests.
+/// Creates a directory for [`disk::make`](super::disk::make) from manifests.
 pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     guests::build_all()?;
     let husk = build("husk")?;
@@ -37,7 +37,8 @@ pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     Ok(data)
 }
 
-/// One pair, private and public, for all boards that are built here: it is for trying things out, and goes with the build folder.
+/// Returns the private and public key that all locally built boards share. They are for testing only and live in the
+/// target directory.
 pub(super) fn keys(husk: &Path) -> Result<(PathBuf, PathBuf)> {
     let key = target_dir().join("boards/key");
     let (private, public) = (key.with_extension("pem"), key.with_extension("pub.pem"));

@@ -1,4 +1,4 @@
-//! husk for a board: compiled for its processor, static, and without what a board has no use for.
+//! Builds husk for a board: cross-compiled, static, and without the features that a board does not need.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,29 +11,29 @@ use super::strip::strip;
 use crate::run::{run_quietly, target_dir};
 use crate::small;
 
-/// The profile of the workspace that it is compiled with.
+/// The Cargo profile for board builds.
 const PROFILE: &str = "board";
 
-/// What a board's husk can do.
+/// Feature set of a board's husk binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flavour {
-    /// It runs code that comes in signed bundles.
+    /// Runs only precompiled code from signed bundles.
     RunOnly,
-    /// It compiles modules too, and pulls images.
+    /// Also compiles modules and pulls images.
     WithCompiler,
 }
 
-/// Compiles it, holds it to its budget, and says where it is.
+/// Builds the binary, checks it against the size budget, and returns its path.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     let (features, budget) = match flavour {
         Flavour::RunOnly => ("terse", board.budget.run_only),
         Flavour::WithCompiler => ("terse,compile,pull", board.budget.with_compiler),
     };
-    // Cargo locks such a folder as a whole, and boards are built side by side.
+    // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.
     let builds = target_dir().join("boards").join(&board.target);
     let cross = Cross::find(&board.target)?;
     let libc = cross.libc()?;
-    // A board has no libraries but what is brought there.
+    // A board has no shared libraries.
     let mut flags = vec!["-Ctarget-feature=+crt-static", "-Crelocation-model=static"];
     flags.extend(libc.rustc.iter().map(String::as_str));
     flags.extend(cross.flags);
@@ -42,7 +42,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     build.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
     build.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features]);
     build.args(["--profile", PROFILE, "--target-dir"]).arg(&builds);
-    // It is stripped below: the one with names stays for who wants to look into it.
+    // A copy is stripped below. The original keeps its symbols for debugging.
     build.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
     build.args(small::AT_THE_END).args(cross.at_the_end);
     run_quietly(&mut build).with_context(|| format!("husk for {}", board.target))?;
@@ -52,7 +52,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     let bytes = fs::metadata(&program)?.len();
     ensure!(
         bytes <= budget,
-        "{}: {bytes} bytes, and the budget.toml of {} allows {budget}",
+        "{}: {bytes} bytes, but the budget.toml of {} allows only {budget}",
         program.display(),
         board.name
     );

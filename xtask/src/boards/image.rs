@@ -1,4 +1,4 @@
-//! What a board starts from: a kernel, and an initramfs with husk.
+//! A board's boot image: a kernel and an initramfs that contains husk.
 
 use std::fs;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,9 +12,9 @@ use super::kernel::Unpacked;
 use super::strip::strip;
 use super::{Board, TIME, card, disk, husk, kernel, own};
 
-/// Modules that init needs on every board. ext4 asks for its checksums only when it is mounted.
+/// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time.
 const OF_ALL: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
-/// And those that it needs for sticks.
+/// Kernel modules for USB drives.
 const OF_STICKS: &[&str] = &[
     "vfat",
     "exfat",
@@ -29,22 +29,22 @@ const OF_STICKS: &[&str] = &[
     "xhci-pci",
 ];
 
-/// Bytes of the disk of a machine `virt`, all of which is its data partition.
+/// Size in bytes of a `virt` machine's disk, which consists only of the data partition.
 const DISK: u64 = 256 << 20;
 
-/// An image that was built.
+/// A built image.
 pub(super) struct Image {
     pub(super) kernel: PathBuf,
     pub(super) initramfs: PathBuf,
-    /// Where the data partition or the card is, once it is made.
+    /// Path of the data partition or SD card image, once it has been created.
     pub(super) disk: PathBuf,
     pub(super) flavour: Flavour,
-    /// The folder with all that it starts from.
+    /// Directory with all boot files.
     boot: PathBuf,
     program: PathBuf,
 }
 
-/// Builds it.
+/// Builds a board's image.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
     let kernel = kernel::fetch(board)?;
     let boot = board.output().join("boot");
@@ -68,19 +68,19 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
     Ok(image)
 }
 
-/// The files of a board, all but the program.
+/// Returns the initramfs contents, except for the husk binary.
 fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
     for folder in ["proc", "sys", "dev", "run", "tmp", "data"] {
         archive.folder(folder);
     }
-    // The kernel opens it before anything is mounted.
+    // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
     for folder in board.rootfs() {
         archive.tree(&folder, "")?;
     }
     if let Some(devices) = &board.devices {
-        // The file ends in what is `husk`'s.
+        // The file ends inside its `husk` section, so this key is added to that section.
         archive.append("etc/husk/config.yaml", &format!("  devices: {devices}\n"));
     }
     let names: Vec<&str> = board.kernel.modules.iter().map(String::as_str).chain(OF_ALL.iter().copied()).collect();
@@ -97,10 +97,10 @@ fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
 }
 
 impl Image {
-    /// Makes its disk anew, with what is in a folder on the data partition.
+    /// Recreates the disk image, with the contents of a directory on the data partition.
     pub(super) fn make_disk(&self, board: &Board, content: Option<&Path>) -> Result<()> {
         let (new, data) = (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK });
-        // It may have the key of the device.
+        // The image may contain the node's private key.
         fs::File::options()
             .write(true)
             .create(true)
@@ -116,7 +116,7 @@ impl Image {
         Ok(fs::rename(&new, &self.disk)?)
     }
 
-    /// For people: what is where, and how big it is.
+    /// Returns a listing of the built files and their sizes.
     pub(super) fn describe(&self) -> Result<String> {
         let line =
             |path: &PathBuf| Ok(format!("{:>8.2} MB  {}", fs::metadata(path)?.len() as f64 / 1e6, path.display()));

@@ -1,4 +1,4 @@
-//! A board's kernel: Debian's, unpacked into the cache.
+//! A board's kernel: a Debian kernel package, unpacked into the cache.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,15 +12,15 @@ use super::board::{Board, Kernel};
 use crate::debian::{self, Apt};
 use crate::run::cache_dir;
 
-/// A kernel that is there.
+/// An unpacked kernel package.
 pub(super) struct Unpacked {
-    /// `linux-image-6.1.0-50-arm64`.
+    /// Package name, such as `linux-image-6.1.0-50-arm64`.
     pub(super) name: String,
     folder: PathBuf,
 }
 
-/// Fetches the newest kernel, unless one is there that this project has built with before. (`target/boards` is not asked: what was
-/// fetched once stays in the cache until it is removed there.)
+/// Returns the cached kernel, or fetches the latest one. The cache is independent of `target/boards`: a kernel stays in
+/// it until it is removed manually.
 pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
     let Kernel { package, suite, architecture, .. } = &board.kernel;
     let kept = cache_dir()?.join("kernels").join(format!("{package}-{suite}"));
@@ -28,7 +28,7 @@ pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
         return Ok(Unpacked { folder: kept.join(&name), name });
     }
     if !debian::is_debian() {
-        bail!("the kernel is Debian's {package}, and this is not Debian or a relative of it");
+        bail!("the kernel comes from the Debian package {package}, which needs a Debian-based system");
     }
     eprintln!("boards: fetching the kernel of {} ({package} of {suite}; unpacked into the cache)", board.name);
     let scratch = cache_dir()?.join(format!("apt-{}-{}", board.name, std::process::id()));
@@ -40,7 +40,7 @@ pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
 
 fn fetch_into(kept: &Path, scratch: &Path, package: &str, suite: &str, architecture: &str) -> Result<String> {
     let apt = Apt::new(scratch, suite, Some(architecture))?;
-    // Point releases take old kernels away: the name is found out each time.
+    // Point releases remove old kernels, so resolve the package name each time.
     let name = apt.real(package, "linux-image-")?;
     let unpacked = scratch.join("unpacked");
     apt.unpack(&name, &unpacked)?;
@@ -57,12 +57,12 @@ fn only_folder(folder: &Path) -> Option<String> {
 }
 
 impl Unpacked {
-    /// Where it is kept.
+    /// Returns the directory of the unpacked package.
     pub(super) fn place(&self) -> &Path {
         &self.folder
     }
 
-    /// The kernel itself.
+    /// Returns the path of the kernel image.
     pub(super) fn image(&self) -> Result<PathBuf> {
         let boot = self.folder.join("boot");
         let entries = boot.read_dir().with_context(|| format!("{}", boot.display()))?;
@@ -70,15 +70,15 @@ impl Unpacked {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             name.starts_with("vmlinu")
         });
-        found.with_context(|| format!("{}: no kernel in it", boot.display()))
+        found.with_context(|| format!("{}: contains no kernel image", boot.display()))
     }
 
-    /// One of its device trees.
+    /// Returns the path of one of the kernel's device trees.
     pub(super) fn device_tree(&self, path: &str) -> PathBuf {
         self.folder.join("usr/lib").join(&self.name).join(path)
     }
 
-    /// The modules of these names and those that they need, uncompressed, in the order in which they can be loaded.
+    /// Returns the named modules and their dependencies, uncompressed and in load order.
     pub(super) fn modules(&self, wanted: &[&str]) -> Result<Vec<(String, Vec<u8>)>> {
         let mut paths = Vec::new();
         for root in ["lib/modules", "usr/lib/modules"] {
@@ -104,9 +104,9 @@ impl Unpacked {
             return Ok(());
         }
         let Some(path) = paths.iter().find(|path| module_name(path) == plain(name)) else {
-            // What is built in has no file. Whether that is so is seen when the board starts.
+            // A built-in module has no file. A dependency that is really missing shows up when the board boots.
             if is_wanted && !self.is_built_in(name) {
-                bail!("{}: it has no module {name}, and none is built in", self.name);
+                bail!("{}: module {name} is neither loadable nor built in", self.name);
             }
             return Ok(());
         };
@@ -129,7 +129,7 @@ impl Unpacked {
     }
 }
 
-/// Files say `gpio-keys`, others say `gpio_keys`.
+/// Normalizes a module name: file names use `gpio-keys`, other places `gpio_keys`.
 fn plain(name: &str) -> String {
     name.replace('-', "_")
 }
@@ -153,24 +153,28 @@ fn collect(folder: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// A module as the kernel takes it from a process that has no decompressor.
+/// Reads a module and decompresses it, because init has no decompressor.
 fn read(path: &Path) -> Result<Vec<u8>> {
     if path.extension().is_none_or(|extension| extension != "xz") {
         return fs::read(path).with_context(|| format!("{}", path.display()));
     }
-    let mut xz =
-        Command::new("xz").arg("-dc").arg(path).stdout(Stdio::piped()).spawn().context("no xz: install xz-utils")?;
+    let mut xz = Command::new("xz")
+        .arg("-dc")
+        .arg(path)
+        .stdout(Stdio::piped())
+        .spawn()
+        .context("cannot run xz: install xz-utils")?;
     let mut content = Vec::new();
     if let Some(mut stdout) = xz.stdout.take() {
         stdout.read_to_end(&mut content)?;
     }
     if !xz.wait()?.success() {
-        bail!("{}: xz can't read it", path.display());
+        bail!("{}: xz could not decompress it", path.display());
     }
     Ok(content)
 }
 
-/// What a module needs, as it says of itself: `depends=a,b` in a list of texts that end with zeros.
+/// Returns a module's dependencies, from the `depends=a,b` entry among its NUL-terminated modinfo strings.
 fn dependencies(module: &[u8]) -> Vec<String> {
     const MARK: &[u8] = b"\0depends=";
     let Some(at) = module.windows(MARK.len()).position(|window| window == MARK) else { return Vec::new() };
@@ -185,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_module_says_what_it_needs() {
+    fn module_dependencies_are_parsed() {
         assert_eq!(dependencies(b"\x7fELF\0license=GPL\0depends=jbd2,mbcache\0name=ext4\0"), ["jbd2", "mbcache"]);
         assert!(dependencies(b"\x7fELF\0depends=\0name=jbd2\0").is_empty());
         assert!(dependencies(b"\x7fELF").is_empty());

@@ -1,4 +1,4 @@
-//! A board under QEMU.
+//! Runs a board under QEMU.
 
 use std::process::Command;
 
@@ -11,10 +11,10 @@ use super::image::Image;
 use crate::debian;
 use crate::run::run as run_command;
 
-/// Where the API of a machine `virt` is reached from here.
+/// Host address that is forwarded to the API of a `virt` machine.
 pub(super) const API: &str = "127.0.0.1:16443";
 
-/// The emulator and its arguments, with `DISK` for its disk, without memory and network.
+/// Returns the emulator's command line, without memory and network options. `DISK` stands for the disk image.
 fn command(board: &Board, image: &Image) -> Vec<String> {
     let mut words = board.machine.command.clone();
     words.push("-nographic".into());
@@ -22,8 +22,8 @@ fn command(board: &Board, image: &Image) -> Vec<String> {
         let options = [
             ["-kernel", &image.kernel.display().to_string()],
             ["-initrd", &image.initramfs.display().to_string()],
-            // Memory for screens and cameras, and tables for tracing, are much of a small machine, and a root of tmpfs may
-            // have only half of the rest.
+            // CMA (for displays and cameras) and tracing tables use much of a small machine's memory, and a tmpfs root
+            // may use only half of the rest.
             [
                 "-append",
                 &format!(
@@ -39,12 +39,12 @@ fn command(board: &Board, image: &Image) -> Vec<String> {
     words
 }
 
-/// Makes sure that the emulator is there.
+/// Installs the emulator if it is missing.
 pub(super) fn install(board: &Board) -> Result<()> {
     debian::install(&board.machine.packages.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// Runs it with its console on this terminal.
+/// Runs the board with its console on this terminal.
 pub(super) fn run(board: &Board, image: &Image, memory: Option<&str>) -> Result<()> {
     install(board)?;
     let disk = format!("file={}", image.disk.display());
@@ -52,7 +52,7 @@ pub(super) fn run(board: &Board, image: &Image, memory: Option<&str>) -> Result<
     let mut emulator = Command::new(words.next().context("machine.command is empty")?);
     emulator.args(words).args(["-m", memory.unwrap_or(&board.machine.memory)]).current_dir(board.output());
     if board.machine.console.is_some() {
-        // A network that leads nowhere, with one way in.
+        // An isolated network with one forwarded port.
         emulator.args(["-netdev", &format!("user,id=net,restrict=on,hostfwd=tcp:{API}-:6443")]);
         emulator.args(["-device", "virtio-net-device,netdev=net"]);
     }

@@ -1,4 +1,4 @@
-//! Microcontrollers: a board is a crate of `boards/mcu` that has a `machine.toml`.
+//! Microcontroller boards. Each is a crate in `boards/mcu` with a `machine.toml`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,10 +17,11 @@ use crate::run::{build, root, run, run_quietly, target_dir};
 use crate::test::Tier;
 use crate::{debian, guests, no_more, small};
 
-/// Where the serial line of a board that runs is reached.
+/// Address at which the serial port of an emulated board is exposed.
 const LINE: &str = "127.0.0.1:14444";
 
-/// No vectors in the interpreter, and no words for panics: the address that a board tells is looked up in `firmware.elf`.
+/// No SIMD in the interpreter and no panic messages. Look up the address that a board reports in `firmware.elf`
+/// instead.
 const FLAGS: &[&str] = &["--cfg=pulley_disable_interp_simd", "-Zunstable-options", "-Cpanic=immediate-abort"];
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -29,26 +30,26 @@ pub(super) struct Mcu {
     #[serde(skip)]
     pub(super) name: String,
     pub(super) summary: String,
-    /// Rust's name of its processor.
+    /// Rust target triple.
     target: String,
-    /// The folder with its `board.rs`, `memory.x` and `budget.toml`.
+    /// Directory with the board's `board.rs`, `memory.x` and `budget.toml`.
     board: String,
-    /// Where its flash begins.
+    /// Start address of the flash.
     flash: u32,
-    /// None of a real one.
+    /// `None` for a real board.
     emulator: Option<Emulator>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Emulator {
-    /// Debian's.
+    /// Debian package that provides the emulator.
     package: String,
-    /// It is run where `flash.bin` is.
+    /// Emulator command, which is run in the directory of `flash.bin`.
     command: Vec<String>,
 }
 
-/// Bytes; `budget.toml` says of what.
+/// Size budgets in bytes. `budget.toml` documents each value.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Budget {
@@ -56,7 +57,7 @@ struct Budget {
     memory: u64,
 }
 
-/// That of their workspace.
+/// Returns the manifest of the microcontroller workspace.
 pub(crate) fn manifest() -> PathBuf {
     folder().join("Cargo.toml")
 }
@@ -65,7 +66,7 @@ fn folder() -> PathBuf {
     root().join("boards/mcu")
 }
 
-/// `cargo xtask boards WHAT`, for one board or for all.
+/// Runs a `cargo xtask boards` subcommand for one or all microcontrollers.
 pub(super) fn verb(what: &str, boards: &[Mcu], mut arguments: Arguments) -> Result<()> {
     if what == "test" {
         let names = arguments.finish();
@@ -84,13 +85,13 @@ pub(super) fn verb(what: &str, boards: &[Mcu], mut arguments: Arguments) -> Resu
     match (what, boards) {
         ("build", _) => boards.iter().try_for_each(Mcu::build),
         ("run", [board]) => board.run(pods),
-        _ => bail!("microcontrollers can be built and tested, and one at a time can be run"),
+        _ => bail!("microcontrollers support build, test, and run (for a single board)"),
     }
 }
 
 /// Runs clippy on the firmware of each emulated board of the tier.
 pub(crate) fn clippy(tier: Tier) -> Result<()> {
-    // What is of a real chip is linted by its build: checking all its registers again takes a minute.
+    // Firmware for a real chip is linted by its build, because checking its register definitions again takes a minute.
     let all = Mcu::all()?;
     for board in all.iter().filter(|board| board.is_emulated() && tier::includes(tier, &board.name)) {
         run_quietly(board.cargo("clippy")?.args(["--", "-D", "warnings"]))?;
@@ -128,29 +129,29 @@ impl Mcu {
         Ok(cargo)
     }
 
-    /// Compiles its firmware and holds that to its budget.
+    /// Builds the firmware and checks it against the size budget.
     pub(super) fn build(&self) -> Result<()> {
         let own = folder().join(&self.board);
         let mut build = self.cargo("rustc")?;
         build.args(["--", "-Dwarnings", "-L"]).arg(&own).args(small::AT_THE_END);
-        // The script of cortex-m-rt includes the board's by itself.
+        // The linker script of cortex-m-rt includes the board's `memory.x` itself.
         build.args(self.target.starts_with("riscv").then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
         run_quietly(&mut build).with_context(|| format!("the firmware of {}", self.name))?;
 
         let bytes = fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?;
-        let elf = ElfFile32::<LE>::parse(&*bytes).ok().context("the firmware is no ELF file")?;
-        let flat = self.flat(&elf).context("the firmware is not within the flash")?;
+        let elf = ElfFile32::<LE>::parse(&*bytes).ok().context("the firmware is not a valid ELF file")?;
+        let flat = self.flat(&elf).context("the firmware has segments outside the flash")?;
         let is_static = |kind| matches!(kind, SectionKind::Data | SectionKind::UninitializedData);
         let statics = elf.sections().filter(|section| is_static(section.kind()) && section.name() != Ok(".stack"));
         let pool = elf.symbols().find(|symbol| symbol.name().is_ok_and(|name| name.ends_with("4POOL")));
-        let pool = pool.context("the firmware has no pool")?.size();
+        let pool = pool.context("the firmware has no POOL symbol")?.size();
         let (flash, memory) = (flat.len() as u64, statics.map(|section| section.size()).sum::<u64>() - pool);
         let budget: Budget = read(&own.join("budget.toml"))?;
         let figures = format!(
             "{}: flash {flash} of {} bytes, static memory and the agent's heap {memory} of {}",
             self.name, budget.flash, budget.memory
         );
-        ensure!(flash <= budget.flash && memory <= budget.memory, "{figures}: over its budget.toml");
+        ensure!(flash <= budget.flash && memory <= budget.memory, "{figures}: exceeds its budget.toml");
         fs::create_dir_all(self.output())?;
         fs::write(self.output().join("firmware.elf"), &bytes)?;
         fs::write(self.output().join("firmware.bin"), flat)?;
@@ -158,7 +159,7 @@ impl Mcu {
         Ok(())
     }
 
-    /// As it is in flash.
+    /// Returns the firmware as a flat flash image.
     fn flat(&self, elf: &ElfFile32<'_, LE>) -> Option<Vec<u8>> {
         let mut flat = Vec::new();
         for segment in
@@ -170,7 +171,7 @@ impl Mcu {
         Some(flat)
     }
 
-    /// With a new flash, that has these pods or those of the example.
+    /// Runs the board under QEMU with a fresh flash image that contains `pods`, or the example pods.
     fn run(&self, mut pods: Vec<PathBuf>) -> Result<()> {
         let emulator =
             self.emulator.as_ref().with_context(|| format!("{} is a real board: run {}", self.name, self.board))?;
@@ -191,7 +192,7 @@ impl Mcu {
         run(with(&["bundle", "sign", "--key"], &private).arg(&bundle))?;
         let mut image = with(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
         run(image.arg(&bundle).current_dir(self.output()))?;
-        eprintln!("boards: it runs until Ctrl-C; try {} --device tcp:{LINE} get pods", husk.display());
+        eprintln!("boards: running until Ctrl-C; try {} --device tcp:{LINE} get pods", husk.display());
         let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;
         qemu.args(&emulator.command[1..]).args(["-serial", &format!("tcp:{LINE},server=on,wait=off,nodelay=on")]);
         run(qemu.current_dir(self.output()))

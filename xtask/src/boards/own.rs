@@ -1,4 +1,4 @@
-//! Modules of the kernel that are this project's own (`boards/linux/modules`): compiled against the headers that belong to the kernel.
+//! Builds this project's own kernel modules (`boards/linux/modules`) against the headers of a board's kernel.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,7 +14,7 @@ use super::kernel::Unpacked;
 use crate::debian::{self, Apt};
 use crate::run::{cache_dir, output};
 
-/// Compiles what the board has of them, in this order.
+/// Builds the modules that the board lists, in order.
 pub(super) fn build(board: &Board, kernel: &Unpacked) -> Result<Vec<(String, Vec<u8>)>> {
     if board.kernel.own.is_empty() {
         return Ok(Vec::new());
@@ -36,11 +36,11 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     let mut make = Command::new("make");
     make.arg("-C").arg(headers).arg(format!("M={}", place.display())).arg("modules");
     make.arg(format!("ARCH={}", architecture(&board.kernel.architecture)?));
-    // Whatever version of it: a module needs nothing of the kernel's own.
+    // Any gcc version works: a module does not depend on the one that built the kernel.
     make.arg(format!("CROSS_COMPILE={prefix}")).arg(format!("CC={gcc}"));
-    // Types for tracers, which would take one more tool.
+    // Skip BTF type information for tracers, which would need another tool.
     make.arg("CONFIG_DEBUG_INFO_BTF_MODULES=");
-    // The same bytes wherever it is built.
+    // Make the output independent of the build path.
     make.arg(format!("KCFLAGS=-ffile-prefix-map={}= -ffile-prefix-map={}=", place.display(), cache_dir()?.display()));
     output(&mut make).with_context(|| format!("the module {name}"))?;
     let module = place.join(format!("{name}.ko"));
@@ -48,18 +48,18 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     Ok((format!("{}.ko", name.replace('-', "_")), content))
 }
 
-/// As the kernel's own makefiles call what Debian calls so.
+/// Maps a Debian architecture to the kernel's `ARCH`.
 fn architecture(debian: &str) -> Result<&'static str> {
     Ok(match debian {
         "arm64" => "arm64",
         "armhf" => "arm",
         "riscv64" => "riscv",
         "amd64" => "x86_64",
-        other => bail!("kernel.architecture: {other} has no modules of our own"),
+        other => bail!("kernel.architecture: cannot build this project's modules for {other}"),
     })
 }
 
-/// The headers of a kernel, with the tools that belong to them for this machine; from the cache if they are there.
+/// Returns the kernel's headers, with build tools for the host. Fetches them unless they are cached.
 fn headers(board: &Board, kernel: &Unpacked) -> Result<PathBuf> {
     let name = kernel.name.replace("linux-image-", "linux-headers-");
     let kept = cache_dir()?.join("headers").join(&name);
@@ -70,7 +70,7 @@ fn headers(board: &Board, kernel: &Unpacked) -> Result<PathBuf> {
         let _ = fs::remove_dir_all(&scratch);
         fetched.with_context(|| {
             format!(
-                "no headers for {}: a newer kernel may have come, remove {} for that",
+                "no headers for {}: the kernel may have been superseded; remove {} to fetch a newer one",
                 kernel.name,
                 kernel.place().display()
             )
@@ -81,7 +81,7 @@ fn headers(board: &Board, kernel: &Unpacked) -> Result<PathBuf> {
 
 fn fetch(board: &Board, name: &str, scratch: &Path, kept: &Path) -> Result<()> {
     if !debian::is_debian() {
-        bail!("they are Debian's, and this is not Debian or a relative of it");
+        bail!("the headers come from Debian packages, which need a Debian-based system");
     }
     debian::install(&["make"])?;
     let (theirs, ours, unpacked) = (scratch.join("board"), scratch.join("here"), scratch.join("unpacked"));
@@ -89,21 +89,22 @@ fn fetch(board: &Board, name: &str, scratch: &Path, kept: &Path) -> Result<()> {
     apt.unpack(name, &unpacked)?;
     apt.unpack(&apt.real(name, "linux-headers-")?, &unpacked)?;
     let tools = apt.real(name, "linux-kbuild-")?;
-    // They run here, whatever the board is.
+    // The build tools run on the host, regardless of the board's architecture.
     let apt = Apt::new(&ours, &board.kernel.suite, None)?;
     apt.unpack(&tools, &unpacked)?;
     apt.unpack("libc6", &unpacked.join("libc"))?;
     with_own_libc(&unpacked, &Path::new("usr/lib").join(&tools).join("scripts/mod"), kept)?;
-    // It says where it would have been installed.
+    // The Makefile refers to the absolute install path.
     let makefile = unpacked.join("usr/src").join(name).join("Makefile");
     let text = fs::read_to_string(&makefile).with_context(|| format!("{}", makefile.display()))?;
     fs::write(&makefile, text.replace("/usr/src/", "../"))?;
-    let parent = kept.parent().context("it is in a folder")?;
+    let parent = kept.parent().context("the cache path has no parent directory")?;
     fs::create_dir_all(parent)?;
     Ok(fs::rename(&unpacked, kept)?)
 }
 
-/// Has the programs of a folder run with the C library of their own suite, which may be newer than this machine's.
+/// Wraps the programs in a directory so that they run with their own suite's C library, which may be newer than the
+/// host's.
 fn with_own_libc(unpacked: &Path, programs: &Path, kept: &Path) -> Result<()> {
     let is_loader = |path: &PathBuf| {
         path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("ld-linux"))

@@ -1,4 +1,4 @@
-//! Programs and modules without what only a debugger reads.
+//! Strips debug information from binaries and kernel modules.
 
 use std::fs;
 
@@ -8,8 +8,8 @@ use super::Board;
 use super::cross::Cross;
 use crate::run::run;
 
-/// What is left of one: of a module for RISC-V a quarter, and the kernel would keep the rest in memory. A module loses Debian's signature
-/// by it, which no kernel asks for without Secure Boot.
+/// Returns the stripped file. A RISC-V module shrinks to a quarter, and the kernel would keep the rest in memory.
+/// Stripping also removes Debian's module signature, which only Secure Boot requires.
 pub(super) fn strip(board: &Board, content: &[u8]) -> Result<Vec<u8>> {
     let file = board.output().join("stripped");
     fs::write(&file, content)?;

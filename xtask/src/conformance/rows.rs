@@ -1,4 +1,4 @@
-//! The rows of the contract and the exclusions from it.
+//! Reads the rows of the contract and the list of exclusions.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,21 +9,21 @@ use anyhow::{Context, Result, bail};
 pub(crate) const ROWS: &str = "docs/rows.tsv";
 pub(crate) const EXCLUSIONS: &str = "docs/conformance-exclusions.txt";
 
-/// A part of the contract.
+/// A group of related rows.
 pub(crate) struct Area {
     pub(crate) name: String,
     pub(crate) title: String,
     pub(crate) rows: Vec<Row>,
 }
 
-/// One behaviour.
+/// One required behaviour.
 pub(crate) struct Row {
     pub(crate) id: String,
     pub(crate) tier: String,
     pub(crate) behaviour: String,
 }
 
-/// What a row may need.
+/// The layers that a row may require.
 pub(crate) const TIERS: [&str; 3] = ["core", "agent", "api"];
 
 pub(crate) fn read_rows(root: &Path) -> Result<Vec<Area>> {
@@ -33,7 +33,7 @@ pub(crate) fn read_rows(root: &Path) -> Result<Vec<Area>> {
     for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.starts_with('#')) {
         let place = || format!("{ROWS}:{}", number + 1);
         let [id, tier, behaviour] = line.split('\t').collect::<Vec<_>>()[..] else {
-            bail!("{}: three fields with tabs between them are needed: id, tier, behaviour", place());
+            bail!("{}: expected three tab-separated fields: id, tier, behaviour", place());
         };
         match (areas.last_mut(), id.rsplit_once('-')) {
             (_, None) if tier == "area" => {
@@ -42,20 +42,20 @@ pub(crate) fn read_rows(root: &Path) -> Result<Vec<Area>> {
             (Some(area), Some((name, _))) if area.name == name && TIERS.contains(&tier) => {
                 area.rows.push(Row { id: id.to_owned(), tier: tier.to_owned(), behaviour: behaviour.to_owned() });
             }
-            _ => bail!("{}: {id} has to stand below its area, with tier core, agent or api", place()),
+            _ => bail!("{}: {id} must follow its area and have tier core, agent or api", place()),
         }
     }
     Ok(areas)
 }
 
-/// Row → reason.
+/// Returns the reason for each excluded row.
 pub(crate) fn read_exclusions(root: &Path) -> Result<BTreeMap<String, String>> {
     let file = root.join(EXCLUSIONS);
     let text = fs::read_to_string(&file).with_context(|| format!("could not read {}", file.display()))?;
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
     let parse = |(number, line): (usize, &str)| match line.split_once(' ') {
         Some((id, reason)) if !reason.trim().is_empty() => Ok((id.to_owned(), reason.trim().to_owned())),
-        _ => bail!("{EXCLUSIONS}:{}: a row and its reason are needed", number + 1),
+        _ => bail!("{EXCLUSIONS}:{}: expected a row ID and a reason", number + 1),
     };
     lines.map(parse).collect()
 }

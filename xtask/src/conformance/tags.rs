@@ -1,31 +1,31 @@
 //! Finds the tests that claim a row: those with `// spec: ID` above them, and those named `edge_NN_…`.
 //!
-//! Sources are formatted by rustfmt (`cargo xtask test` sees to that), so lines are enough to go by. Where they are not, a
-//! test gets a name under which nothing ran: that is an error, never a claim.
+//! The scanner is line-based, which suffices because `cargo xtask test` enforces rustfmt. If it misreads a file, it
+//! produces a test name that never ran, which is an error rather than a false claim.
 
 /// A test that claims rows.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Claim {
     pub(crate) rows: Vec<String>,
-    /// Modules inside the file and the function, as in `tests::name`.
+    /// Path of the test within its file, such as `tests::name`.
     pub(crate) test: String,
     pub(crate) line: usize,
 }
 
-/// A claim that is none, and why.
+/// An invalid claim and the reason.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Stray {
     pub(crate) line: usize,
     pub(crate) why: String,
 }
 
-/// The claims of one file.
+/// Returns the valid and the invalid claims in one file.
 pub(crate) fn scan(text: &str) -> (Vec<Claim>, Vec<Stray>) {
     let mut scanner = Scanner::default();
     for (index, line) in text.lines().enumerate() {
         scanner.line(index + 1, line);
     }
-    scanner.give_up("the file ends below it");
+    scanner.give_up("the tag is at the end of the file");
     (scanner.claims, scanner.strays)
 }
 
@@ -33,12 +33,12 @@ pub(crate) fn scan(text: &str) -> (Vec<Claim>, Vec<Stray>) {
 struct Scanner {
     claims: Vec<Claim>,
     strays: Vec<Stray>,
-    /// Inline modules that are open: indentation and name.
+    /// Indentation and name of each open inline module.
     modules: Vec<(usize, String)>,
     above: Above,
 }
 
-/// What stands above a function.
+/// The tags and attributes that precede a function.
 #[derive(Default)]
 struct Above {
     /// Line of the first tag.
@@ -47,7 +47,7 @@ struct Above {
     unreadable: Option<String>,
     is_test: bool,
     ignored: bool,
-    /// Brackets of an attribute that goes over several lines.
+    /// Number of unclosed brackets in a multi-line attribute.
     open: usize,
 }
 
@@ -67,7 +67,7 @@ impl Scanner {
         if let Some(name) = function(code) {
             return self.function(number, name);
         }
-        self.give_up("no test follows it");
+        self.give_up("no test follows the tag");
         if let Some(name) = inline_module(code) {
             self.modules.push((indent, name.to_owned()));
         } else if code == "}" {
@@ -81,9 +81,9 @@ impl Scanner {
         let why = match above.tag {
             _ if above.ignored && !above.rows.is_empty() => "the test is ignored".to_owned(),
             Some(_) if above.unreadable.is_some() => {
-                format!("{:?} is no row; write `// spec: ID, ID`", above.unreadable.unwrap_or_default())
+                format!("{:?} is not a valid row ID; write `// spec: ID, ID`", above.unreadable.unwrap_or_default())
             }
-            Some(_) if !above.is_test => format!("{name} is not a test, or its attribute stands above the tag"),
+            Some(_) if !above.is_test => format!("{name} is not a test, or its attribute is above the tag"),
             _ if above.rows.is_empty() => return,
             _ => {
                 let modules = self.modules.iter().map(|(_, module)| &**module);
@@ -94,7 +94,7 @@ impl Scanner {
         self.strays.push(Stray { line: above.tag.unwrap_or(number), why });
     }
 
-    /// Something else than a function follows.
+    /// Rejects any pending tag, because it is not followed by a function.
     fn give_up(&mut self, why: &str) {
         let above = std::mem::take(&mut self.above);
         self.strays.extend(above.tag.map(|line| Stray { line, why: why.to_owned() }));
@@ -116,7 +116,7 @@ impl Above {
         }
     }
 
-    /// No test of this repository is switched off; this is how one would be found out, since it can't earn a row.
+    /// Processes a line of an attribute. An ignored test cannot earn a row, so `#[ignore]` is detected here.
     fn attribute(&mut self, code: &str) {
         self.is_test |= code.starts_with("#[test]") || code.starts_with("#[tokio::test");
         self.ignored |= code.starts_with("#[ignore") || (code.starts_with("#[cfg_attr") && code.contains("ignore"));
@@ -125,7 +125,7 @@ impl Above {
     }
 }
 
-/// `INIT-03` and the like.
+/// Returns whether `word` is a row ID such as `INIT-03`.
 fn is_row(word: &str) -> bool {
     word.split_once('-').is_some_and(|(area, number)| {
         !area.is_empty()
@@ -135,20 +135,20 @@ fn is_row(word: &str) -> bool {
     })
 }
 
-/// `edge_07_startup_…` claims `EDGE-07`.
+/// Returns the row that a test's name claims: `EDGE-07` for `edge_07_startup_…`.
 fn edge_case(name: &str) -> Option<String> {
     let (number, _) = name.strip_prefix("edge_")?.split_once('_')?;
     Some(format!("EDGE-{number}")).filter(|row| is_row(row))
 }
 
-/// Name of the function that begins on this line.
+/// Returns the name of the function that starts on this line.
 fn function(code: &str) -> Option<&str> {
     const BEFORE: [&str; 4] = ["pub ", "pub(crate) ", "async ", "const "];
     let code = BEFORE.iter().fold(code, |code, word| code.strip_prefix(word).unwrap_or(code));
     code.strip_prefix("fn ")?.split(['(', '<']).next()
 }
 
-/// Name of the module whose body begins on this line.
+/// Returns the name of the inline module that starts on this line.
 fn inline_module(code: &str) -> Option<&str> {
     let code = code.strip_prefix("pub ").or(code.strip_prefix("pub(crate) ")).unwrap_or(code);
     code.strip_prefix("mod ")?.strip_suffix('{').map(str::trim)
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_found_above_tests_with_comments_and_attributes_between() {
+    fn tags_are_found_across_comments_and_attributes() {
         let text = "// spec: INIT-01, INIT-02\n#[test]\nfn a() {\n}\n\n\
                     // spec: POD-01\n/// Words.\n// spec: POD-02\n#[tokio::test(flavor = \"multi_thread\")]\n\
                     #[allow(\n    dead_code,\n)]\nasync fn b() {}\n";
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_is_named_with_the_modules_around_it() {
+    fn test_name_includes_enclosing_modules() {
         let text = "mod tests {\n    mod inner {\n        // spec: POD-01\n        #[test]\n        fn a() {\n        }\n    }\n\n\
                     \x20   // spec: POD-02\n    #[test]\n    fn b() {}\n}\n\n// spec: POD-03\n#[test]\nfn c() {}\n";
         assert_eq!(
@@ -193,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn edge_cases_claim_by_their_name_and_only_as_tests() {
+    fn edge_case_tests_claim_rows_by_name() {
         assert_eq!(claims("#[test]\nfn edge_07_x() {}\nfn edge_08_helper() {}\n"), [claim("EDGE-07", "edge_07_x")]);
         assert_eq!(claims("// spec: POD-01\n#[test]\nfn edge_36_x() {}\n"), [claim("POD-01 EDGE-36", "edge_36_x")]);
     }
 
     #[test]
-    fn an_ignored_test_claims_nothing() {
+    fn ignored_test_claims_nothing() {
         let ignored = || vec![(1, "the test is ignored".to_owned())];
         assert_eq!(strays("// spec: POD-01\n#[test]\n#[ignore]\nfn a() {}\n"), ignored());
         assert_eq!(strays("// spec: POD-01\n#[ignore = \"slow\"]\n#[test]\nfn a() {}\n"), ignored());
@@ -216,7 +216,7 @@ mod tests {
             assert_eq!(strays(text)[0].0, 1, "{text}");
         }
         for text in ["// spec: POD-1\n#[test]\nfn a() {}\n", "// spec:\n#[test]\nfn a() {}\n"] {
-            assert!(strays(text)[0].1.contains("is no row"), "{text}");
+            assert!(strays(text)[0].1.contains("is not a valid row ID"), "{text}");
         }
     }
 }

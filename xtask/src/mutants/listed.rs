@@ -8,12 +8,12 @@ use super::sample::Mutant;
 
 pub(super) const LIST: &str = "runtime/core/mutants.txt";
 
-/// Id of each → reason.
+/// The reason for each listed mutant, by ID.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Listed(BTreeMap<String, String>);
 
 impl Listed {
-    /// One mutant a line, below it the reason, indented. Lines with a `#` are for people.
+    /// Parses the list: one mutant per line, followed by its indented reason. Lines that start with `#` are comments.
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut all: Vec<(String, String)> = Vec::new();
         for (number, line) in text.lines().enumerate() {
@@ -25,7 +25,7 @@ impl Listed {
             } else if let Some((_, reason)) = all.last_mut() {
                 *reason = format!("{reason} {}", line.trim()).trim_start().to_owned();
             } else {
-                bail!("{LIST}:{}: a reason, but no mutant above it", number + 1);
+                bail!("{LIST}:{}: reason without a preceding mutant", number + 1);
             }
         }
         if let Some((id, _)) = all.iter().find(|(_, reason)| reason.is_empty()) {
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mutant_has_its_reason_below_it() {
+    fn reason_follows_its_mutant() {
         let listed = Listed::parse("# why\n\na.rs: replace < with <= in f\n  because\n  of this\n").unwrap_or_default();
         assert_eq!(
             listed.0.into_iter().collect::<Vec<_>>(),
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn one_without_a_reason_is_refused() {
+    fn mutant_without_reason_is_rejected() {
         assert!(Listed::parse("a.rs: replace < with <= in f\n").is_err());
         assert!(Listed::parse("  a reason for nothing\n").is_err());
     }

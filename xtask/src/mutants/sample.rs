@@ -1,20 +1,20 @@
-//! Mutants by name, and a sample of them.
+//! Parses mutant names and draws a deterministic sample.
 
 use std::collections::BTreeMap;
 
-/// One change of one place.
+/// One mutation of one source location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mutant {
-    /// As cargo-mutants has it: `FILE:LINE:COLUMN: what changes`.
+    /// Name in cargo-mutants' format: `FILE:LINE:COLUMN: description`.
     pub(super) name: String,
     pub(super) file: String,
     what: String,
-    /// Which of those of the same text in the file, from 1 on.
+    /// One-based index among the file's mutants with the same description.
     nth: usize,
 }
 
 impl Mutant {
-    /// Takes a list of names apart.
+    /// Parses a list of names, one per line.
     pub(super) fn parse_all(names: &str) -> Vec<Self> {
         let mut seen: BTreeMap<(String, String), usize> = BTreeMap::new();
         let parse = |name: &str| {
@@ -27,7 +27,7 @@ impl Mutant {
         names.lines().filter_map(parse).collect()
     }
 
-    /// Its name for people and lists, without what changes with every line that is added above it.
+    /// Returns a stable ID without line and column, which change whenever code is added above.
     pub(super) fn id(&self) -> String {
         match self.nth {
             1 => format!("{}: {}", self.file, self.what),
@@ -36,7 +36,8 @@ impl Mutant {
     }
 }
 
-/// So many of them, drawn by the seed, in their order. One that stays the same is drawn or not whatever else changes.
+/// Samples `size` mutants, preserving their order. A mutant's rank depends only on the seed and its ID, so the sample
+/// is stable when other code changes.
 pub(super) fn sample(all: &[Mutant], seed: u64, size: usize) -> Vec<Mutant> {
     let mut lots: Vec<(u64, usize)> =
         all.iter().enumerate().map(|(at, mutant)| (lot(seed, &mutant.id()), at)).collect();
@@ -47,7 +48,7 @@ pub(super) fn sample(all: &[Mutant], seed: u64, size: usize) -> Vec<Mutant> {
     drawn.into_iter().map(|at| all[at].clone()).collect()
 }
 
-/// FNV-1a, and a last stir, for the ends of texts to reach the high bits.
+/// FNV-1a with a final mixing step, so that the last bytes also affect the high bits.
 fn lot(seed: u64, text: &str) -> u64 {
     let bytes = seed.to_le_bytes().into_iter().chain(text.bytes());
     let hash =
@@ -68,13 +69,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_has_no_line_but_says_which_of_several_it_is() {
+    fn id_omits_line_and_numbers_duplicates() {
         let ids = ids(Mutant::parse_all(NAMES));
         assert_eq!(ids[1..], ["a.rs: replace == with != in f", "a.rs: replace == with != in f (2)"]);
     }
 
     #[test]
-    fn a_seed_always_draws_the_same_and_the_larger_sample_contains_the_smaller() {
+    fn samples_are_deterministic_and_nested() {
         let all = || Mutant::parse_all(NAMES);
         for seed in 0..20 {
             let (one, two) = (ids(sample(&all(), seed, 1)), ids(sample(&all(), seed, 2)));

@@ -1,4 +1,4 @@
-//! cargo-mutants, which changes the code, builds it and runs the tests.
+//! Runs cargo-mutants, which mutates the code, builds it and runs the tests.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,31 +10,32 @@ use anyhow::{Context, Result, bail};
 use super::sample::Mutant;
 use crate::run::{cargo, output, root, run, target_dir, which};
 
-/// The version that is installed if there is none.
+/// Version to install if cargo-mutants is missing.
 const VERSION: &str = "27.1.0";
-/// Seconds that the tests of a mutant have at least: a mutant that never ends takes no longer, and a busy machine is no mutant.
+/// Minimum test timeout in seconds. It bounds a mutant that hangs, and is long enough that a busy machine does not
+/// cause false timeouts.
 const LEAST_TIMEOUT: &str = "90";
-/// Exit codes of a run that came to its end: nothing lives, something lives, something took too long.
+/// Exit codes of a completed run: all mutants caught, some survived, some timed out.
 const ENDED: [i32; 3] = [0, 2, 3];
 
-/// Takes more time to compile than it takes less to run, but for many tests it is well spent.
+/// Optimizing husk-core costs compile time, which pays off when many tests run.
 const OPTIMISED: &str = "profile.dev.package.husk-core.opt-level=1";
 
-/// Which tests are run.
+/// A selection of tests.
 pub(super) struct Tests {
     packages: &'static [&'static str],
     targets: &'static [&'static str],
     skipped: &'static [&'static str],
 }
 
-/// Those that find most for the least: few to compile and to link, none that takes seconds.
+/// The most cost-effective tests: few binaries to build, and no test that takes seconds.
 pub(super) const FAST: Tests = Tests {
     packages: &["husk-core"],
     targets: &["--test=node", "--test=status", "--test=tables"],
     skipped: &["it_never_gives_up"],
 };
 
-/// Every test that is about husk-core and nothing else, and upstream's answers.
+/// All tests of husk-core alone, plus the upstream test vectors.
 pub(super) const ALL: Tests = Tests {
     packages: &["husk-core", "husk-tests"],
     targets: &[
@@ -50,7 +51,7 @@ pub(super) const ALL: Tests = Tests {
     skipped: &[],
 };
 
-/// Names of mutants, by what became of them.
+/// Names of mutants, by outcome.
 #[derive(Default)]
 pub(super) struct Outcomes {
     pub(super) missed: BTreeSet<String>,
@@ -59,7 +60,7 @@ pub(super) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Takes the outcomes of a later run that tried again what lived.
+    /// Merges the outcomes of a later run that retried the survivors.
     pub(super) fn replace(&mut self, later: Self) {
         self.missed = later.missed;
         self.timeout.extend(later.timeout);
@@ -67,19 +68,19 @@ impl Outcomes {
     }
 }
 
-/// Where everything is that this verb makes.
+/// Returns this task's output directory.
 pub(super) fn folder() -> PathBuf {
     target_dir().join("mutants")
 }
 
 pub(super) struct Tool {
     program: PathBuf,
-    /// Globs of the files that are changed.
+    /// Globs of the files to mutate.
     files: Vec<String>,
 }
 
 impl Tool {
-    /// The one on the PATH, or else our own, which is installed if it has to be.
+    /// Uses cargo-mutants from the PATH, or else a private copy, which is installed if necessary.
     pub(super) fn at_hand(files: Vec<String>) -> Result<Self> {
         if let Some(program) = which("cargo-mutants") {
             return Ok(Self { program, files });
@@ -87,33 +88,35 @@ impl Tool {
         let tools = folder().join("tool");
         let program = tools.join("bin").join("cargo-mutants");
         if !program.is_file() {
-            eprintln!("mutants: installing cargo-mutants {VERSION} (some minutes, once)");
+            eprintln!("mutants: installing cargo-mutants {VERSION} (several minutes, once)");
             run(cargo().args(["install", "cargo-mutants", "--locked", "--version", VERSION, "--root"]).arg(&tools))?;
         }
         Ok(Self { program, files })
     }
 
-    /// Every mutant of the files.
+    /// Lists all mutants of the files.
     pub(super) fn list(&self) -> Result<Vec<Mutant>> {
         let mutants = Mutant::parse_all(&output(self.command().arg("--list"))?);
         if mutants.is_empty() {
-            bail!("nothing to change in {}; a GLOB is a file's name or its path from the root", self.files.join(", "));
+            bail!("no mutants in {}; a GLOB is a file name or a path from the repository root", self.files.join(", "));
         }
         Ok(mutants)
     }
 
-    /// Tries some of all mutants with these tests.
+    /// Runs `tests` against the subset `some` of `all`.
     pub(super) fn run(&self, stage: &str, tests: &Tests, all: &[Mutant], some: &[Mutant]) -> Result<Outcomes> {
         let parent = folder().join(stage);
         let out = parent.join("mutants.out");
-        // A choice by name is not for every kind of mutant. But what was caught before is left out, so say that of the others.
+        // Filtering by name does not work for every kind of mutant. `--iterate` skips those caught earlier, so list all
+        // others as caught.
         let _ = fs::remove_dir_all(&out);
         fs::create_dir_all(&out)?;
         let others = all.iter().filter(|mutant| !some.contains(mutant)).map(|mutant| format!("{}\n", mutant.name));
         fs::write(out.join("caught.txt"), others.collect::<String>())?;
         let mut command = self.command();
         command
-            // Tests are taken of packages only that could be changed; the files say which are.
+            // cargo-mutants runs tests only of packages selected for mutation. The file globs restrict what is actually
+            // mutated.
             .args(tests.packages.iter().flat_map(|package| ["--package", package, "--test-package", package]))
             .args(["--iterate", "--caught"])
             .args(["--minimum-test-timeout", LEAST_TIMEOUT, "--output"])
@@ -122,7 +125,7 @@ impl Tool {
             .args(tests.targets.iter().map(|target| format!("--cargo-arg={target}")))
             .args(["--", "--"])
             .args(tests.skipped.iter().flat_map(|test| ["--skip", test]))
-            // Compiled apart from all else, and without what only a debugger needs.
+            // Use a separate target directory and no debug information.
             .env("CARGO_TARGET_DIR", folder().join("target"))
             .env("CARGO_PROFILE_DEV_DEBUG", "false")
             .env("CARGO_INCREMENTAL", "1");
