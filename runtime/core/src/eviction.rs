@@ -128,7 +128,6 @@ pub struct Candidate<T> {
 /// Pods without usage metrics come first, because they may be causing the pressure. The remaining criteria are, in
 /// order: usage exceeds the request, lower priority, and larger usage above the request. Process ids have no request to
 /// exceed.
-/// less important, then who uses most above the request. For processes there is no request to exceed.
 pub fn rank<T>(candidates: &mut [Candidate<T>], pressure: Pressure) {
     candidates.sort_by(|a, b| compare(a, b, pressure));
 }

@@ -109,7 +109,7 @@ impl Pod {
         self.begin_stop(index, StopReason::PostStartHook, message, grace, Vec::new(), out);
     }
 
-    /// Moves the stop deadline forward to `deadline`, if that is earlier (TERM-05).
+    /// Shortens the stop deadline to `deadline`, if that is earlier (TERM-05).
     pub(super) fn shrink_stop(&mut self, index: usize, deadline: Instant, out: &mut Out<'_>) {
         let Some(stop) = self.slots[index].live_mut().and_then(|live| live.stop.as_mut()) else { return };
         stop.deadline = stop.deadline.min(deadline);

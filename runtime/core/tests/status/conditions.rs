@@ -12,13 +12,13 @@ const TRUE: ConditionStatus = ConditionStatus::True;
 const FALSE: ConditionStatus = ConditionStatus::False;
 
 impl World {
-    /// Status, reason and message of a condition.
+    /// Returns the status, reason and message of a condition.
     fn says(&self, kind: &str) -> (ConditionStatus, &str, &str) {
         let condition = self.condition(kind);
         (condition.status, &condition.reason, &condition.message)
     }
 
-    /// Which conditions are True, in the order in which a pod reaches them.
+    /// Returns the conditions that are True, in the order in which a pod reaches them.
     fn reached(&self) -> Vec<&str> {
         let order = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
         order.into_iter().filter(|kind| self.condition(kind).status == TRUE).collect()
@@ -38,7 +38,7 @@ fn custom(kind: &'static str, status: ConditionStatus) -> Condition {
 
 // spec: COND-01
 #[test]
-fn conditions_come_true_in_the_order_of_the_documents() {
+fn conditions_become_true_in_documented_order() {
     let mut world = World::new(Always, &[container("i")], &["a"]);
     world.spec.containers[0].readiness_probe = probe();
     world.meta.generation = 3;
@@ -68,7 +68,7 @@ fn conditions_come_true_in_the_order_of_the_documents() {
 
 // spec: COND-02
 #[test]
-fn the_transition_time_moves_only_with_the_status() {
+fn transition_time_changes_only_with_status() {
     let mut world = World::new(Always, &[], &["a"]);
     world.spec.containers[0].readiness_probe = probe();
     world.now = Instant::from_secs(1);
@@ -77,7 +77,7 @@ fn the_transition_time_moves_only_with_the_status() {
     let time = |world: &World| world.condition("Ready").last_transition_time;
     assert_eq!(time(&world), Some(Instant::from_secs(1)));
 
-    // Another reason, the same status.
+    // The reason changes, but the status does not.
     world.now = Instant::from_secs(2);
     world.spec.readiness_gates = vec!["example.com/g".into()];
     world.spec.containers[0].readiness_probe = None;
@@ -96,7 +96,7 @@ fn the_transition_time_moves_only_with_the_status() {
 
 // spec: COND-03
 #[test]
-fn reasons_and_messages_are_upstreams() {
+fn reasons_and_messages_match_upstream() {
     let mut world = World::new(Never, &[container("i"), sidecar("s")], &["a", "b"]);
     world.sync();
     let not_initialized = "containers with incomplete status: [i s]";
@@ -122,7 +122,7 @@ fn reasons_and_messages_are_upstreams() {
 
 // spec: COND-04
 #[test]
-fn readiness_gates_keep_ready_false_while_the_containers_are_ready() {
+fn readiness_gates_keep_ready_false() {
     let mut world = World::new(Always, &[], &["a"]);
     world.spec.readiness_gates = vec!["example.com/g".into(), "example.com/h".into()];
     world.run("a");
@@ -142,7 +142,7 @@ fn readiness_gates_keep_ready_false_while_the_containers_are_ready() {
 
 // spec: COND-08
 #[test]
-fn initialized_comes_before_the_sandbox_without_init_containers_and_after_the_last_with_them() {
+fn initialized_depends_only_on_init_containers() {
     let mut plain = World::new(Always, &[], &["a"]);
     plain.runtime = RuntimeStatus::default();
     plain.sync();
@@ -163,7 +163,7 @@ fn initialized_comes_before_the_sandbox_without_init_containers_and_after_the_la
 }
 
 #[test]
-fn until_init_is_done_the_pod_is_pending_and_the_apps_wait() {
+fn pod_is_pending_and_apps_wait_during_init() {
     let mut world = World::new(Always, &[container("i"), container("j")], &["a"]);
     world.run("i");
     world.exit("i", 0, reasons::COMPLETED);
@@ -178,7 +178,7 @@ fn until_init_is_done_the_pod_is_pending_and_the_apps_wait() {
 }
 
 #[test]
-fn a_terminal_phase_is_published_when_nothing_runs_any_more_and_with_it_why() {
+fn terminal_phase_and_reason_wait_for_containers() {
     let mut world = World::new(Never, &[], &["a"]);
     world.run("a");
     let running = world.sync().clone();
@@ -198,7 +198,7 @@ fn a_terminal_phase_is_published_when_nothing_runs_any_more_and_with_it_why() {
 }
 
 #[test]
-fn all_containers_are_restarting_until_none_of_them_is_left_whatever_ephemeral_ones_do() {
+fn restarting_condition_ignores_ephemeral_containers() {
     let mut world = World::new(Always, &[], &["a"]);
     world.spec.containers[0].restart_policy = Some(Never);
     world.spec.containers[0].restart_policy_rules = vec![RestartRule {
@@ -221,13 +221,13 @@ fn all_containers_are_restarting_until_none_of_them_is_left_whatever_ephemeral_o
     assert_eq!(world.says("AllContainersRestarting"), (FALSE, "", ""));
     assert_eq!(world.waiting_reason("a"), "RestartingAllContainers");
     assert_eq!(world.container("a").restart_count, 1);
-    // Once is enough.
+    // A second sync does not count the restart again.
     world.sync();
     assert_eq!(world.container("a").restart_count, 1);
 }
 
 #[test]
-fn what_is_gone_before_the_status_says_so_restarts_with_the_others() {
+fn lost_containers_are_included_in_restart_all() {
     let mut world = World::new(Always, &[], &["a", "b", "c"]);
     world.spec.containers[0].restart_policy = Some(Never);
     world.spec.containers[0].restart_policy_rules = vec![RestartRule {

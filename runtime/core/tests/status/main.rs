@@ -1,4 +1,4 @@
-//! A pod's status as a function of what the runtime reports: the tables of the Kubernetes documents.
+//! Tests of a pod's status as a function of the runtime state, following the tables in the Kubernetes documentation.
 
 mod conditions;
 mod phase;

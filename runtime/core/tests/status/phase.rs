@@ -11,7 +11,7 @@ const POLICIES: [RestartPolicy; 3] = [Always, OnFailure, Never];
 
 // spec: PHASE-01
 #[test]
-fn whatever_the_containers_do_the_phase_is_one_of_the_known_words() {
+fn phase_is_always_one_of_four_values() {
     let end = |code| Terminated { exit_code: code, ..Terminated::default() };
     let status = |state, last_state| Some(ContainerStatus { state, last_state, ..ContainerStatus::default() });
     let waiting = ContainerState::default;
@@ -40,7 +40,7 @@ fn whatever_the_containers_do_the_phase_is_one_of_the_known_words() {
             }
         }
     }
-    // Unknown is for pods of which nothing is heard any more; a node that sees its pods never says so.
+    // Unknown is for pods whose node is unreachable. A node never reports it for its own pods.
     assert_eq!(Vec::from_iter(seen), ["Failed", "Pending", "Running", "Succeeded"]);
     assert_eq!(Phase::Unknown.as_str(), "Unknown");
 }
@@ -51,7 +51,7 @@ fn product<T>(items: &[T]) -> impl Iterator<Item = (&T, &T, &T)> {
 
 // spec: PHASE-02
 #[test]
-fn pending_until_every_container_was_created_and_init_is_done() {
+fn pending_until_init_is_done_and_apps_exist() {
     let mut world = World::new(Always, &[container("i")], &["a", "b"]);
     assert_eq!(world.sync().phase, Phase::Pending, "nothing is there yet");
     world.hold_back("i", reasons::ERR_IMAGE_PULL, "no such image");
@@ -69,7 +69,7 @@ fn pending_until_every_container_was_created_and_init_is_done() {
 
 // spec: PHASE-03
 #[test]
-fn a_container_that_crashes_again_and_again_leaves_the_pod_running() {
+fn crash_loop_leaves_pod_running() {
     for policy in [Always, OnFailure] {
         let mut world = World::new(policy, &[], &["a"]);
         world.run("a");
@@ -87,7 +87,7 @@ fn a_container_that_crashes_again_and_again_leaves_the_pod_running() {
 
 // spec: PHASE-04
 #[test]
-fn succeeded_when_all_ended_with_0_and_none_will_restart() {
+fn succeeded_when_all_exit_with_0() {
     for policy in [OnFailure, Never] {
         let mut world = World::new(policy, &[], &["a", "b"]);
         world.run("a");
@@ -101,7 +101,7 @@ fn succeeded_when_all_ended_with_0_and_none_will_restart() {
 
 // spec: PHASE-05
 #[test]
-fn failed_when_all_ended_and_one_of_them_badly() {
+fn failed_when_all_exited_and_one_failed() {
     for (reason, code) in [(reasons::ERROR, 3), (reasons::OOM_KILLED, 137)] {
         let mut world = World::new(Never, &[], &["a", "b"]);
         world.run("a");
@@ -114,9 +114,9 @@ fn failed_when_all_ended_and_one_of_them_badly() {
 }
 
 #[test]
-fn the_phases_of_the_documents_examples() {
+fn phases_match_documented_examples() {
     use Phase::{Failed, Running, Succeeded};
-    // Containers that have ended, of how many, how; the phase under Always, OnFailure and Never.
+    // Each row: the exits, the number of containers, and the phase under Always, `OnFailure` and Never.
     type Ends<'a> = &'a [(i32, &'static str)];
     let table: [(Ends<'_>, usize, [Phase; 3]); 6] = [
         (&[(0, reasons::COMPLETED)], 1, [Running, Succeeded, Succeeded]),
@@ -142,7 +142,7 @@ fn the_phases_of_the_documents_examples() {
 
 // spec: PHASE-07
 #[test]
-fn sidecars_count_while_they_run_and_decide_nothing_once_they_ended() {
+fn sidecars_affect_phase_only_while_running() {
     let mut world = World::new(Never, &[sidecar("s")], &["a"]);
     world.run("s");
     assert_eq!(world.sync().phase, Phase::Pending, "the app does not exist yet");

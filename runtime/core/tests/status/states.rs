@@ -10,7 +10,7 @@ use crate::world::{World, container};
 
 // spec: STATE-01
 #[test]
-fn a_state_says_what_is_known_of_waiting_running_and_terminated() {
+fn each_state_has_its_fields() {
     let mut world = World::new(Always, &[], &["a"]);
     world.hold_back("a", reasons::CREATE_CONTAINER_CONFIG_ERROR, "configmap \"m\" not found");
     world.sync();
@@ -44,7 +44,7 @@ fn a_state_says_what_is_known_of_waiting_running_and_terminated() {
 
 // spec: STATE-02
 #[test]
-fn a_container_that_waits_says_for_what() {
+fn waiting_container_reports_reason() {
     let mut world = World::new(Always, &[], &["a"]);
     world.sync();
     assert_eq!(world.waiting_reason("a"), "ContainerCreating");
@@ -75,7 +75,7 @@ fn a_container_that_waits_says_for_what() {
 }
 
 #[test]
-fn a_container_that_is_not_to_run_says_how_it_ended_and_not_what_it_waits_for() {
+fn finished_container_ignores_stale_start_failure() {
     let mut world = World::new(Never, &[], &["a"]);
     world.run("a");
     world.exit("a", 1, reasons::ERROR);
@@ -86,7 +86,7 @@ fn a_container_that_is_not_to_run_says_how_it_ended_and_not_what_it_waits_for() 
 
 // spec: STATE-03
 #[test]
-fn reasons_of_an_end_are_the_runtimes_own_or_say_that_nobody_knows() {
+fn terminated_reason_comes_from_runtime_or_is_unknown() {
     for (reason, code) in [
         (reasons::COMPLETED, 0),
         (reasons::ERROR, 1),
@@ -115,7 +115,7 @@ fn reasons_of_an_end_are_the_runtimes_own_or_say_that_nobody_knows() {
 
 // spec: STATE-04
 #[test]
-fn the_last_end_is_kept_and_the_restart_count_never_falls() {
+fn last_state_and_restart_count_are_preserved() {
     let mut world = World::new(Always, &[], &["a"]);
     world.run("a");
     world.sync();
@@ -126,13 +126,13 @@ fn the_last_end_is_kept_and_the_restart_count_never_falls() {
     assert_eq!(world.container("a").restart_count, 1);
     assert_eq!(world.container("a").last_state.as_ref().map(|end| end.exit_code), Some(7));
 
-    // The runtime forgets the instance that ended.
+    // The runtime drops the exited instance.
     world.runtime.instances.truncate(1);
     world.sync();
     assert_eq!(world.container("a").restart_count, 1);
     assert_eq!(world.container("a").last_state.as_ref().map(|end| end.exit_code), Some(7));
 
-    // The board reboots: nothing is left but the status.
+    // After a reboot only the status remains.
     let mut rebooted = World { runtime: RuntimeStatus::default(), ..world.clone() };
     rebooted.sync();
     assert_eq!(rebooted.container("a").restart_count, 1);
@@ -141,7 +141,7 @@ fn the_last_end_is_kept_and_the_restart_count_never_falls() {
     rebooted.sync();
     assert_eq!(rebooted.container("a").restart_count, 2);
 
-    // A runtime that counts from 0 again.
+    // The runtime restarts its count from 0.
     world.exit("a", 0, reasons::COMPLETED);
     world.sync();
     world.runtime.instances.clear();
@@ -151,7 +151,7 @@ fn the_last_end_is_kept_and_the_restart_count_never_falls() {
 }
 
 #[test]
-fn a_running_container_that_vanished_has_ended_nobody_knows_how() {
+fn vanished_container_has_unknown_exit() {
     let mut world = World::new(Always, &[], &["a"]);
     world.run("a");
     world.sync();
@@ -162,7 +162,7 @@ fn a_running_container_that_vanished_has_ended_nobody_knows_how() {
     assert_eq!((&*last.reason, last.exit_code), (reasons::CONTAINER_STATUS_UNKNOWN, 137));
     assert_eq!(status.restart_count, 1);
 
-    // Not a restart if the pod ends anyway.
+    // It does not count as a restart if the pod is being deleted.
     let mut world = World::new(Always, &[], &["a"]);
     world.run("a");
     world.sync();
@@ -181,7 +181,7 @@ fn a_running_container_that_vanished_has_ended_nobody_knows_how() {
 }
 
 #[test]
-fn the_node_fails_a_pod_with_its_own_reason_whatever_the_containers_say() {
+fn node_failure_reason_overrides_container_states() {
     let mut world = World::new(Always, &[], &["a"]);
     world.run("a");
     world.sync();
@@ -203,10 +203,10 @@ fn the_node_fails_a_pod_with_its_own_reason_whatever_the_containers_say() {
 
 // spec: INIT-05
 #[test]
-fn init_container_statuses_are_in_spec_order_and_app_container_statuses_sorted() {
+fn init_statuses_keep_spec_order_and_apps_are_sorted() {
     let init = [container("z"), container("m"), container("a")];
     let mut world = World::new(Always, &init, &["y", "b"]);
-    // The order in which things happen does not matter.
+    // The start order does not matter.
     world.run("m");
     world.run("z");
     world.sync();
@@ -218,13 +218,13 @@ fn init_container_statuses_are_in_spec_order_and_app_container_statuses_sorted()
 }
 
 #[test]
-fn a_container_that_ended_for_good_cannot_live_again() {
+fn terminated_container_cannot_become_running() {
     let mut world = World::new(Never, &[], &["a"]);
     world.run("a");
     let running = world.sync().clone();
     world.exit("a", 0, reasons::COMPLETED);
     let ended = world.sync().clone();
     assert_eq!(check_transition(&world.spec, &running, &ended), Ok(()));
-    let illegal = check_transition(&world.spec, &ended, &running).expect_err("it may not");
+    let illegal = check_transition(&world.spec, &ended, &running).expect_err("the transition is illegal");
     assert_eq!(illegal.to_string(), "terminated container a attempted illegal transition to non-terminated state");
 }

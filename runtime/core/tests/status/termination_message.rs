@@ -1,17 +1,17 @@
-//! How much of a container's last words is kept.
+//! Truncation of termination messages.
 
 use husk_core::termination_message::{from_file, from_log, join};
 
 // spec: STATE-06
 // spec: EDGE-25
 #[test]
-fn edge_25_the_end_of_a_file_is_kept_and_no_character_is_torn() {
+fn edge_25_file_tail_is_kept_at_char_boundary() {
     assert_eq!(from_file(b"well\n"), "well\n");
     assert_eq!(from_file(b""), "");
     let long = "x".repeat(5000) + "end";
     let kept = from_file(long.as_bytes());
     assert!(kept.len() == 4096 && kept.ends_with("xend"));
-    // 4,096 is no multiple of three: the first of what was read is the last byte of a character.
+    // 4,096 is not a multiple of three, so the first byte read is the last byte of a character.
     let wide = "\u{20ac}".repeat(2000);
     let read = &wide.as_bytes()[wide.len() - 4096..];
     assert_eq!(from_file(read), "\u{20ac}".repeat(1365));
@@ -19,7 +19,7 @@ fn edge_25_the_end_of_a_file_is_kept_and_no_character_is_torn() {
 
 // spec: STATE-06
 #[test]
-fn what_is_no_text_is_shown_as_such_and_cut_all_the_same() {
+fn invalid_utf8_is_replaced_and_truncated() {
     assert_eq!(from_file(b"a\xff\xfeb"), "a\u{fffd}\u{fffd}b");
     let binary = from_file(&[0xff; 4096]);
     assert_eq!(binary, "\u{fffd}".repeat(1365));
@@ -28,7 +28,7 @@ fn what_is_no_text_is_shown_as_such_and_cut_all_the_same() {
 // spec: STATE-06
 // spec: EDGE-25
 #[test]
-fn edge_25_of_a_log_eighty_lines_or_2048_bytes() {
+fn edge_25_log_tail_is_80_lines_or_2048_bytes() {
     let lines = |count: usize, width: usize| -> Vec<String> { (0..count).map(|n| format!("{n:0width$}\n")).collect() };
     let of = |lines: &[String]| from_log(lines.iter().map(String::as_str));
     assert_eq!(of(&lines(81, 5)), lines(81, 5)[1..].concat());
@@ -40,7 +40,7 @@ fn edge_25_of_a_log_eighty_lines_or_2048_bytes() {
 
 // spec: STATE-06
 #[test]
-fn the_runtimes_words_come_first() {
+fn runtime_message_comes_first() {
     assert_eq!(join("unreachable", "goodbye"), "unreachable: goodbye");
     assert_eq!(join("", "goodbye"), "goodbye");
     assert_eq!(join("unreachable", ""), "unreachable");

@@ -1,4 +1,4 @@
-//! A pod, its containers as the runtime reports them, and the status that is made of it, sync after sync.
+//! A pod, its runtime state, and the status that successive syncs generate from them.
 
 use husk_core::api_status::{StartFailure, StatusInput, generate};
 use husk_core::conditions;
@@ -8,7 +8,7 @@ use husk_core::status::{Condition, ContainerState, ContainerStatus, PodStatus};
 use husk_core::status_manager::merge;
 use husk_core::time::Instant;
 
-/// What a status is made of, and the last one that was published.
+/// The inputs of status generation, and the last published status.
 #[derive(Clone, Default)]
 pub(crate) struct World {
     pub(crate) meta: PodMeta,
@@ -36,7 +36,7 @@ impl World {
         Self { meta, spec, runtime, ..Self::default() }
     }
 
-    /// A new newest instance of a container.
+    /// Adds a new instance of a container.
     pub(crate) fn instance(&mut self, name: &str, state: InstanceState) -> &mut Instance {
         let count = self.runtime.of(name).count() as u32;
         let instance = Instance {
@@ -54,7 +54,7 @@ impl World {
         self.instance(name, InstanceState::Running);
     }
 
-    /// The newest instance ends.
+    /// Marks the newest instance of a container as exited.
     pub(crate) fn exit(&mut self, name: &str, code: i32, reason: &'static str) {
         let newest = self.runtime.instances.iter_mut().find(|i| i.name == name).expect("it was started");
         newest.state = InstanceState::Exited;
@@ -70,7 +70,7 @@ impl World {
         });
     }
 
-    /// Makes and publishes the status.
+    /// Generates and publishes the status.
     pub(crate) fn sync(&mut self) -> &PodStatus {
         let new = generate(StatusInput {
             meta: &self.meta,

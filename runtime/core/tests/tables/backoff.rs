@@ -1,4 +1,4 @@
-//! Delays between a container's end and its next start.
+//! Delays between a container's exit and its next start.
 
 use husk_core::backoff::{Backoff, BackoffConfig};
 use husk_core::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use super::rows;
 /// restart delay" (the node's maximum caps the first delay too), "Reduced container restart delay" (1 s … 60 s, the node's
 /// maximum wins). "Constants": a run of more than 600 s resets.
 ///
-/// `runs`: how long each instance ran. `delays`: between its end and the next start.
+/// `runs` is how long each instance ran, and `delays` is the time between its exit and the next start.
 const TABLE: &str = "
 mode     | node max | runs                    | delays
 standard | -        | 1 1 1 1 1 1 1 1 1       | 0 10 20 40 80 160 300 300 300
@@ -42,7 +42,7 @@ fn delays(config: BackoffConfig, runs: &[u64], mut now: Instant) -> Vec<u64> {
 
 // spec: RESTART-02, RESTART-03, RESTART-05
 #[test]
-fn delays_are_as_the_table_says_whenever_the_first_end_is() {
+fn delays_match_table_at_any_start_time() {
     for (cells, line) in rows(TABLE) {
         let numbers = |cell: usize| cells[cell].split_whitespace().map(|n| n.parse().unwrap()).collect::<Vec<u64>>();
         let max = cells[1].parse().ok().map(Duration::from_secs);
@@ -55,12 +55,12 @@ fn delays_are_as_the_table_says_whenever_the_first_end_is() {
 
 // spec: RESTART-05, RESTART-06
 #[test]
-fn no_delay_is_above_the_maximum_for_every_maximum_a_node_may_have() {
+fn delays_never_exceed_node_maximum() {
     for max in 1..=300 {
         let most = Some(Duration::from_secs(max));
         let expected = [0, 10, 20, 40, 80, 160, 320, 640].map(|delay: u64| delay.min(max));
         assert_eq!(delays(BackoffConfig::standard(most), &[1; 8], Instant::ZERO), expected, "{max} s");
-        // "The node's maximum wins": also over the 60 s of the reduced mode.
+        // The node's maximum also overrides the 60 s of the reduced mode.
         let expected = [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512].map(|delay: u64| delay.min(max));
         assert_eq!(delays(BackoffConfig::reduced(most), &[1; 11], Instant::ZERO), expected, "{max} s, reduced");
     }

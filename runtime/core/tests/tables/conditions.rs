@@ -11,22 +11,22 @@ use super::{container, sidecar};
 
 const PHASES: [Phase; 5] = [Phase::Pending, Phase::Running, Phase::Succeeded, Phase::Failed, Phase::Unknown];
 
-/// What is known of a container: nothing, that it is not as it should be, that it is.
+/// The possible states of a container: unknown, not satisfying the condition, satisfying it.
 const KNOWN: [Option<bool>; 3] = [None, Some(false), Some(true)];
 
-/// What a condition says: status, reason, message.
+/// The status, reason and message of a condition.
 type Says = (bool, &'static str, String);
 
 fn says(condition: &Condition) -> (bool, &str, String) {
     (condition.status == ConditionStatus::True, &condition.reason, condition.message.clone())
 }
 
-/// "Conditions: reasons and messages".
+/// Formats a list of containers, as in "Conditions: reasons and messages".
 fn list(what: &str, names: &[&str]) -> Option<String> {
     (!names.is_empty()).then(|| format!("containers with {what} status: [{}]", names.join(" ")))
 }
 
-/// The message about containers of which nothing is known, and those that lack something.
+/// Returns the message about containers that have no status or do not satisfy the condition.
 fn complaint(containers: &[(&'static str, Option<bool>)], lacking: &str) -> Option<String> {
     let those = |known| containers.iter().filter(|(_, is)| *is == known).map(|(name, _)| *name).collect::<Vec<_>>();
     let both = [list("unknown", &those(None)), list(lacking, &those(Some(false)))];
@@ -38,7 +38,8 @@ fn status(name: &str, fine: bool) -> ContainerStatus {
     ContainerStatus { name: name.into(), ready: fine, started: fine, ..ContainerStatus::default() }
 }
 
-/// ContainersReady: all app containers and sidecars are ready (SIDE-03); False in a terminal phase, whatever they are.
+/// Returns the expected `ContainersReady`: True if all app containers and sidecars are ready (SIDE-03), and always
+/// False in a terminal phase.
 fn containers_ready_says(phase: Phase, all: &[(&'static str, Option<bool>)]) -> Says {
     let nothing_unknown = all.iter().all(|(_, known)| known.is_some());
     match (phase, complaint(all, "unready")) {
@@ -51,7 +52,7 @@ fn containers_ready_says(phase: Phase, all: &[(&'static str, Option<bool>)]) -> 
 
 // spec: COND-01, COND-03, SIDE-03, PHASE-07
 #[test]
-fn containers_ready_goes_by_apps_and_sidecars_and_not_by_init_containers() {
+fn containers_ready_covers_apps_and_sidecars_only() {
     let spec = PodSpec {
         init_containers: vec![container("i", None), sidecar("s")],
         containers: vec![container("a", None), container("b", None)],
@@ -75,7 +76,7 @@ fn containers_ready_goes_by_apps_and_sidecars_and_not_by_init_containers() {
     }
 }
 
-/// Readiness gates: status of the gate's condition, and what Ready says of it.
+/// Readiness gates: the status of the gate's condition, and the resulting message of `Ready`.
 const GATES: [(Option<ConditionStatus>, Option<&str>); 4] = [
     (None, Some("corresponding condition of pod readiness gate \"g/NAME\" does not exist.")),
     (Some(ConditionStatus::True), None),
@@ -85,7 +86,7 @@ const GATES: [(Option<ConditionStatus>, Option<&str>); 4] = [
 
 // spec: COND-03, COND-04
 #[test]
-fn ready_needs_every_gate_beside_ready_containers() {
+fn ready_needs_ready_containers_and_all_gates() {
     let spec = PodSpec {
         containers: vec![container("a", None)],
         readiness_gates: vec!["g/x".into(), "g/y".into()],
@@ -120,7 +121,7 @@ fn ready_needs_every_gate_beside_ready_containers() {
             .filter_map(|(name, says)| Some(says.as_ref()?.replace("NAME", name)))
             .collect();
         let expected = match says(&containers) {
-            // It says why the containers are not ready, word for word.
+            // `Ready` repeats the reason and message of `ContainersReady`.
             (false, reason, message) => (false, reason.to_owned(), message),
             _ if complaints.is_empty() => (true, String::new(), String::new()),
             _ => (false, "ReadinessGatesNotReady".to_owned(), complaints.join(", ")),
@@ -131,7 +132,8 @@ fn ready_needs_every_gate_beside_ready_containers() {
     }
 }
 
-/// How an app container is, and whether it counts as started: "Initialized stays True once any app container started".
+/// Returns the states of an app container and whether each counts as started: "Initialized stays True once any app
+/// container started".
 fn app_states() -> [(ContainerState, bool); 3] {
     [
         (ContainerState::default(), false),
@@ -142,7 +144,7 @@ fn app_states() -> [(ContainerState, bool); 3] {
 
 // spec: COND-01, COND-03, COND-08, INIT-04
 #[test]
-fn initialized_goes_by_init_containers_until_an_app_has_started() {
+fn initialized_follows_init_containers_until_app_starts() {
     let spec = PodSpec {
         init_containers: vec![container("i", None), sidecar("s"), container("j", None)],
         containers: vec![container("a", None)],
@@ -183,7 +185,7 @@ fn initialized_goes_by_init_containers_until_an_app_has_started() {
 
 // spec: COND-03, COND-08
 #[test]
-fn without_any_statuses_only_a_pod_without_init_containers_is_initialized() {
+fn unknown_statuses_are_initialized_only_without_init() {
     let old = PodStatus::default();
     let plain = PodSpec { containers: vec![container("a", None)], ..PodSpec::default() };
     let with_init = PodSpec { init_containers: vec![container("i", None)], ..plain.clone() };
@@ -196,8 +198,9 @@ fn without_any_statuses_only_a_pod_without_init_containers_is_initialized() {
     }
 }
 
-/// "Pod conditions", PodReadyToStartContainers: the pod sandbox has been created and networking configured. "Deciding what to do",
-/// 1: a sandbox that isn't the newest, or one of several, is not the pod's any more; with `hostNetwork` it needs no address.
+/// Returns the expected `PodReadyToStartContainers`. "Pod conditions": the pod sandbox has been created and networking
+/// configured. "Deciding what to do", 1: only the newest sandbox counts, and only if no other is ready. With
+/// `hostNetwork` it needs no address.
 fn can_take_containers(sandboxes: &[Sandbox], host_network: bool) -> bool {
     let ready = sandboxes.iter().filter(|sandbox| sandbox.ready).count();
     let newest_will_do = sandboxes
@@ -208,7 +211,7 @@ fn can_take_containers(sandboxes: &[Sandbox], host_network: bool) -> bool {
 
 // spec: COND-01
 #[test]
-fn ready_to_start_containers_goes_by_the_newest_sandbox() {
+fn ready_to_start_containers_follows_newest_sandbox() {
     let bits = [false, true];
     let each = bits.map(|ready| bits.map(|has_ip| bits.map(|host_network| (ready, has_ip, host_network))));
     let each: Vec<Sandbox> = each

@@ -1,4 +1,4 @@
-//! Who goes first under pressure.
+//! The eviction order under node pressure.
 
 use husk_core::eviction::{Candidate, Pressure, rank};
 use husk_core::quantity::{Notation, Quantity};
@@ -7,17 +7,17 @@ use husk_core::quantity::{Notation, Quantity};
 type Pod = (i32, i64, i64);
 
 /// "Pod selection for kubelet eviction": 1. whether usage exceeds requests, 2. priority, 3. usage relative to requests.
-/// Each of the tables is in the order in which pods go.
+/// Each table is in eviction order.
 const MEMORY: [&[Pod]; 5] = [
-    // Overuse comes before priority: an important glutton goes before a modest nobody.
+    // Exceeding the request outranks priority.
     &[(1_000_000, 11, 10), (-1, 10, 10)],
-    // Among those above their request the less important go first, however little it is.
+    // Among pods above their request, lower priority goes first, however small the excess.
     &[(0, 11, 10), (1, 900, 10), (2, 11, 10)],
-    // With the same priority, by how much usage exceeds the request, not by usage.
+    // At equal priority, the excess over the request decides, not the usage.
     &[(0, 60, 10), (0, 120, 80), (0, 12, 10)],
-    // BestEffort pods requested nothing: all that they use is too much. Guaranteed ones within theirs go last.
+    // BestEffort pods have no request, so all their usage is excess. Guaranteed pods within their request go last.
     &[(0, 50, 0), (0, 30, 10), (0, 1, 0), (0, 30, 30), (5, 10, 100)],
-    // Those within their request go by priority too.
+    // Pods within their request are also ordered by priority.
     &[(0, 5, 10), (1, 9, 10), (2, 10, 10)],
 ];
 
@@ -28,7 +28,7 @@ fn candidate<T>(pod: T, (priority, usage, request): Pod) -> Candidate<T> {
 
 // spec: RES-09
 #[test]
-fn the_tables_order_holds_whatever_order_they_come_in() {
+fn ranking_matches_table_for_any_input_order() {
     for (table, pressure) in MEMORY.iter().flat_map(|table| [(table, Pressure::Memory), (table, Pressure::Disk)]) {
         for order in permutations(table.len()) {
             let mut pods: Vec<_> = order.iter().map(|&place| candidate(place, table[place])).collect();
@@ -39,12 +39,12 @@ fn the_tables_order_holds_whatever_order_they_come_in() {
     }
 }
 
-/// A pod of which nobody may know what it uses.
+/// A pod whose usage may be unknown: priority, usage, request.
 type Known = (i32, Option<i64>, i64);
 
 // spec: RES-09
 #[test]
-fn any_two_pods_go_in_the_order_of_the_criteria_of_each_shortage() {
+fn every_pair_is_ranked_by_documented_criteria() {
     let usages = [None, Some(0), Some(1), Some(10), Some(11)];
     let all: Vec<Known> = [-1, 0, 7]
         .into_iter()
@@ -67,8 +67,8 @@ fn any_two_pods_go_in_the_order_of_the_criteria_of_each_shortage() {
     }
 }
 
-/// "Pod selection for kubelet eviction", the three criteria. Pods without figures go before all others (upstream's answers, family
-/// `eviction_rank`); among them priority decides.
+/// Applies the three criteria of "Pod selection for kubelet eviction". Pods without usage metrics go first (upstream's
+/// recorded vectors, family `eviction_rank`), ordered by priority.
 fn goes_before(one: Known, other: Known) -> bool {
     let excess = |(_, usage, request): Known| usage.map(|usage| usage - request);
     match (excess(one), excess(other)) {
@@ -81,8 +81,8 @@ fn goes_before(one: Known, other: Known) -> bool {
     }
 }
 
-/// The same section: "inodes and PIDs have no requests", so the pods' relative priority decides, and then how many it uses; those
-/// without figures first.
+/// Applies the same section to PIDs: "inodes and PIDs have no requests", so priority decides, then usage, with unknown
+/// usage first.
 fn goes_before_for_processes(one: Known, other: Known) -> bool {
     if one.0 != other.0 {
         return one.0 < other.0;

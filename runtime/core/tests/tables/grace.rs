@@ -1,4 +1,4 @@
-//! How long a container has to stop, and how long a pod.
+//! Grace periods of containers and pods.
 
 use husk_core::grace::{container_grace_seconds, pod_grace, stop_timeout_seconds};
 use husk_core::runtime::StopReason;
@@ -6,10 +6,11 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe};
 
 use super::{holds, rows};
 
-/// "Probe-level terminationGracePeriodSeconds"; "Stopping a container, in order", 1 and 3: the deletion's grace, else the
-/// spec's; a liveness or startup kill uses that probe's own; an override (eviction) replaces them all.
+/// From "Probe-level terminationGracePeriodSeconds" and "Stopping a container, in order", 1 and 3: the deletion's grace
+/// period applies, or else the spec's. A liveness or startup kill uses that probe's own, and an override (eviction)
+/// replaces them all.
 ///
-/// `-`: not set. Seconds everywhere.
+/// `-` means not set. All values are in seconds.
 const CONTAINER: &str = "
 override | deletion | cause    | liveness | startup | pod | grace
 -        | -        | other    | -        | -       | 30  | 30
@@ -32,7 +33,7 @@ override | deletion | cause    | liveness | startup | pod | grace
 
 // spec: PROBE-04
 #[test]
-fn a_containers_grace() {
+fn container_grace_matches_table() {
     for (cells, line) in rows(CONTAINER) {
         let seconds = |cell: usize| cells[cell].parse::<i64>().ok();
         let container = container_with(seconds(3), seconds(4));
@@ -47,8 +48,9 @@ fn a_containers_grace() {
     }
 }
 
-/// The same sentences as rules: the first row that holds decides, over the whole domain. That a deletion's grace wins over a
-/// probe's is upstream's answer (family `kill_grace`), as is that a probe's counts only in a pod that has one.
+/// The same statements as rules over the whole domain, where the first matching row decides. Upstream's recorded
+/// vectors (family `kill_grace`) show that a deletion's grace period overrides a probe's, and that a probe's applies
+/// only if the pod has one.
 const RULES: &str = "
 override | deletion | probe | pod | grace is
 set      | *        | *     | *   | override
@@ -60,14 +62,14 @@ set      | *        | *     | *   | override
 
 // spec: PROBE-04
 #[test]
-fn a_containers_grace_whatever_is_set_and_whatever_it_is_stopped_for() {
+fn container_grace_matches_rules_for_all_inputs() {
     let amounts = [None, Some(0), Some(1), Some(2), Some(30), Some(3600)];
     let rules = rows(RULES);
     let word = |amount: Option<i64>| if amount.is_some() { "set" } else { "-" };
     let quadruples = amounts.map(|a| amounts.map(|b| amounts.map(|c| amounts.map(|d| (a, b, c, d)))));
     for (instead, deletion, own, pod) in quadruples.as_flattened().as_flattened().as_flattened() {
         for reason in STOPS {
-            // The probe that has a grace of its own: the one that stops it, then the other one.
+            // Set the value first on the liveness probe, then on the startup probe.
             for (liveness, startup) in [(*own, Some(77)), (Some(77), *own)] {
                 let applies = match reason {
                     Some(StopReason::LivenessProbe) => liveness,
@@ -95,7 +97,7 @@ fn a_containers_grace_whatever_is_set_and_whatever_it_is_stopped_for() {
     }
 }
 
-/// Everything that a container may be stopped for.
+/// The stop reasons to test.
 const STOPS: [Option<StopReason>; 9] = [
     None,
     Some(StopReason::LivenessProbe),
@@ -125,7 +127,8 @@ fn container_with(liveness: Option<i64>, startup: Option<i64>) -> ContainerSpec 
     }
 }
 
-/// TERM-05: grace only ever shrinks; a pod has at least one second ("Constants"); the request wins over the spec.
+/// TERM-05: the grace period can only shrink, a pod gets at least one second ("Constants"), and the request overrides
+/// the spec.
 const POD: &str = "
 in force | deletion | asked | spec | grace | shortened
 -        | -        | -     | 30   | 30    | no
@@ -146,7 +149,7 @@ in force | deletion | asked | spec | grace | shortened
 
 // spec: TERM-05
 #[test]
-fn a_pods_grace() {
+fn pod_grace_matches_table() {
     for (cells, line) in rows(POD) {
         let seconds = |cell: usize| cells[cell].parse::<i64>().ok();
         let grace = pod_grace(seconds(0), seconds(1), seconds(2), seconds(3));
@@ -157,12 +160,12 @@ fn a_pods_grace() {
 
 // spec: TERM-05
 #[test]
-fn a_grace_in_force_never_grows_whoever_asks() {
+fn grace_in_effect_never_grows() {
     let some = [None, Some(0), Some(1), Some(2), Some(29), Some(30), Some(31), Some(3600)];
     let all = some.map(|deletion| some.map(|asked| some.map(|spec| (deletion, asked, spec))));
     for in_force in 1..=31 {
         for (deletion, asked, spec) in all.as_flattened().as_flattened() {
-            // A deletion with 0 counts as none beside another request, as in upstream's own record (family effective_grace).
+            // As upstream, a deletion with 0 counts as unset if there is another request (family effective_grace).
             if *deletion == Some(0) && asked.is_some() {
                 continue;
             }
@@ -174,7 +177,7 @@ fn a_grace_in_force_never_grows_whoever_asks() {
 
 // spec: SIDE-04
 #[test]
-fn whatever_hooks_and_waiting_took_two_seconds_remain() {
+fn stop_timeout_is_at_least_two_seconds() {
     for left in -100..=100 {
         assert_eq!(stop_timeout_seconds(left), if left < 2 { 2 } else { left });
     }

@@ -1,9 +1,9 @@
-//! Decision tables: what the documents say, as data, over whole domains.
+//! Decision tables: the documented behaviour as data, checked over whole input domains.
 //!
-//! Each table or oracle is written from sentences of the documents, named beside it, and not from the code: from the pages of
-//! Kubernetes' documentation (Pod Lifecycle, Init Containers, Sidecar Containers, Pod QoS Classes, Node-pressure Eviction,
-//! Container Lifecycle Hooks), the rows of docs/rows.tsv, and what is known of the upstream node agent. Where a domain is
-//! finite, every case of it is asked.
+//! Each table or oracle is derived from the documents named beside it, not from the code. The sources are the
+//! Kubernetes documentation (Pod Lifecycle, Init Containers, Sidecar Containers, Pod QoS Classes, Node-pressure
+//! Eviction, Container Lifecycle Hooks), the rows of docs/rows.tsv, and the known behaviour of the kubelet. Finite
+//! domains are tested exhaustively.
 
 mod backoff;
 mod conditions;
@@ -26,13 +26,13 @@ fn sidecar(name: &str) -> ContainerSpec {
     container(name, Some(RestartPolicy::Always))
 }
 
-/// The rows of a table: cells between bars, and the line as it stands for messages.
+/// Splits a table into rows. Returns each row's cells, and its original line for assertion messages.
 fn rows(table: &'static str) -> Vec<(Vec<&'static str>, &'static str)> {
     let lines = table.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.skip(1).map(|line| (line.split('|').map(str::trim).collect(), line)).collect()
 }
 
-/// Does a cell hold for that word? `*` holds for all, `a b` for either.
+/// Returns true if a cell matches `word`. `*` matches anything, and `a b` matches either.
 fn holds(cell: &str, word: &str) -> bool {
     cell == "*" || cell.split(' ').any(|one| one == word)
 }

@@ -8,37 +8,37 @@ use husk_core::time::Instant;
 
 use super::{POLICIES, container, sidecar};
 
-/// Where a container is in its life.
+/// The lifecycle stage of a container.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Is {
-    /// Was not started yet.
+    /// Not started yet.
     Waiting,
-    /// Runs; a sidecar may not have started up.
+    /// Running, but not yet started up (sidecars only).
     Starting,
     Running,
-    /// Ended with that code.
+    /// Exited with this code.
     Ended(i32),
-    /// Ended with that code and waits to run again.
+    /// Exited with this code and waiting to restart.
     Again(i32),
 }
 
 #[derive(Clone, Debug)]
 struct Case {
     policy: RestartPolicy,
-    /// With the policy of its own, if any.
+    /// Each init container's own policy, if any, and its stage.
     init: Vec<(Option<RestartPolicy>, Is)>,
     sidecar: Option<Is>,
-    /// The sidecar stands before the init containers, or behind them.
+    /// Whether the sidecar comes before the init containers.
     sidecar_first: bool,
     apps: Vec<(Option<RestartPolicy>, Is)>,
-    /// The pod is over: deleted, evicted, past its deadline.
+    /// Whether the pod is terminal: deleted, evicted or past its deadline.
     over: bool,
-    /// It comes from a file on the node.
+    /// Whether it is a static pod.
     is_static: bool,
 }
 
 impl Case {
-    /// Does the container of that policy run again after ending with that code? "Container restart policy".
+    /// Returns true if a container with policy `own` restarts after this exit code ("Container restart policy").
     fn again(&self, own: Option<RestartPolicy>, code: i32) -> bool {
         match own.unwrap_or(self.policy) {
             RestartPolicy::Always => true,
@@ -51,13 +51,14 @@ impl Case {
         self.init.iter().all(|(_, is)| matches!(is, Is::Ended(0)))
     }
 
-    /// App containers were begun with.
+    /// Returns true if any app container has been started.
     fn apps_begun(&self) -> bool {
         self.apps.iter().any(|(_, is)| *is != Is::Waiting)
     }
 
-    /// Can a pod be like that? "Init containers": one after the other, each to its success, then the app containers. "Sidecar
-    /// containers": the next one starts when the sidecar has started. Who waits to run again is one that does run again.
+    /// Returns true if the case is reachable. "Init containers": each runs to success in order, then the app containers
+    /// start. "Sidecar containers": the next container starts once the sidecar has started. Only a container that
+    /// restarts can be waiting to restart.
     fn possible(&self) -> bool {
         let up = matches!(self.sidecar, None | Some(Is::Running | Is::Ended(_) | Is::Again(_)));
         let init_begun = self.init.iter().any(|(_, is)| *is != Is::Waiting);
@@ -65,7 +66,8 @@ impl Case {
         let sidecar_in_turn = self
             .sidecar
             .is_none_or(|is| is == Is::Waiting || if self.sidecar_first { true } else { self.initialized() });
-        // Init code 0 is never run again, and who doesn't run again does not wait for it.
+        // An init container never restarts after exit code 0, and a container that does not restart is never waiting
+        // to.
         let init_waits = |(own, is): &(Option<RestartPolicy>, Is)| match is {
             Is::Again(code) => *code != 0 && self.again(*own, *code),
             _ => true,
@@ -82,7 +84,7 @@ impl Case {
             && (!self.apps_begun() || (self.initialized() && self.sidecar != Some(Is::Waiting)))
     }
 
-    /// What the documents say, in the order of what overrules what.
+    /// Returns the documented phase. The rules are in order of precedence.
     fn expected(&self) -> Phase {
         // "Init containers": if the policy is Never and an init container fails, the whole pod has failed. PHASE-07.
         if self.init.iter().any(|(own, is)| matches!(is, Is::Ended(code) if *code != 0 && !self.again(*own, *code))) {
@@ -99,17 +101,19 @@ impl Case {
         if self.apps.iter().any(|(_, is)| runs(*is)) || self.sidecar.is_some_and(runs) {
             return Phase::Running;
         }
-        // Running: … or is in the process of restarting. Not in a pod that is over.
+        // Running: … or is in the process of restarting. This does not apply to a terminal pod.
         let restarts = |(own, is): &(Option<RestartPolicy>, Is)| match is {
             Is::Ended(code) | Is::Again(code) => self.again(*own, *code),
             _ => false,
         };
-        // One from a file isn't over by being deleted: it is there as long as the file is (PHASE-09; family `phase`, static).
+        // Deletion does not finish a static pod, which exists as long as its file does (PHASE-09; family `phase`,
+        // static).
         if (!self.over || self.is_static) && self.apps.iter().any(restarts) {
             return Phase::Running;
         }
-        // Succeeded: all ended in success and none will restart. Failed: all ended, at least one in failure. One that was about
-        // to run again when the pod ended has not ended in success (upstream's answers, family `phase`).
+        // Succeeded: all terminated in success and none will restart. Failed: all terminated, at least one in failure.
+        // A container that was waiting to restart when the pod terminated does not count as a success (upstream's
+        // recorded vectors, family `phase`).
         let well = self.apps.iter().all(|(_, is)| matches!(is, Is::Ended(0)));
         if well { Phase::Succeeded } else { Phase::Failed }
     }
@@ -151,7 +155,7 @@ fn status(name: &str, is: Is) -> ContainerStatus {
 
 const STATES: [Is; 6] = [Is::Waiting, Is::Running, Is::Ended(0), Is::Ended(1), Is::Again(0), Is::Again(1)];
 
-/// All possible pods.
+/// Returns the candidate cases.
 fn cases() -> impl Iterator<Item = Case> {
     let with =
         |own: &[Option<RestartPolicy>]| -> Vec<_> { own.iter().flat_map(|own| STATES.map(|is| (*own, is))).collect() };
@@ -177,7 +181,7 @@ fn cases() -> impl Iterator<Item = Case> {
     });
     frames.flat_map(move |(policy, init, sidecar, sidecar_first)| {
         let nobody = Case { policy, init, sidecar, sidecar_first, apps: vec![], over: false, is_static: false };
-        // Most frames can't be, whatever the apps do: those are left out early.
+        // Most combinations are unreachable regardless of the apps, so skip them early.
         let apps = if nobody.possible() { apps.clone() } else { vec![] };
         apps.into_iter().flat_map(move |apps| {
             let case = Case { apps, ..nobody.clone() };
@@ -192,7 +196,7 @@ fn cases() -> impl Iterator<Item = Case> {
 
 // spec: PHASE-01, PHASE-02, PHASE-03, PHASE-04, PHASE-05, PHASE-07
 #[test]
-fn every_pod_with_up_to_two_init_containers_a_sidecar_and_two_apps() {
+fn phase_matches_documentation_for_all_small_pods() {
     let mut seen = std::collections::BTreeMap::new();
     for case in cases().filter(Case::possible) {
         let expected = case.expected();

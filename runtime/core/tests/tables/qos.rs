@@ -4,7 +4,8 @@ use husk_core::qos::{QosClass, qos_class};
 use husk_core::quantity::Quantity;
 use husk_core::spec::{ContainerSpec, PodSpec, Resources};
 
-/// What a container, or the pod, says about one resource: request and limit. The amounts as written, to be compared by value.
+/// The possible request and limit for one resource of a container or pod. Amounts are compared by value, not by
+/// spelling.
 const SAYS: [(Option<&str>, Option<&str>); 7] = [
     (None, None),
     (Some("0"), Some("0")),
@@ -15,10 +16,10 @@ const SAYS: [(Option<&str>, Option<&str>); 7] = [
     (Some("2"), Some("2")),
 ];
 
-/// cpu and memory.
+/// The settings for CPU and memory, as indexes into the table above.
 type Says = (usize, usize);
 
-/// "Pod QoS classes", criteria of the three classes, for containers.
+/// Returns the class by the per-container criteria of "Pod QoS classes".
 fn expected(containers: &[Says]) -> QosClass {
     let all = || containers.iter().flat_map(|(cpu, memory)| [SAYS[*cpu], SAYS[*memory]]);
     let positive = |amount: Option<&str>| amount.is_some_and(|amount| amount != "0");
@@ -61,7 +62,7 @@ fn every() -> Vec<Says> {
 
 // spec: RES-07
 #[test]
-fn one_container() {
+fn class_of_single_container() {
     for says in every() {
         let pod = PodSpec { containers: vec![container(says)], ..PodSpec::default() };
         assert_eq!(qos_class(&pod), expected(&[says]), "{:?}", resources(says));
@@ -70,20 +71,20 @@ fn one_container() {
 
 // spec: RES-07
 #[test]
-fn two_containers_whether_init_or_app() {
+fn class_of_two_init_or_app_containers() {
     for (a, b) in every().into_iter().flat_map(|a| every().into_iter().map(move |b| (a, b))) {
         let apps = PodSpec { containers: vec![container(a), container(b)], ..PodSpec::default() };
         let init =
             PodSpec { init_containers: vec![container(a)], containers: vec![container(b)], ..PodSpec::default() };
         let documents = expected(&[a, b]);
-        // Upstream adds up requests and limits before it compares them: two that make up for each other pass.
+        // Upstream sums requests and limits before comparing them, so two containers whose differences cancel out pass.
         let sums_up = sums_up(&[a, b]);
         let expected = if sums_up { QosClass::Guaranteed } else { documents };
         assert_eq!((qos_class(&apps), qos_class(&init)), (expected, expected), "{:?} {:?}", resources(a), resources(b));
     }
 }
 
-/// All limits are set, and the sums are equal, be it that those of some container are not.
+/// Returns true if all limits are set and the sums are equal, even if those of a single container are not.
 fn sums_up(containers: &[Says]) -> bool {
     let columns: [Vec<_>; 2] =
         [containers.iter().map(|says| SAYS[says.0]).collect(), containers.iter().map(|says| SAYS[says.1]).collect()];
@@ -96,7 +97,7 @@ fn sums_up(containers: &[Says]) -> bool {
 
 // spec: RES-07
 #[test]
-fn what_the_pod_says_as_a_whole_decides_alone() {
+fn pod_level_resources_alone_determine_class() {
     for (pods, containers) in every().into_iter().flat_map(|a| every().into_iter().map(move |b| (a, b))) {
         let says = |says: usize| SAYS[says] != (None, None);
         let whole = resources(pods);

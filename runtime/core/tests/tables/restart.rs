@@ -1,4 +1,4 @@
-//! Will a container that ended run again? Every policy of the pod × of the container × rules × end × cause × kind.
+//! Restart decisions for every combination of pod policy, container policy, rules, exit code, cause and container kind.
 
 use husk_core::actions::{PodView, compute, restart_all_wanted};
 use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox, StopReason};
@@ -7,10 +7,10 @@ use husk_core::status::PodStatus;
 
 use super::{POLICIES, container, holds, rows};
 
-/// The first row that holds for a case decides.
+/// The first matching row decides a case.
 ///
-/// `policy` is the one in force: the container's own, or else the pod's ("Container restart policy and rules": overrides).
-/// `rule` is the action of the rule that matches the exit code, if any.
+/// `policy` is the effective one: the container's own, or else the pod's ("Container restart policy and rules":
+/// overrides). `rule` is the action of the rule that matches the exit code, if any.
 const TABLE: &str = "
 kind        | cause         | policy    | rule    | code | then  | says
 sidecar     | *             | *         | all     | *    | all   | Restart All Containers: a watcher sidecar may exit with such a code
@@ -39,7 +39,7 @@ enum Kind {
     Sidecar,
 }
 
-/// The first two are possible for every kind of container.
+/// Causes of an exit. The first two are possible for every kind of container.
 const CAUSES: [(&str, Option<StopReason>); 7] = [
     ("exit", None),
     ("interrupted", Some(StopReason::Interrupted)),
@@ -50,7 +50,7 @@ const CAUSES: [(&str, Option<StopReason>); 7] = [
     ("resize", Some(StopReason::Resize)),
 ];
 
-/// Rules of a container, and which action they have for an exit code.
+/// A container's rules, and a function that returns their expected action for an exit code.
 type Rules = (&'static [(RestartAction, ExitCodeOperator, &'static [i32])], fn(i32) -> &'static str);
 
 const RULES: [Rules; 6] = [
@@ -94,7 +94,7 @@ const RULES: [Rules; 6] = [
 
 // spec: RESTART-01, RESTART-07, RESTART-08, RESTART-10, SIDE-02, TERM-11
 #[test]
-fn every_end_of_every_kind_of_container_is_decided_as_the_table_says() {
+fn restart_decisions_match_table() {
     let table = rows(TABLE);
     let mut used = vec![0; table.len()];
     for case in cases() {
@@ -125,7 +125,7 @@ struct Case {
 fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     for kind in [Kind::App, Kind::Init, Kind::Sidecar] {
-        // Neither probes nor hooks are allowed on an init container (INIT-03), and its change restarts nothing (POD-08, RES-11).
+        // An init container cannot have probes or hooks (INIT-03), and changing it restarts nothing (POD-08, RES-11).
         let causes = if kind == Kind::Init { &CAUSES[..2] } else { &CAUSES[..] };
         let own: &[_] = match kind {
             Kind::App => {
@@ -135,7 +135,7 @@ fn cases() -> Vec<Case> {
             Kind::Sidecar => &[Some(RestartPolicy::Always)],
         };
         for (cause, pod, own) in product(causes, &POLICIES, own) {
-            // Rules need a policy of the container.
+            // Rules require a container-level policy.
             let rules = if own.is_none() { &RULES[..1] } else { &RULES[..] };
             for ((rules, action), code) in rules.iter().flat_map(|rules| [0, 1, 42, 137, 143].map(|code| (rules, code)))
             {
@@ -173,7 +173,7 @@ impl Case {
         }
     }
 
-    /// What the next look at the pod says.
+    /// Returns the decision of the next pod sync.
     fn answer(&self) -> &'static str {
         let name = "it";
         let it = ContainerSpec { restart_policy_rules: self.rules.clone(), ..container(name, self.own) };
@@ -190,7 +190,8 @@ impl Case {
             stopped_for: self.cause.1,
             ..Instance::default()
         };
-        // Beside an app or a sidecar somebody else runs, so that the pod is not over; an init container is alone.
+        // Another container runs alongside an app or sidecar, so that the pod is not finished. An init container runs
+        // alone.
         let other = Instance { name: "other".into(), state: InstanceState::Running, ..Instance::default() };
         let instances = if self.kind == Kind::Init { vec![ended] } else { vec![ended, other] };
         let sandboxes = vec![Sandbox { ready: true, has_ip: true, ..Sandbox::default() }];
@@ -210,7 +211,7 @@ impl Case {
 
 // spec: TERM-08
 #[test]
-fn nobody_runs_again_in_a_pod_that_is_deleted() {
+fn deleted_pod_restarts_no_container() {
     for case in cases().into_iter().filter(|case| case.kind == Kind::App) {
         let it = ContainerSpec { restart_policy_rules: case.rules.clone(), ..container("it", case.own) };
         let ended = Instance {

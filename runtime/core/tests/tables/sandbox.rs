@@ -1,4 +1,4 @@
-//! When is a pod's sandbox made anew, and what starts in it?
+//! When a pod's sandbox is recreated, and which containers start in the new one.
 
 use husk_core::actions::{PodActions, PodView, compute};
 use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
@@ -15,10 +15,11 @@ fn lost(attempt: u32) -> Vec<Sandbox> {
     vec![Sandbox { ready: false, attempt, has_ip: true, host_network: false }]
 }
 
-/// PodReadyToStartContainers: a sandbox is of use if it is the only one that is ready, the newest, of the pod's network, and has
-/// an address, where it isn't the node's. Any other is followed by one with the next attempt number.
+/// `PodReadyToStartContainers`: a sandbox is usable if it is the newest and the only ready one, matches the pod's
+/// `hostNetwork`, and has an address unless it uses the node's network. Otherwise it is replaced by one with the next
+/// attempt number.
 #[test]
-fn one_that_is_of_no_use_is_followed_by_another() {
+fn unusable_sandbox_is_replaced() {
     const BOTH: [bool; 2] = [false, true];
     let spec = |host_network| PodSpec { host_network, containers: vec![container("a0", None)], ..PodSpec::default() };
     assert_eq!(actions(&spec(false), vec![], vec![]).attempt, 0);
@@ -27,7 +28,7 @@ fn one_that_is_of_no_use_is_followed_by_another() {
             for older in [vec![], lost(0), vec![Sandbox { ready: true, ..lost(0)[0].clone() }]] {
                 let alone = older.iter().all(|sandbox| !sandbox.ready);
                 let newest = Sandbox { ready, attempt: 4, has_ip, host_network };
-                let case = format!("{newest:?}, before it {older:?}, wanted of the node: {wanted}");
+                let case = format!("{newest:?}, older {older:?}, hostNetwork: {wanted}");
                 let actions = actions(&spec(wanted), [vec![newest], older].concat(), vec![]);
                 let of_use = ready && alone && wanted == host_network && (has_ip || wanted);
                 assert_eq!((actions.create_sandbox, actions.kill_pod), (!of_use, !of_use), "{case}");
@@ -38,10 +39,11 @@ fn one_that_is_of_no_use_is_followed_by_another() {
     }
 }
 
-/// Pod Lifecycle: what ran in a lost sandbox runs again as far as its restart policy lets it. Under Never nothing does, under
-/// OnFailure whoever had not succeeded; if nobody is left, there is no need for another sandbox. Init containers come first.
+/// Pod Lifecycle: the containers of a lost sandbox restart according to their policy. Under Never none does, and under
+/// `OnFailure` only those that had not succeeded. If none is left, no new sandbox is needed. Init containers come
+/// first.
 #[test]
-fn what_was_lost_with_it_starts_again_by_its_policy() {
+fn containers_of_lost_sandbox_restart_by_policy() {
     let ended = |exit_code| (InstanceState::Exited, exit_code);
     for policy in POLICIES {
         for a0 in [None, Some(ended(0)), Some(ended(1)), Some((InstanceState::Running, 0))] {

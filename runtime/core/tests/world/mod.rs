@@ -1,4 +1,4 @@
-//! A node in a scripted world, in virtual time, in the manner of quinn's `Pair`: it steps from wake-up to wake-up, so a
+//! A node with a scripted driver in virtual time, modelled on quinn's `Pair`. It steps from wake-up to wake-up, so a
 //! five-minute back-off takes microseconds.
 
 #![allow(dead_code, reason = "each test file uses its part")]
@@ -19,27 +19,27 @@ use husk_core::time::Instant;
 #[allow(unused_imports, reason = "each test file uses its part")]
 pub(crate) use specs::*;
 
-/// How long an instance runs and how it ends.
+/// How long an instance runs and how it exits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Life {
-    /// Ends by itself.
+    /// Exits by itself after the given time.
     Exit(Duration, Outcome),
     /// Runs until it is stopped.
     Forever,
-    /// Can't be made.
+    /// Fails to start, with this reason and message.
     StartFails(&'static str, &'static str),
 }
 
-/// What an instance does on its stop signal.
+/// The reaction of an instance to its stop signal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OnSignal {
-    /// Ends after that time.
+    /// Exits after the given time.
     Ends(Duration, Outcome),
-    /// Goes on until KILL.
+    /// Keeps running until KILL.
     Ignores,
 }
 
-/// How a container behaves.
+/// The scripted behaviour of a container.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
     /// One per instance; the last one repeats.
@@ -47,11 +47,11 @@ pub(crate) struct Script {
     pub(crate) on_signal: OnSignal,
     /// Result per probe kind, by time since the instance's start; success if not listed.
     pub(crate) probes: Vec<(ProbeKind, Duration, Duration, ProbeOutcome)>,
-    /// How long each hook takes, and what it says. A hook without an entry never ends.
+    /// Duration and result of each hook. A hook without an entry never finishes.
     pub(crate) hooks: BTreeMap<Hook, (Duration, Result<(), String>)>,
-    /// How often the image can't be had at first.
+    /// Number of initial pulls that fail.
     pub(crate) image_failures: u32,
-    /// Later tries, counted from 1, that fail as well.
+    /// Later pulls, counted from 1, that also fail.
     pub(crate) failing_pulls: Vec<u32>,
     pub(crate) image_reason: &'static str,
     pub(crate) image_present: bool,
@@ -79,34 +79,35 @@ impl Default for Script {
     }
 }
 
-/// So many steps of a world are also done by a node that is restored from records: with more, weeks of probes take long.
+/// Number of steps that a node restored from the records repeats. More would slow down tests that simulate weeks of
+/// probes.
 const STEPS_WITH_HEIR: usize = 400;
 
 pub(crate) struct World {
     pub(crate) node: Node,
     pub(crate) now: Instant,
     pub(crate) uid: PodUid,
-    /// All orders so far, but events and status changes.
+    /// All actions so far, except events, status changes and persistence.
     pub(crate) orders: Vec<(Instant, Action)>,
     pub(crate) events: Vec<Event>,
     /// Every status that was published.
     pub(crate) statuses: Vec<(Instant, PodStatus)>,
     pub(crate) gone: BTreeSet<PodUid>,
     pub(crate) sandbox_delay: Duration,
-    /// How often the sandbox can't be made.
+    /// Number of sandbox setups that fail.
     pub(crate) sandbox_failures: u32,
     pub(crate) teardown_delay: Duration,
-    /// Every answer that was given so far.
+    /// Every response that was delivered so far.
     pub(crate) said: Vec<Input>,
-    /// When something had to be persisted, and how soon.
+    /// Time and urgency of each persist action.
     pub(crate) persisted: Vec<(Instant, Urgency)>,
     pub(crate) forgotten: BTreeSet<PodUid>,
     stored: BTreeMap<PodUid, Vec<u8>>,
     config: NodeConfig,
     steps: usize,
-    /// What was said about the node itself; an heir hears it before it takes the pods.
+    /// Node-level inputs, which a restored node receives before its pods.
     about_node: Vec<Input>,
-    /// What running instances can't have; the message, by container.
+    /// The error message for each container whose resize fails.
     pub(crate) resize_failures: BTreeMap<String, String>,
     applied: Vec<PodUid>,
     scripts: BTreeMap<String, Script>,
@@ -118,7 +119,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A world with one pod, named `p` in namespace `d`, already applied.
+    /// Creates a world with one pod, named `p` in namespace `d`, already applied.
     pub(crate) fn with(spec: PodSpec, scripts: &[(&str, Script)]) -> Self {
         Self::configured(NodeConfig::default(), spec, scripts)
     }
@@ -129,7 +130,7 @@ impl World {
         world
     }
 
-    /// A world without pods.
+    /// Creates a world without pods.
     pub(crate) fn empty(config: NodeConfig, scripts: &[(&str, Script)]) -> Self {
         Self {
             node: Node::new(config.clone()),
@@ -178,8 +179,8 @@ impl World {
         self.check_at_rest(self.now);
     }
 
-    /// One step of the node, and of another that took over before it from the node's records and has to order the same.
-    /// Returns true if anything was ordered.
+    /// Performs one step on the node and on a copy restored from its records, which must emit the same actions. Returns
+    /// true if there were any.
     fn step(&mut self, input: Option<Input>) -> bool {
         self.steps += 1;
         let mut heir = (self.steps <= STEPS_WITH_HEIR).then(|| self.restored(Interruption::Handover));
@@ -193,22 +194,22 @@ impl World {
         self.carry_out(heir.as_mut())
     }
 
-    /// From here on there is no other node beside: there are things that no record holds, such as a shutdown that is under way.
+    /// Stops comparing with a restored node. Needed for state that no record holds, such as a shutdown in progress.
     pub(crate) fn without_heir(&mut self) {
         self.steps = STEPS_WITH_HEIR;
     }
 
-    /// Status of any pod.
+    /// Returns the status of the pod with this uid.
     pub(crate) fn status_of(&self, uid: &str) -> PodStatus {
         self.node.status(&uid.into()).cloned().unwrap_or_else(|| panic!("no pod {uid}"))
     }
 
-    /// A condition of any pod.
+    /// Returns a condition of the pod with this uid.
     pub(crate) fn condition_of(&self, uid: &str, kind: &str) -> Option<Condition> {
         self.status_of(uid).conditions.into_iter().find(|condition| condition.kind == kind)
     }
 
-    /// Runs on until something like that was ordered, and no further.
+    /// Runs until a matching action is emitted.
     pub(crate) fn run_until_ordered(&mut self, what: impl Fn(&Action) -> bool) {
         let before = self.orders.len();
         while !self.orders[before..].iter().any(|(_, action)| what(action)) {
@@ -219,7 +220,7 @@ impl World {
         }
     }
 
-    /// Everything that was due is done: looking again changes nothing, and the next thing that is due is later.
+    /// Checks that nothing is overdue: another sync emits no action, and the next wake-up is in the future.
     fn check_at_rest(&mut self, now: Instant) {
         for pod in self.applied.clone() {
             self.node.handle(now, Input::TornDown { pod, attempt: u32::MAX });
@@ -237,7 +238,7 @@ impl World {
         self.scripts.insert(container.to_owned(), script);
     }
 
-    /// Runs until that many seconds after the pod was applied.
+    /// Runs until `seconds` after the pod was applied.
     pub(crate) fn run_until(&mut self, seconds: f64) {
         let end = Instant::from_secs(1000) + Duration::from_secs_f64(seconds);
         let mut steps = 0;
@@ -246,13 +247,13 @@ impl World {
             let wake = self.node.next_wake();
             let Some(next) = [fact, wake].into_iter().flatten().min().filter(|at| *at <= end) else { break };
             steps += 1;
-            assert!(steps < 1_000_000, "the world does not come to rest");
+            assert!(steps < 1_000_000, "the world does not settle");
             self.check_at_rest(self.now.max(Instant::from_nanos(next.as_nanos() - 1)));
             self.now = self.now.max(next);
             if fact.is_some_and(|at| at <= self.now) {
                 if let Some((_, input)) = self.due.pop_first() {
                     if let Input::Exited { instance, .. } = &input {
-                        // It has ended otherwise meanwhile.
+                        // The instance has already exited for another reason.
                         if self.running.remove(instance).is_none() {
                             continue;
                         }
@@ -273,14 +274,14 @@ impl World {
         assert_eq!(self.node.poll_action(), None, "at {:?} something was due and not announced", self.now);
     }
 
-    /// Nobody looks until that many seconds after the pod was applied, whatever is due.
+    /// Jumps to `seconds` after the pod was applied, skipping all wake-ups in between.
     pub(crate) fn oversleep(&mut self, seconds: f64) {
         self.now = Instant::from_secs(1000) + Duration::from_secs_f64(seconds);
         self.step(None);
         self.check_at_rest(self.now);
     }
 
-    /// Runs for that many seconds.
+    /// Runs for `seconds`.
     pub(crate) fn run_for(&mut self, seconds: f64) {
         let since = self.now.saturating_since(Instant::from_secs(1000));
         self.run_until(since.as_secs_f64() + seconds);
@@ -291,13 +292,13 @@ impl World {
         self.due.insert((self.now + after, self.sequence), input);
     }
 
-    /// Returns true if there was anything. The heir has to order the same.
+    /// Performs all pending actions and checks that the restored node emits the same. Returns true if there were any.
     fn carry_out(&mut self, mut heir: Option<&mut Node>) -> bool {
         let mut any = false;
         loop {
             let action = self.node.poll_action();
             if let Some(heir) = &mut heir {
-                assert_eq!(heir.poll_action(), action, "a node that was restored from records orders something else");
+                assert_eq!(heir.poll_action(), action, "the restored node diverged");
             }
             let Some(action) = action else { break };
             any = true;
@@ -342,7 +343,7 @@ impl World {
         any
     }
 
-    /// Of a pod that is gone nothing is begun, shown or asked any more.
+    /// Checks that no action starts, probes or reports on a removed pod.
     fn check_not_gone(&self, action: &Action) {
         let pod = match action {
             Action::SetUp { pod, .. } | Action::StatusChanged { pod } | Action::Gone { pod } => pod,
@@ -453,9 +454,9 @@ impl World {
         self.scripts.get(&*instance.container).cloned().unwrap_or_default()
     }
 
-    // What tests look at.
+    // Accessors for assertions.
 
-    /// Status of the pod; the last one published if it is gone.
+    /// Returns the status of the pod, or the last published one if it is gone.
     pub(crate) fn status(&self) -> PodStatus {
         let current = self.node.status(&self.uid).cloned();
         current.or_else(|| self.statuses.last().map(|(_, status)| status.clone())).expect("the pod had a status")
@@ -496,12 +497,12 @@ impl World {
         matches!(self.container(name).state, ContainerState::Running { .. })
     }
 
-    /// Seconds after the pod was applied.
+    /// Converts an instant to seconds after the pod was applied.
     pub(crate) fn seconds(at: Instant) -> f64 {
         at.saturating_since(Instant::from_secs(1000)).as_secs_f64()
     }
 
-    /// When a container was started, in seconds after the pod was applied.
+    /// Returns the start times of a container, in seconds after the pod was applied.
     pub(crate) fn starts(&self, container: &str) -> Vec<f64> {
         self.ordered(|action| matches!(action, Action::Start { instance } if &*instance.container == container))
     }
@@ -530,12 +531,12 @@ impl World {
         self.orders.iter().filter(|(_, action)| which(action)).map(|(at, _)| Self::seconds(*at)).collect()
     }
 
-    /// Messages of the events with that reason, in order.
+    /// Returns the messages of the events with this reason, in order.
     pub(crate) fn events(&self, reason: &str) -> Vec<String> {
         self.events.iter().filter(|e| e.reason == reason).map(|e| e.message.clone()).collect()
     }
 
-    /// How many instances of a pod run, or are about to.
+    /// Returns the number of running or starting instances of a pod.
     pub(crate) fn running_of(&self, uid: &str) -> usize {
         self.running.keys().filter(|instance| instance.pod == PodUid::from(uid)).count()
     }

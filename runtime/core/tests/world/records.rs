@@ -1,4 +1,4 @@
-//! Worlds that go on from records.
+//! Worlds that resume from records.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use husk_core::record::{Interruption, PodRecord};
 use super::{Script, World};
 
 impl World {
-    /// A world whose pod goes on from a record, as of the moment when that was made.
+    /// Creates a world whose pod resumes from a record, at the time the record was saved.
     pub(crate) fn from_record(bytes: &[u8], after: Interruption, scripts: &[(&str, Script)]) -> Self {
         let record = Box::new(PodRecord::from_bytes(bytes).expect("a record"));
         let mut world = Self::empty(NodeConfig::default(), scripts);
@@ -23,19 +23,20 @@ impl World {
         world
     }
 
-    /// That instance of the pod runs, as a world knows that took over its pod from a record.
+    /// Marks an instance as running, for a world that took over its pod from a record.
     pub(crate) fn runs(&mut self, container: &str, attempt: u32) -> InstanceRef {
         let instance = InstanceRef { pod: self.uid.clone(), container: container.into(), attempt };
         self.running.insert(instance.clone(), self.now);
         instance
     }
 
-    /// It ends by itself so many seconds from now.
+    /// Schedules the instance to exit in `after` seconds.
     pub(crate) fn will_end(&mut self, instance: InstanceRef, after: u64, outcome: Outcome) {
         self.answer(Duration::from_secs(after), Input::Exited { instance, outcome, message: String::new() });
     }
 
-    /// A new node, with every pod as its record says: as it is now, or, if nobody could ask any more, as it was persisted.
+    /// Returns a new node restored from the pods' records: the current ones for a handover, otherwise the persisted
+    /// ones.
     pub(super) fn restored(&self, after: Interruption) -> Node {
         let bytes_of = |uid| {
             let bytes = self.node.record(uid)?.to_bytes();
@@ -61,13 +62,13 @@ impl World {
         node
     }
 
-    /// The agent ends, or the board, and comes back after so many seconds.
+    /// Simulates an agent restart or a reboot with `seconds` of downtime.
     pub(crate) fn interrupt(&mut self, after: Interruption, seconds: f64) {
         self.now = self.now + Duration::from_secs_f64(seconds);
         self.due.clear();
         self.about_node.retain(|input| !matches!(input, Input::Shutdown { .. }));
         self.running.clear();
-        // Of pods of which something is left it is told again that they are gone.
+        // The removal of pods that still have a record is reported again.
         self.gone.retain(|pod| !self.stored.contains_key(pod));
         let mut again = self.restored(after);
         self.node = self.restored(after);

@@ -1,4 +1,4 @@
-//! Short hands for specs and scripts.
+//! Helpers for specs and scripts.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ pub(crate) fn exits(after: u64, code: i32) -> Script {
     Script { lives: vec![Life::Exit(secs(after), Outcome::Code(code))], ..Script::default() }
 }
 
-/// One life after the other; the last repeats.
+/// Returns a script with one run time and exit code per instance. The last one repeats.
 pub(crate) fn lives(lives: &[(u64, i32)]) -> Script {
     let lives = lives.iter().map(|(after, code)| Life::Exit(secs(*after), Outcome::Code(*code))).collect();
     Script { lives, ..Script::default() }
