@@ -174,7 +174,8 @@ fn with_new_sandbox(view: PodView<'_>, actions: &mut PodActions) {
     }
 }
 
-/// Returns true if the container completed by itself. Exit code 0 after a stop signal from the node is not a completion.
+/// Returns true if the container completed by itself. Exit code 0 after a stop signal from the node is not a
+/// completion.
 fn succeeded(runtime: &RuntimeStatus, container: &ContainerSpec) -> bool {
     let newest = runtime.newest(&container.name);
     newest.is_some_and(|i| i.state == InstanceState::Exited && i.exit_code == 0 && i.stopped_for.is_none())

@@ -241,7 +241,8 @@ impl Generator<'_> {
     }
 
     fn of_instance(&self, spec: &ContainerSpec, instance: &Instance, old: Option<&ContainerStatus>) -> ContainerStatus {
-        // An instance keeps the image that it was started with. Once the spec has changed, only the previous status has its name.
+        // An instance keeps the image that it was started with. Once the spec has changed, only the previous status has
+        // its name.
         let started_with = old.filter(|old| old.container_id == instance.id || instance.changed);
         let mut status = ContainerStatus {
             name: spec.name.clone(),

@@ -240,8 +240,9 @@ pub enum Input {
     },
     /// The node is shutting down. Pods stop in order of priority, critical pods last (TERM-10).
     Shutdown {
-        /// `shutdownGracePeriod`. Above zero, pods fail with reason `Terminated` within this time. With zero, only their containers
-        /// stop, within [`MAX_SUSPEND_DURATION`](crate::node::MAX_SUSPEND_DURATION), and the pods resume from their records.
+        /// `shutdownGracePeriod`. Above zero, pods fail with reason `Terminated` within this time. With zero, only
+        /// their containers stop, within [`MAX_SUSPEND_DURATION`](crate::node::MAX_SUSPEND_DURATION), and the pods
+        /// resume from their records.
         grace: Duration,
         /// `shutdownGracePeriodCriticalPods`: the part of `grace` that is reserved for critical pods.
         critical: Duration,

@@ -228,8 +228,9 @@ impl Node {
         self.visible(&instance.pod).is_some_and(|pod| pod.awaits_image(&instance.container, instance.attempt))
     }
 
-    /// Returns true if the container would not be started again after a crash (TERM-11). To guarantee that it runs at most once,
-    /// make the pod's [record](Self::record) durable after [`Input::Started`] and before the guest's first instruction.
+    /// Returns true if the container would not be started again after a crash (TERM-11). To guarantee that it runs at
+    /// most once, make the pod's [record](Self::record) durable after [`Input::Started`] and before the guest's first
+    /// instruction.
     pub fn runs_at_most_once(&self, instance: &InstanceRef) -> bool {
         self.pods.get(&instance.pod).is_some_and(|pod| pod.runs_at_most_once(&instance.container))
     }

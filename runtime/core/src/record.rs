@@ -162,7 +162,7 @@ impl PodRecord {
         self.pod.ended_by_node()
     }
 
-    /// Returns true if a node shutdown terminated the pod, and the agent is to create it again at its next start (TERM-10).
+    /// Returns true if a node shutdown terminated the pod and the agent is to recreate it at its next start (TERM-10).
     pub fn awaits_recreation(&self) -> bool {
         self.pod.awaits_recreation()
     }

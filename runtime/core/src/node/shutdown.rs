@@ -1,6 +1,7 @@
 //! Node shutdown: pods stop by priority, critical ones last (TERM-10).
 //!
-//! With a `shutdownGracePeriod` the pods fail, as with the kubelet. Without one they are suspended and resume at the next start.
+//! With a `shutdownGracePeriod` the pods fail, as with the kubelet. Without one they are suspended and resume at the
+//! next start.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

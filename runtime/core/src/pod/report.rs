@@ -90,7 +90,8 @@ impl Pod {
         changed
     }
 
-    /// Writes the image of each container that is being started into its status, if `new` is about to replace that image.
+    /// Writes the image of each container that is being started into its status, if `new` is about to replace that
+    /// image.
     ///
     /// The instance does not exist yet, and it will take the name of its image from there.
     pub(super) fn pin_starting_images(&mut self, new: &PodSpec) {

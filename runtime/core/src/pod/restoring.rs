@@ -74,8 +74,8 @@ impl Pod {
         }
     }
 
-    /// Returns true if the container must not run a second time after a crash. A driver makes the pod's record durable between
-    /// [`Input::Started`](crate::Input::Started) and the first instruction of such a container.
+    /// Returns true if the container must not run a second time after a crash. A driver makes the pod's record durable
+    /// between [`Input::Started`](crate::Input::Started) and the first instruction of such a container.
     pub(crate) fn runs_at_most_once(&self, name: &str) -> bool {
         self.spec.container(name).is_some_and(|(kind, container)| {
             kind != ContainerKind::Ephemeral && restart::runs_at_most_once(container, self.spec.restart_policy)

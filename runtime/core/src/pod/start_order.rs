@@ -1,7 +1,8 @@
 //! The order of starts within a pod: a container waits for the postStart hooks of the containers before it (HOOK-01).
 //!
-//! The kubelet starts the containers of a pod one after the other, and a start includes the image pull, the hook and, if the hook
-//! fails, the kill. Here only a container that has a postStart hook delays the later ones; all others start together (INIT-01).
+//! The kubelet starts the containers of a pod one after the other, and a start includes the image pull, the hook and,
+//! if the hook fails, the kill. Here only a container that has a `postStart` hook delays the later ones; all others
+//! start together (INIT-01).
 
 use super::Pod;
 use super::slot::{HookRun, Slot, SlotState};
@@ -20,7 +21,7 @@ impl Pod {
 
     /// Returns whether the container has a postStart hook and is being started, runs the hook, or is being stopped.
     ///
-    /// A container in a back-off blocks nothing: the kubelet, too, continues with the next container when a start fails.
+    /// A container in back-off blocks nothing: the kubelet also continues with the next container when a start fails.
     pub(super) fn blocks_later_containers(&self, slot: &Slot) -> bool {
         let in_transition = match &slot.state {
             SlotState::Idle => false,

@@ -4,8 +4,8 @@ use super::{Out, Pod};
 use crate::runtime::StopReason;
 
 impl Pod {
-    /// Stops all containers within the pod's grace period, at most `max_grace_seconds`, and starts none until the pod is restored.
-    /// The sandbox and its volumes are kept.
+    /// Stops all containers within the pod's grace period, at most `max_grace_seconds`, and starts none until the pod
+    /// is restored. The sandbox and its volumes are kept.
     pub(crate) fn suspend(&mut self, max_grace_seconds: i64, out: &mut Out<'_>) {
         if self.may_start_containers() {
             self.suspended = true;
