@@ -1,4 +1,4 @@
-//! The crate as a guest's native tests see it.
+//! Tests of the crate through the native mocks, as a guest's unit tests use it.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use husk_guest::signals::native::{raise, said_ready};
 use husk_guest::{Signal, health, signals};
 
 #[test]
-fn signals_come_in_the_order_they_are_due() {
+fn signals_arrive_in_due_order() {
     raise(Signal::Usr1, Duration::from_millis(2));
     raise(Signal::Hup, Duration::ZERO);
     assert_eq!(signals::next(), Some(Signal::Hup));
@@ -15,12 +15,12 @@ fn signals_come_in_the_order_they_are_due() {
 }
 
 #[test]
-fn a_wait_without_a_signal_ends_with_its_timeout() {
+fn wait_times_out_without_signal() {
     assert_eq!(signals::wait(Some(Duration::from_millis(1))), None);
 }
 
 #[test]
-fn a_stop_signal_ends_the_loop_and_other_signals_do_not() {
+fn only_stop_signal_ends_the_loop() {
     let mut rounds = 0;
     let stopped_by = husk_guest::run_until_stopped(Duration::from_secs(3600), || {
         rounds += 1;
@@ -28,18 +28,18 @@ fn a_stop_signal_ends_the_loop_and_other_signals_do_not() {
         raise(Signal::Term, Duration::ZERO);
     });
     assert_eq!((rounds, stopped_by), (1, Signal::Term));
-    assert_eq!(signals::stop_requested(), Some(Signal::Term), "the answer stays");
+    assert_eq!(signals::stop_requested(), Some(Signal::Term), "the stop signal is remembered");
 }
 
 #[test]
-fn readiness_is_said() {
+fn readiness_is_reported() {
     assert_eq!(said_ready(), None);
     health::ready(false);
     assert_eq!(said_ready(), Some(false));
 }
 
 #[test]
-fn names_and_numbers_are_those_of_linux() {
+fn names_and_numbers_match_linux() {
     for (name, number) in [("HUP", 1), ("SIGINT", 2), ("quit", 3), ("USR1", 10), ("sigusr2", 12), ("TERM", 15)] {
         assert_eq!(Signal::from_name(name).map(Signal::number), Some(number), "{name}");
         assert_eq!(

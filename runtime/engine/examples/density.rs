@@ -1,4 +1,5 @@
-//! Measures the engine by itself: start of a container, memory of an idle one, KILL, what fuel costs.
+//! Benchmarks the engine alone: container start time, memory per idle container, SIGKILL latency, and the overhead of
+//! fuel.
 //!
 //! `cargo run --release -p husk-engine --example density [COUNT] [RESERVATION_IN_MIB]`
 
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Image, Log};
 
-/// Says "up" and sleeps for a year.
+/// Prints "up" and sleeps for a year.
 const IDLE: &str = r#"(module
     (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
     (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
@@ -20,7 +21,7 @@ const IDLE: &str = r#"(module
         (i64.store (i32.const 1048) (i64.const 31536000000000000))
         (drop (call $poll (i32.const 1024) (i32.const 2048) (i32.const 1) (i32.const 4096)))))"#;
 
-/// Computes for ever.
+/// Loops forever.
 const BUSY: &str = r#"(module (func (export "_start") (loop $l (br $l))))"#;
 
 /// Recursion, and a loop over memory; the result is stored so that nothing is optimised away.
@@ -111,7 +112,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// The same guest on wasmtime as it comes; instantiation included, compilation not.
+/// Runs the same guest on wasmtime's default configuration. The time includes instantiation but not compilation.
 fn without_fuel(text: &str) -> Result<Duration, Box<dyn std::error::Error>> {
     let engine = wasmtime::Engine::default();
     let module = wasmtime::Module::new(&engine, wat::parse_str(text)?)?;

@@ -1,4 +1,4 @@
-//! Measures what it costs that guests can be stopped anywhere: compute kernels with fuel, with epochs and with neither.
+//! Benchmarks the overhead of preemption, by running compute kernels with fuel, with epochs and with neither.
 //!
 //! `cargo run --release --workspace --example fuel [RUNS]`
 
@@ -8,7 +8,7 @@ use wasmtime::{Config, Engine, Instance, Module, Store};
 
 type Error = Box<dyn std::error::Error>;
 
-/// Each runs for some hundredths of a second: what it does, and how.
+/// Name and code of each kernel. Each runs for some tens of milliseconds.
 const KERNELS: [(&str, &str); 5] = [
     (
         "integers",
@@ -64,7 +64,7 @@ const KERNELS: [(&str, &str); 5] = [
     ),
 ];
 
-/// How a guest can be stopped.
+/// Preemption mechanism.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stop {
     Neither,
@@ -74,7 +74,7 @@ enum Stop {
 
 fn main() -> Result<(), Error> {
     let runs: usize = std::env::args().nth(1).map_or(Ok(15), |text| text.parse())?;
-    println!("time of compute kernels against what can't be stopped, medians of {runs} runs in turns");
+    println!("run time of compute kernels relative to no preemption, medians of {runs} interleaved runs");
     println!("  kernel       neither    with fuel  with epochs");
     for (name, body) in KERNELS {
         let mut guests = Vec::new();
@@ -82,7 +82,7 @@ fn main() -> Result<(), Error> {
             guests.push((Guest::new(stop, body)?, Vec::with_capacity(runs)));
         }
         for _ in 0..runs {
-            // In turns, so that what the machine does meanwhile is the same for all.
+            // Interleave the runs, so that background load affects all variants equally.
             for (guest, times) in &mut guests {
                 times.push(guest.run()?);
             }

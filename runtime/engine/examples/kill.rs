@@ -1,7 +1,7 @@
-//! Measures KILL (TERM-04): how long guests of all sorts live on after it.
+//! Benchmarks SIGKILL latency for various kinds of guests (TERM-04).
 //!
-//! A guest is asked whenever it has used up a slice of fuel, and at each call of the host. What an instruction moves at once, and
-//! what the host does for one call, it isn't asked in: guests that do nothing else live on the longest.
+//! A guest is checked after each fuel slice and at each host call. It is not interrupted within one instruction or one
+//! host call, so guests that spend all their time in those have the highest latency.
 //!
 //! `cargo run --release -p husk-engine --example kill [COUNT]`
 
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, Log};
 
-/// What a guest does once it has said that it is up.
+/// Description of each guest, and the code that it runs after printing "up".
 const GUESTS: [(&str, &str); 13] = [
     ("endless loop", "(loop $l (br $l))"),
     ("sleep of a year", "(call $sleep)"),
@@ -36,7 +36,7 @@ const GUESTS: [(&str, &str); 13] = [
     ),
     ("endless output", "(loop $l (call $say) (br $l))"),
     (
-        "endless looks at the clock",
+        "endless clock reads",
         "(loop $l (drop (call $clock (i32.const 1) (i64.const 0) (i32.const 520))) (br $l))",
     ),
     (
@@ -100,7 +100,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             config.stdin = true;
             let container = engine.start(config, log.clone()).await?;
             log.follow().next().await;
-            // In the middle of what it does.
+            // Wait until the guest is in the middle of its work.
             tokio::time::sleep(Duration::from_millis(5)).await;
             let killed = Instant::now();
             container.kill();
@@ -109,7 +109,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         times.sort_unstable();
         let at = |percent: usize| times[(times.len() * percent / 100).min(times.len() - 1)];
-        println!("{what}: p50 {:?}, p99 {:?}, most {:?}", at(50), at(99), at(100));
+        println!("{what}: p50 {:?}, p99 {:?}, max {:?}", at(50), at(99), at(100));
     }
     Ok(())
 }

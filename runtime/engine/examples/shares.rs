@@ -1,4 +1,4 @@
-//! Measures how exactly limits and requests of processors hold.
+//! Measures how accurately CPU limits and requests are enforced.
 //!
 //! `cargo run --release --workspace --example shares [SECONDS]`
 
@@ -14,10 +14,10 @@ type Error = Box<dyn std::error::Error>;
 
 const LOOP: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop $l (br $l))))"#;
 
-/// In thousandths of a processor.
+/// CPU limits in millicores.
 const LIMITS: [u64; 6] = [50, 100, 250, 500, 900, 1000];
 
-/// Guests without a limit that compute as well, for each processor.
+/// Number of competing CPU-bound guests without a limit, per CPU.
 const OTHERS: usize = 2;
 
 #[tokio::main]
@@ -25,7 +25,7 @@ async fn main() -> Result<(), Error> {
     let seconds: u64 = std::env::args().nth(1).map_or(Ok(10), |text| text.parse())?;
     let time = Duration::from_secs(seconds);
     let processors = std::thread::available_parallelism()?.get();
-    println!("used of a processor within {seconds} s, in thousandths ({processors} processors)");
+    println!("CPU usage over {seconds} s, in millicores ({processors} CPUs)");
     let cgroup = Cgroup::new();
     println!(
         "  limit     alone  among {} others{}",
@@ -40,7 +40,7 @@ async fn main() -> Result<(), Error> {
         let native = native.map_or_else(String::new, |native| format!("  {native:>8.1}"));
         println!("  {limit:>5}  {alone:>8.1}  {others:>14.1}{native}");
     }
-    println!("requests 1:2:4, of which each computes all the time");
+    println!("requests 1:2:4, all CPU-bound");
     for (threads, each) in [(1, 1), (processors, processors)] {
         let shares: Vec<CpuShare> =
             [100, 200, 400].into_iter().flat_map(|request| vec![CpuShare { request, limit: None }; each]).collect();
@@ -49,7 +49,7 @@ async fn main() -> Result<(), Error> {
         println!("  {each} of each on {threads} threads: 1 : {:.3} : {:.3}", sums[1] / sums[0], sums[2] / sums[0]);
     }
     println!(
-        "work of {} guests against that with the defaults, medians of 5 in turns (least to most)",
+        "throughput of {} guests relative to the defaults, medians of 5 interleaved runs (min to max)",
         OTHERS * processors
     );
     let slice = EngineConfig::default().slice;
@@ -68,7 +68,7 @@ async fn main() -> Result<(), Error> {
     Ok(())
 }
 
-/// Fuel that so many guests burn in a second.
+/// Returns the fuel that the given number of guests consume per second.
 async fn work(config: EngineConfig, guests: usize) -> Result<f64, Error> {
     let (engine, file) = (Engine::new(config)?, tempfile::NamedTempFile::new()?);
     fs::write(file.path(), LOOP)?;
@@ -86,7 +86,7 @@ fn bench(workers: usize) -> Result<Engine, Error> {
     Ok(Engine::new(EngineConfig { workers, ..EngineConfig::default() })?)
 }
 
-/// What each of the guests uses in a second while all of them and so many others compute.
+/// Returns each guest's CPU usage in millicores, while `others` more guests compete.
 async fn used(engine: &Engine, shares: &[CpuShare], others: usize, time: Duration) -> Result<Vec<f64>, Error> {
     let file = tempfile::NamedTempFile::new()?;
     fs::write(file.path(), LOOP)?;
@@ -121,10 +121,10 @@ fn thousandths(used: Duration, of: Duration) -> f64 {
     used.as_secs_f64() / of.as_secs_f64() * 1000.0
 }
 
-/// A control group for a native process, where this user may make one.
+/// A cgroup for a native process, if this user may create one.
 struct Cgroup {
     folder: PathBuf,
-    /// Of the unified hierarchy.
+    /// Whether it is in the unified (v2) hierarchy.
     is_v2: bool,
 }
 
@@ -140,7 +140,7 @@ impl Cgroup {
         })
     }
 
-    /// What an endless loop uses under the limit.
+    /// Returns the CPU usage of an endless loop under the limit, in millicores.
     fn used(&self, limit: u64, time: Duration) -> Result<f64, Error> {
         let quota = limit * 100;
         match self.is_v2 {
@@ -168,12 +168,12 @@ impl Cgroup {
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        // It is empty; who can't be removed is the machine's, and stays.
+        // The cgroup is empty. If removal fails, it is left behind.
         let _ = fs::remove_dir(&self.folder);
     }
 }
 
-/// Time of the processors that a process has used.
+/// Returns the CPU time that a process has used.
 fn of_process(pid: u32) -> Result<Duration, Error> {
     let text = fs::read_to_string(format!("/proc/{pid}/schedstat"))?;
     let nanos = text.split(' ').next().ok_or("no time")?.parse()?;

@@ -210,7 +210,7 @@ impl PodNet {
         self.address.remote(Protocol::Udp, wanted)
     }
 
-    /// Returns the number of bound TCP sockets, which are treated as listeners.
+    /// Returns the number of listening TCP sockets.
     pub(crate) fn listeners(&self) -> u64 {
         self.open.values().filter(|port| port.key.0 == Protocol::Tcp).count() as u64
     }

@@ -1,7 +1,7 @@
-//! What must hold whatever happens, checked at every step from what is said and ordered.
+//! Invariants, checked at every step against the core's inputs and actions.
 //!
-//! Only the pod that an order is about is looked at, so a step costs the same however many pods there are;
-//! [`Referee::check_all`] looks at all of them and is for now and then.
+//! Each action is checked only against the pod that it concerns, so the cost of a step does not depend on the number of
+//! pods. [`Referee::check_all`] checks every pod and runs periodically.
 
 mod order;
 mod post_start;
@@ -21,13 +21,13 @@ use self::seen::{ContainerSeen, PodSeen, Role, Sandbox};
 use crate::broken::{Broken, rule};
 use crate::scenario::Subject;
 
-/// Watches the rules.
+/// Tracks the expected state of the node and checks the invariants.
 pub(crate) struct Referee {
     pods: Vec<PodSeen>,
     by_uid: HashMap<PodUid, usize>,
-    /// What the node has.
+    /// The node's allocatable resources.
     allocatable: Option<ResourceList>,
-    /// What was given away before.
+    /// Resources allocated as of the previous step.
     used: ResourceList,
     shutting_down: bool,
     /// The shutdown suspends pods instead of terminating them.
@@ -37,7 +37,7 @@ pub(crate) struct Referee {
 }
 
 impl Referee {
-    /// For some pods.
+    /// Creates a checker for the given pods.
     pub(crate) fn new(subjects: &[Subject]) -> Self {
         let pods: Vec<_> = subjects.iter().map(PodSeen::new).collect();
         let by_uid = pods.iter().enumerate().map(|(n, pod)| (pod.uid.clone(), n)).collect();
@@ -53,11 +53,11 @@ impl Referee {
         }
     }
 
-    /// The core is about to be told of this.
+    /// Records an input before the core receives it.
     pub(crate) fn input(&mut self, input: &Input) {
         match input {
             Input::NodeChanged { state } => {
-                // Who is there stays, even if that is more than there is now.
+                // Admitted pods stay, even if they exceed the new capacity.
                 self.allocatable.clone_from(&state.allocatable);
                 return;
             }
@@ -86,7 +86,7 @@ impl Referee {
         pod.input(input);
     }
 
-    /// The agent has ended, and all instances with it.
+    /// Records that the agent has stopped, along with all instances.
     pub(crate) fn interrupted(&mut self, after: Interruption) {
         (self.shutting_down, self.suspending) = (false, false);
         self.short_of.clear();
@@ -97,14 +97,14 @@ impl Referee {
         }
     }
 
-    /// Everybody overslept by so much.
+    /// Extends the deletion deadlines after the node was suspended for `by`.
     pub(crate) fn overslept(&mut self, by: std::time::Duration) {
         for pod in &mut self.pods {
             pod.limit = pod.limit.map(|limit| limit + by);
         }
     }
 
-    /// All orders of a step are out.
+    /// Checks the node's allocation after all actions of a step have been drained.
     pub(crate) fn settled(&mut self, now: Instant, node: &Node) -> Result<(), Broken> {
         if *node.used() == self.used {
             return Ok(());
@@ -113,13 +113,13 @@ impl Referee {
             let capacity = |has| husk_core::admission::capacity(has, resource);
             let Some(has) = self.allocatable.as_ref().and_then(capacity) else { continue };
             let grew = self.used.get(resource).is_none_or(|before| used > before);
-            rule!(*used <= has || !grew, now, "no more is given away than there is", "{resource}: {used} of {has}");
+            rule!(*used <= has || !grew, now, "allocation does not exceed capacity", "{resource}: {used} of {has}");
         }
         self.used.clone_from(node.used());
         Ok(())
     }
 
-    /// Looks at every pod.
+    /// Checks every pod.
     pub(crate) fn check_all(&self, now: Instant, node: &Node) -> Result<(), Broken> {
         let mut firsts = HashMap::<(&str, &str), u64>::new();
         for pod in self.pods.iter().filter(|pod| pod.exists()) {
@@ -136,31 +136,37 @@ impl Referee {
         self.check_sum(now, node)
     }
 
-    /// What is given away is what the pods have that have a place.
+    /// Checks that the node's pod count equals the number of admitted pods.
     fn check_sum(&self, now: Instant, node: &Node) -> Result<(), Broken> {
         let seated = self.pods.iter().filter(|pod| pod.holds_place()).count();
         let counted = node.used().get("pods").map_or(0, |pods| pods.value());
         rule!(
             i64::try_from(seated) == Ok(counted),
             now,
-            "the node counts who has a place",
-            "it counts {counted}, {seated} have one"
+            "the node counts admitted pods",
+            "counted {counted}, admitted {seated}"
         );
         Ok(())
     }
 
-    /// All pods were deleted, and nothing more will happen.
+    /// Checks the final state, when nothing is pending.
     pub(crate) fn check_end(&self, now: Instant, node: &Node) -> Result<(), Broken> {
         let left: Vec<_> = self.pods.iter().filter(|pod| pod.exists() && pod.asked_to_go).map(|pod| &pod.uid).collect();
-        rule!(left.is_empty(), now, "who is deleted goes", "{left:?} are still there and nothing more happens");
+        rule!(left.is_empty(), now, "deleted pods are removed", "{left:?} still exist and nothing is pending");
         for pod in &self.pods {
             let alive: Vec<_> = pod.containers.iter().filter(|c| c.alive.is_some()).map(|c| &c.name).collect();
-            rule!(pod.exists() || alive.is_empty(), now, "nothing is left over", "{alive:?} of {} still run", pod.uid);
+            rule!(
+                pod.exists() || alive.is_empty(),
+                now,
+                "no container outlives its pod",
+                "{alive:?} of {} still run",
+                pod.uid
+            );
         }
         self.check_all(now, node)
     }
 
-    /// The node is short of something, or shuts down.
+    /// Returns whether the node is under pressure or shutting down.
     pub(crate) fn is_pressed(&self) -> bool {
         self.shutting_down || !self.short_of.is_empty()
     }
@@ -171,7 +177,7 @@ impl Referee {
 }
 
 impl PodSeen {
-    /// Somebody works on it, or it is known when somebody will.
+    /// Checks that the pod is making progress: an operation is in flight or a retry is scheduled.
     fn check_goes_on(&self, now: Instant, node: &Node) -> Result<(), Broken> {
         // A static pod that ended need not have a terminal phase.
         let over = self.phase.is_terminal() || self.torn_down || self.is_static && self.verdict;
@@ -183,8 +189,8 @@ impl PodSeen {
         rule!(
             sandbox || self.containers.iter().any(busy),
             now,
-            "no pod is forgotten",
-            "nothing goes on in {}, phase {}",
+            "no pod is stuck",
+            "no progress in {}, phase {}",
             self.uid,
             self.phase.as_str()
         );
@@ -199,8 +205,8 @@ impl PodSeen {
             rule!(
                 goes_on,
                 now,
-                "what is always restarted is tried again",
-                "{} of {} is neither up nor has it a time for the next try",
+                "containers with policy Always are retried",
+                "{} of {} is not running and has no retry scheduled",
                 container.name,
                 self.uid
             );

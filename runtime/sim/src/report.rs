@@ -1,4 +1,4 @@
-//! What is left of a failed run: the smallest case that shows it, as files that `husk simulate` plays.
+//! Reports a failed run as a minimal case, in files that `husk simulate` can replay.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,27 +10,27 @@ use crate::random::{self, Case};
 use crate::run::judge;
 use crate::shrink::shrink;
 
-/// A failure, as small as it gets.
+/// A minimized failure.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
-    /// Pods and what happens to them.
+    /// The pods and their scenario.
     pub case: Case,
-    /// What goes wrong.
+    /// The violation that the case causes.
     pub broken: Broken,
 }
 
 impl Report {
-    /// Of a seed that failed.
+    /// Minimizes the case of a failing seed.
     pub fn of(seed: u64, broken: Broken) -> Self {
         let judge = |case: &Case| judge(case, &mut Counts::default());
         let (case, broken) = shrink(random::case(seed), broken, judge);
         Self { case, broken }
     }
 
-    /// Writes the manifest and the scenario, and returns where they are.
+    /// Writes the manifest and the scenario, and returns their paths.
     ///
     /// # Errors
-    /// The folder can't be written.
+    /// Fails if the directory or its files cannot be written.
     pub fn write(&self, folder: &Path) -> io::Result<(PathBuf, PathBuf)> {
         fs::create_dir_all(folder)?;
         let (pods, scenario) = (folder.join("pods.yaml"), folder.join("scenario.yaml"));

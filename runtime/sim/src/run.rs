@@ -1,4 +1,4 @@
-//! Many random lives, on all cores, until one breaks a rule or there were enough.
+//! Runs random cases in parallel until one violates an invariant or the step budget is used up.
 
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
@@ -14,16 +14,16 @@ use crate::play::{End, play_out};
 use crate::random::{self, Case};
 use crate::span::Span;
 
-/// How a run came out.
+/// Result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// What was covered.
+    /// Coverage counters.
     pub counts: Counts,
-    /// The seed that failed, the lowest if several did, and how.
+    /// The lowest failing seed and its violation.
     pub failed: Option<(u64, Broken)>,
 }
 
-/// Plays the cases of the seeds from that on, until there were so many steps.
+/// Runs the cases for consecutive seeds from `first`, until `steps` steps have been simulated or one fails.
 pub fn run(first: u64, steps: u64, threads: usize, progress: impl Fn(&Counts) + Sync) -> Outcome {
     let outcome = Mutex::new(Outcome::default());
     let (next, stop) = (AtomicU64::new(first), AtomicBool::new(false));
@@ -53,10 +53,10 @@ pub fn run(first: u64, steps: u64, threads: usize, progress: impl Fn(&Counts) + 
     outcome.into_inner().unwrap_or_default()
 }
 
-/// Plays a case to its end. A panic of the core breaks a rule as well.
+/// Runs a case to completion. A panic in the core counts as a violation.
 ///
 /// # Errors
-/// The rule that was broken.
+/// Returns the violated invariant.
 pub fn judge(case: &Case, counts: &mut Counts) -> Result<(), Broken> {
     let until = case.scenario.until.unwrap_or(Span::secs(600));
     let played = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -71,18 +71,18 @@ pub fn judge(case: &Case, counts: &mut Counts) -> Result<(), Broken> {
     }
 }
 
-/// All pods were deleted in time, so nothing more happens at the end.
+/// Checks that the simulation ended before `until`. All pods are deleted well before then.
 fn drop_end(until: Span) -> impl Fn(End) -> Result<(), Broken> {
     move |end| match end {
         End::Over(_) => Ok(()),
         End::Cut(at) => {
-            let seen = format!("something would still happen after {until}");
-            Err(Broken { rule: "it comes to rest", at, seen })
+            let seen = format!("work is still pending after {until}");
+            Err(Broken { rule: "the node becomes idle", at, seen })
         }
     }
 }
 
 fn said(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("it says nothing").to_owned()
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no panic message").to_owned()
 }

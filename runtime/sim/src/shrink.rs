@@ -1,8 +1,8 @@
-//! From a case that breaks a rule to the smallest that still breaks it.
+//! Minimizes a case that violates an invariant.
 //!
-//! Greedy: something is taken out, the rest is played, and if the same rule is broken it stays out. First whole pods and facts, by
-//! halves; then everything within the pods and the scenario, by their JSON form: an element of a list, an entry of a map, a value
-//! that may be null.
+//! The algorithm is greedy: it removes something, reruns the case, and keeps the removal if the same invariant is
+//! violated. It first removes whole pods and events, by bisection. It then removes list elements, map entries and
+//! nullable values from the JSON form of the pods and the scenario.
 
 use husk_core::grace::DEFAULT_GRACE_SECONDS;
 use husk_core::spec::{ContainerSpec, Handler, RestartPolicy};
@@ -15,10 +15,10 @@ use crate::random::Case;
 use crate::scenario::Subject;
 use crate::span::Span;
 
-/// Plays that a shrinking may cost.
+/// Maximum number of candidate cases tried.
 const MOST_TRIES: u32 = 20_000;
 
-/// Finds the smallest case that `judge` finds to break the same rule.
+/// Returns a minimal case that still violates the same invariant, according to the given check.
 pub fn shrink(case: Case, broken: Broken, judge: impl Fn(&Case) -> Result<(), Broken>) -> (Case, Broken) {
     let mut shrinking = Shrinking { case, broken, judge, tries: 0 };
     shrinking.cut();
@@ -39,7 +39,7 @@ struct Shrinking<J> {
 }
 
 impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
-    /// Takes a smaller case if it breaks the same rule.
+    /// Adopts a smaller case if it violates the same invariant.
     fn take(&mut self, smaller: Case) -> bool {
         self.tries += 1;
         if self.tries > MOST_TRIES || !is_valid(&smaller.subjects) {
@@ -54,7 +54,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
         }
     }
 
-    /// What comes later doesn't matter. A rule about the end needs the end, so this may fail.
+    /// Drops the events after the violation. This may fail, because invariants about the final state need them.
     fn cut(&mut self) {
         let mut smaller = self.case.clone();
         let at = Span(self.broken.at.since_epoch());
@@ -86,7 +86,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
         )
     }
 
-    /// Takes out parts of a list: halves first, then smaller ones, at last single elements.
+    /// Removes ranges of a list: halves first, then smaller ranges, and finally single elements.
     fn by_parts(&mut self, count: impl Fn(&Case) -> usize, take_out: impl Fn(&mut Case, usize, usize)) -> bool {
         let mut any = false;
         let mut size = count(&self.case).div_ceil(2);
@@ -124,7 +124,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
         any
     }
 
-    /// Takes out what can be taken out of a value.
+    /// Removes as much as possible from the JSON form of a value.
     fn within<T: Serialize + DeserializeOwned + Clone>(
         &mut self,
         get: impl Fn(&Case) -> &T,
@@ -142,7 +142,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
                 put(&mut smaller, value);
                 smaller
             });
-            // What is equal now was no change, and would be tried for ever.
+            // Skip removals that change nothing, which would otherwise be retried forever.
             match smaller.filter(|smaller| *smaller != self.case).map(|smaller| self.take(smaller)) {
                 Some(true) => any = true,
                 Some(false) | None => nth += 1,
@@ -151,7 +151,8 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
     }
 }
 
-/// Takes the so many-th thing that can be taken out, counted from the outside in. Returns false if there are fewer.
+/// Removes the removable item at index `left`, counting from the outside in. Returns `false` if there are not that
+/// many.
 fn take_out(value: &mut Value, left: &mut usize) -> bool {
     match value {
         Value::Array(list) => {
@@ -182,7 +183,7 @@ fn take_out(value: &mut Value, left: &mut usize) -> bool {
     }
 }
 
-/// Scripts and facts are only about containers that there are.
+/// Removes scripts and events that refer to containers that the pod does not have.
 fn drop_unknown_containers(case: &mut Case, place: usize) {
     let subject = &case.subjects[place];
     let knows = |name: &str| subject.spec.container(name).is_some();
@@ -192,7 +193,7 @@ fn drop_unknown_containers(case: &mut Case, place: usize) {
     case.scenario.facts.retain(|fact| fact.what.pod() != Some(&subject.id) || fact.what.container().is_none_or(&knows));
 }
 
-/// What is left is still a pod: validation lets only such through.
+/// Returns whether the shrunk pods would still pass API validation.
 fn is_valid(subjects: &[Subject]) -> bool {
     !subjects.is_empty()
         && subjects.iter().all(|subject| {

@@ -1,4 +1,4 @@
-//! Spans of time as people write them: `30s`, `1m30s`, `250ms`, `2h`, or a plain number of seconds.
+//! Human-readable durations: `30s`, `1m30s`, `250ms`, `2h`, or a plain number of seconds.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,17 +7,17 @@ use std::time::Duration;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
 
-/// A span of time, read from `1m30s` or a plain number of seconds.
+/// A duration, parsed from a string such as `1m30s` or a plain number of seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
 impl Span {
-    /// So many seconds.
+    /// Creates a span from seconds.
     pub const fn secs(secs: u64) -> Self {
         Self(Duration::from_secs(secs))
     }
 
-    /// So many milliseconds.
+    /// Creates a span from milliseconds.
     pub const fn millis(millis: u64) -> Self {
         Self(Duration::from_millis(millis))
     }
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_people_write() {
+    fn parses_human_readable_durations() {
         for (text, millis) in
             [("30s", 30_000), ("1m30s", 90_000), ("250ms", 250), ("2h", 7_200_000), ("45", 45_000), ("1.5s", 1_500)]
         {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_what_it_reads() {
+    fn display_round_trips() {
         for text in ["0s", "250ms", "1.5s", "30s", "1m30s", "2h", "1h0.25s"] {
             assert_eq!(text.parse::<Span>().map(|span| span.to_string()), Ok(text.to_owned()));
         }

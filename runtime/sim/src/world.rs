@@ -1,4 +1,4 @@
-//! A runtime that answers the core's orders as the scenario says, in virtual time.
+//! A simulated runtime that responds to the core's actions as the scenario specifies, in virtual time.
 
 mod facts;
 
@@ -14,55 +14,55 @@ pub(crate) use self::facts::Told;
 use crate::scenario::{Clock, NodeScript, Scenario, Script, SetUp, Subject, TearDown, Window};
 use crate::span::Span;
 
-/// From KILL to the exit.
+/// Time from SIGKILL to the exit.
 const KILL_TAKES: Duration = Duration::from_millis(1);
-/// A probe, if the scenario doesn't say.
+/// Default duration of a probe.
 const PROBE_TAKES: Span = Span::millis(10);
 
-/// Answers orders; every answer waits for its time.
+/// The simulated runtime. It responds to each action by scheduling an input.
 pub(crate) struct World<'a> {
     scenario: &'a Scenario,
     pods: Vec<Pod<'a>>,
     by_uid: HashMap<PodUid, usize>,
-    /// What is to come, by time and by order of its making.
+    /// Scheduled events, ordered by time and then by insertion.
     due: BTreeMap<Key, Due>,
     made: u64,
     pulled: BTreeSet<String>,
-    /// What the node has and is now.
+    /// Current state of the node.
     node: &'a NodeScript,
     groups: BTreeMap<GroupName, Group>,
 }
 
 type Key = (Instant, u64);
 
-/// Something that is to come.
+/// A scheduled event.
 pub(crate) enum Due {
-    /// An answer to an order.
+    /// The input that results from an action.
     Answer(Input),
-    /// All pods are looked at, before they begin to be deleted for good.
+    /// A full invariant check, just before the last deletion.
     Look,
-    /// A pod is created.
+    /// Creation of the pod with this index.
     Apply(usize),
-    /// A pod is deleted, by the scenario's deletion of that number.
+    /// Deletion of a pod by an entry of the scenario's `delete` list.
     Delete {
-        /// Which pod.
+        /// Index of the pod.
         place: usize,
-        /// Which deletion.
+        /// Index in the `delete` list.
         number: usize,
     },
-    /// The scenario's fact of that number.
+    /// The entry with this index in the scenario's `facts` list.
     Fact(usize),
 }
 
 struct Pod<'a> {
-    /// As it was last asked for.
+    /// The pod's latest desired state.
     subject: Subject,
     set_up: &'a SetUp,
     tear_down: &'a TearDown,
     failed_set_ups: u32,
-    /// It was created.
+    /// Whether the pod has been created.
     applied: bool,
-    /// Nobody can change it any more.
+    /// Whether the pod has been removed, so that it cannot be updated.
     gone: bool,
     containers: Vec<Container>,
 }
@@ -72,11 +72,11 @@ struct Container {
     image: String,
     script: Script,
     failed: Failed,
-    /// The instance that runs or is being started.
+    /// The instance that is starting or running.
     live: Option<Live>,
 }
 
-/// How often something failed so far.
+/// Number of failures so far, by operation.
 #[derive(Default)]
 struct Failed {
     pulls: u32,
@@ -87,17 +87,17 @@ struct Failed {
 #[derive(Default)]
 struct Live {
     attempt: u32,
-    /// Since when it runs.
+    /// Time at which it started running.
     since: Option<Instant>,
-    /// The answer that starts or ends it.
+    /// Key of the scheduled input that starts or ends it.
     next: Option<Key>,
-    /// Answers of its probes and hooks.
+    /// Keys of the scheduled results of its probes and hooks.
     probes: [Option<Key>; 3],
     hooks: [Option<Key>; 2],
 }
 
 impl<'a> World<'a> {
-    /// A runtime for some pods.
+    /// Creates a runtime for the given pods.
     pub(crate) fn new(scenario: &'a Scenario, subjects: &[Subject]) -> Self {
         let pods: Vec<_> = subjects.iter().map(|subject| Pod::new(scenario, subject)).collect();
         let by_uid = pods.iter().enumerate().map(|(n, pod)| (PodUid::from(pod.subject.id.as_str()), n)).collect();
@@ -117,18 +117,18 @@ impl<'a> World<'a> {
         world
     }
 
-    /// How long it takes where it has to, at most, until a pod that is over is gone.
+    /// Returns the longest time that the runtime's own operations can add to a pod's removal.
     pub(crate) fn slack(scenario: &Scenario) -> Duration {
         let takes = |of_pod| scenario.set_up(of_pod).takes.0 + scenario.tear_down(of_pod).takes.0;
         scenario.pods.values().map(Some).chain([None]).map(takes).max().unwrap_or_default() + KILL_TAKES * 100
     }
 
-    /// When the next thing is due.
+    /// Returns the time of the next scheduled event.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.due.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// The next thing, if it is due.
+    /// Removes and returns the next event, if it is due.
     pub(crate) fn pop_due(&mut self, now: Instant) -> Option<Due> {
         let entry = self.due.first_entry().filter(|entry| entry.key().0 <= now)?;
         let due = entry.remove();
@@ -138,7 +138,8 @@ impl<'a> World<'a> {
         Some(due)
     }
 
-    /// All instances and all that is under way are lost. What is to come by itself comes that much earlier by the node's clock.
+    /// Discards all instances and operations in flight. Scenario events are moved earlier by `behind`, the time that
+    /// the node's clock has lost.
     pub(crate) fn lose_everything(&mut self, behind: Duration) {
         for container in self.pods.iter_mut().flat_map(|pod| &mut pod.containers) {
             container.live = None;
@@ -148,7 +149,7 @@ impl<'a> World<'a> {
         self.due = due.map(|((at, made), due)| ((earlier(at), made), due)).collect();
     }
 
-    /// What an answer that is given says about the instance.
+    /// Updates an instance's state for an input that is being delivered.
     fn note(&mut self, now: Instant, input: &Input) {
         match input {
             Input::Started { instance, .. } => {
@@ -166,7 +167,7 @@ impl<'a> World<'a> {
             Input::Exited { instance, .. } | Input::StartFailed { instance, .. } => {
                 let Some(container) = self.container(instance) else { return };
                 let Some(live) = container.live.take_if(|live| live.attempt == instance.attempt) else { return };
-                // Nothing more comes from it.
+                // Cancel the instance's remaining inputs.
                 for key in live.next.into_iter().chain(live.probes.into_iter().chain(live.hooks).flatten()) {
                     self.due.remove(&key);
                 }
@@ -175,7 +176,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Takes an order.
+    /// Performs an action.
     pub(crate) fn carry_out(&mut self, now: Instant, action: &Action) {
         match action {
             Action::SetUp { pod, attempt } => self.set_up(now, pod, *attempt),
@@ -213,7 +214,7 @@ impl<'a> World<'a> {
             let message = "the pod's address is not free yet".into();
             Input::SandboxFailed { pod: pod.clone(), attempt, reason: "FailedCreatePodSandBox".into(), message }
         } else {
-            // Addresses are given in order.
+            // Addresses are assigned sequentially.
             let (high, low) = (1 + place / 250, 1 + place % 250);
             Input::SandboxReady { pod: pod.clone(), attempt, ips: vec![format!("127.{high}.0.{low}")] }
         };
@@ -260,7 +261,7 @@ impl<'a> World<'a> {
         if script.ignores || container.live.as_ref().is_none_or(|live| live.since.is_none()) {
             return;
         }
-        // Validation let only known ones through.
+        // Validation rejects unknown signals.
         let Some(number) = husk_core::signal::number(signal) else { return };
         let handles = script.takes.is_some() || script.exit.is_some();
         if !handles && !husk_core::signal::ends_by_default(number) {
@@ -268,13 +269,13 @@ impl<'a> World<'a> {
         }
         let outcome = if handles { Outcome::Code(script.exit.unwrap_or(0)) } else { Outcome::Signal(number) };
         let at = now + script.takes.map_or(KILL_TAKES, |takes| takes.0);
-        // What it does by itself before that still happens.
+        // An exit that is already scheduled earlier still happens.
         if self.live(instance).is_some_and(|live| live.next.is_none_or(|(due, _)| due > at)) {
             self.end(at, instance, outcome);
         }
     }
 
-    /// An instance that runs or is being started ends at that time, and not otherwise.
+    /// Schedules the exit of a starting or running instance, replacing any start or exit that was scheduled.
     fn end(&mut self, at: Instant, instance: &InstanceRef, outcome: Outcome) {
         let Some(live) = self.live(instance) else { return };
         if let Some(key) = live.next.take() {
@@ -376,7 +377,7 @@ impl<'a> Pod<'a> {
     }
 }
 
-/// Does it fail once more? It fails so many times before it succeeds.
+/// Counts an attempt, and returns `true` for the first `times` of them, which fail.
 fn fails(so_far: &mut u32, times: u32) -> bool {
     let fails = *so_far < times;
     *so_far += u32::from(fails);

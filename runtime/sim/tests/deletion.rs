@@ -1,4 +1,4 @@
-//! A scenario's `delete:`: all pods are deleted, whatever happened before.
+//! A scenario's `delete:` deletes all pods, whatever happened before.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Watch for Seen {
 }
 
 #[test]
-fn all_pods_are_deleted_in_their_order_also_after_a_restart() {
+fn pods_are_deleted_in_order_after_restart() {
     let pod = |name: &str| {
         let app = ContainerSpec { name: "app".into(), ..ContainerSpec::default() };
         let meta = PodMeta { namespace: "default".into(), name: name.into(), ..PodMeta::default() };
@@ -49,11 +49,15 @@ trials: {repeatEvery: 1}
 ";
     let scenario = Scenario::parse(text, &subjects).expect("valid");
     let mut seen = Seen::default();
-    let end = play_out(&subjects, &scenario, Duration::from_secs(300), &mut seen).expect("no rule is broken");
+    let end = play_out(&subjects, &scenario, Duration::from_secs(300), &mut seen).expect("no invariant is violated");
     assert!(matches!(end, End::Over(_)), "{end:?}");
     assert_eq!(seen.restored, 3);
     let at = Instant::from_secs(60);
-    assert_eq!(seen.deleted, ["web", "db", "cache"].map(|name| (at, name.to_owned())), "the last wasn't there yet");
+    assert_eq!(
+        seen.deleted,
+        ["web", "db", "cache"].map(|name| (at, name.to_owned())),
+        "the last pod did not exist yet"
+    );
     seen.gone.sort();
     assert_eq!(seen.gone, ["cache", "db", "web"]);
 }

@@ -1,8 +1,8 @@
-//! Signals that a pod may ask to be stopped with.
+//! Tests of the stop signals that a pod can specify.
 
 use husk_core::signal::number;
 
-/// What validation says of a container with that stop signal.
+/// Returns the validation errors for a container with the given stop signal.
 fn said_of(signal: &str) -> Vec<String> {
     let manifest = format!(
         "apiVersion: v1
@@ -18,9 +18,9 @@ spec:
 }
 
 #[test]
-fn every_signal_that_validation_accepts_has_a_number() {
+fn every_valid_stop_signal_has_a_number() {
     let said = said_of("SIGNOTHING").concat();
-    let (_, listed) = said.split_once("supported values: ").expect("it says which there are");
+    let (_, listed) = said.split_once("supported values: ").expect("the error lists the supported values");
     let accepted: Vec<&str> = listed.split('"').filter(|part| part.starts_with("SIG")).collect();
     assert!(accepted.len() > 60, "{said}");
     for signal in accepted {

@@ -1,4 +1,4 @@
-//! The simulator itself: it finds what is broken, makes it small, and writes it so that it can be played again.
+//! Tests of the simulator itself: it finds violations, minimizes them, and writes them in a form that can be replayed.
 
 use std::fs;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use husk_sim::{Broken, Scenario, Subject, Watch};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A rule that isn't one: nothing is ever restarted after it ran out of memory.
+/// A deliberately false invariant: nothing starts after an OOM kill.
 #[derive(Default)]
 struct Artificial {
     out_of_memory: bool,
@@ -46,7 +46,7 @@ fn artificial(case: &Case) -> Result<(), Broken> {
 }
 
 #[test]
-fn a_failing_life_is_shrunk_to_what_makes_it_fail() {
+fn failing_case_is_minimized() {
     let (large, broken) = (0..).map(case).find_map(|case| Some((case.clone(), artificial(&case).err()?))).expect("one");
     let (small, _) = shrink(large.clone(), broken.clone(), artificial);
     assert_eq!(artificial(&small).map_err(|broken| broken.rule), Err(broken.rule));
@@ -58,19 +58,19 @@ fn a_failing_life_is_shrunk_to_what_makes_it_fail() {
 }
 
 #[test]
-fn what_is_written_is_played_to_the_same_end() {
+fn written_report_reproduces_violation() {
     let (seed, broken) = (0..).find_map(|seed| Some((seed, artificial(&case(seed)).err()?))).expect("one");
     let (small, broken) = shrink(case(seed), broken, artificial);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("temp dir");
     let (pods, scenario) = Report { case: small, broken: broken.clone() }.write(folder.path()).expect("written");
 
     let subjects = read(&fs::read_to_string(pods).expect("a manifest"));
     let scenario = Scenario::read(&scenario, &subjects).expect("a scenario");
-    let again = artificial(&Case { subjects, scenario }).expect_err("broken as before");
+    let again = artificial(&Case { subjects, scenario }).expect_err("the violation is reproduced");
     assert_eq!((again.rule, again.at), (broken.rule, broken.at));
 }
 
-/// As `husk simulate` reads it.
+/// Parses a manifest as `husk simulate` does.
 fn read(manifest: &str) -> Vec<Subject> {
     let checked = husk_api::check(manifest, "pods.yaml");
     assert!(checked.errors.is_empty(), "{:?}\n{manifest}", checked.errors);
@@ -84,8 +84,8 @@ fn read(manifest: &str) -> Vec<Subject> {
 }
 
 #[test]
-fn every_random_pod_is_a_valid_pod() {
-    // A definition's hash isn't part of the manifest.
+fn every_random_pod_is_valid() {
+    // Container hashes are not part of the manifest.
     let without_hashes = |mut spec: PodSpec| {
         for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
             container.hash = 0;
@@ -95,7 +95,7 @@ fn every_random_pod_is_a_valid_pod() {
     for seed in 0..40 {
         let case = case(seed);
         for drawn in case.subjects {
-            // One file can't have two pods of one name, so each has its own.
+            // A file cannot contain two pods with the same name, so each pod gets its own.
             let read = read(&husk_sim::manifest::manifest(std::slice::from_ref(&drawn)));
             assert_eq!(read.len(), 1);
             assert_eq!(without_hashes(read[0].spec.clone()), without_hashes(drawn.spec), "seed {seed}");
@@ -104,7 +104,7 @@ fn every_random_pod_is_a_valid_pod() {
 }
 
 #[test]
-fn every_random_scenario_can_be_written_and_read() {
+fn random_scenarios_round_trip() {
     for seed in 0..40 {
         let Case { subjects, scenario } = case(seed);
         assert_eq!(Scenario::parse(&scenario.to_yaml(), &subjects).expect("valid"), scenario, "seed {seed}");
@@ -112,10 +112,10 @@ fn every_random_scenario_can_be_written_and_read() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_life() {
+fn same_seed_gives_same_run() {
     let played = |seed| {
         let mut counts = Counts::default();
-        judge(&case(seed), &mut counts).expect("no rule is broken");
+        judge(&case(seed), &mut counts).expect("no invariant is violated");
         (counts.steps, counts.facts, counts.to_string())
     };
     for seed in 1..20 {
@@ -125,7 +125,7 @@ fn the_same_seed_is_the_same_life() {
 
 // spec: PHASE-08, SIDE-04, TERM-08, STATE-04, TERM-07
 #[test]
-fn no_rule_is_broken_and_everything_happens() {
+fn random_run_keeps_invariants_and_covers_rare_events() {
     let outcome = run(1_000_000, 300_000, 2, |_| {});
     assert_eq!(outcome.failed, None);
     let counts = outcome.counts;
@@ -164,7 +164,7 @@ fn no_rule_is_broken_and_everything_happens() {
 }
 
 #[test]
-fn an_end_comes_before_the_end_of_time() {
+fn run_stops_at_limit_and_scenario_deletes_all() {
     let Case { subjects, scenario } = case(3);
     let end = play_out(&subjects, &scenario, Duration::from_secs(1), &mut Counts::default());
     assert_eq!(end, Ok(End::Cut(Instant::from_secs(1))));
@@ -172,25 +172,25 @@ fn an_end_comes_before_the_end_of_time() {
     for subject in &subjects {
         let goes = |what: &What| matches!(what, What::Delete { pod, .. } if *pod == subject.id);
         let deleted = scenario.facts.iter().any(|fact| Some(fact.at) == last && goes(&fact.what));
-        assert!(deleted, "{} is not deleted at last", subject.id);
+        assert!(deleted, "{} is not deleted at the end", subject.id);
     }
 }
 
-/// Lives that once broke a rule, and what it was.
+/// Regression test: seeds that violated an invariant, each with the bug that it found.
 #[test]
-fn lives_that_broke_a_rule_once_break_none() {
+fn regression_seeds_keep_invariants() {
     let found = [
-        (1358, "a node was woken up for a resize of a container that was being stopped"),
-        (2555, "the referee: who ended by itself and is deleted then goes on ending in its own time"),
-        (3188, "a shutdown was woken up for a step of pods that ended anyway"),
-        (4325, "the referee: a pod without a place is not evicted"),
-        (4444, "a look forgot when a failed resize is tried again"),
-        (5929, "a shutdown did not go on when the last pod of its step disappeared"),
-        (15815, "the referee: a shutdown ends nobody who waits for a place"),
-        (26761, "the referee: who ends in the preStop hook of a restart is started again"),
-        (37046, "the referee: a sidecar's grace begins when it is stopped, whatever else is being stopped then"),
-        (51611, "the referee: an init container that is to be done again is not done"),
-        (173_295, "two who asked for the restart of all in turns went on without a pause"),
+        (1358, "spurious wake-up for the resize of a stopping container"),
+        (2555, "checker: a pod that finished before its deletion keeps its own deadline"),
+        (3188, "spurious wake-up for a shutdown stage whose pods were already terminating"),
+        (4325, "checker: an unscheduled pod is not evicted"),
+        (4444, "an early poll lost the retry time of a failed resize"),
+        (5929, "a shutdown stalled when the last pod of its stage was removed"),
+        (15815, "checker: a shutdown does not terminate unscheduled pods"),
+        (26761, "checker: a container that exits during the preStop hook of a restart is restarted"),
+        (37046, "checker: a sidecar's grace period starts when it is stopped, regardless of other containers"),
+        (51611, "checker: an init container that must rerun is not complete"),
+        (173_295, "two containers triggered RestartAllContainers alternately without back-off"),
     ];
     for (seed, what) in found {
         assert_eq!(judge(&case(seed), &mut Counts::default()), Ok(()), "{what}");

@@ -1,4 +1,4 @@
-//! Compiled code on disk.
+//! Tests of the on-disk code cache.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -25,7 +25,7 @@ fn kept(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn compiled_code_is_used_again_and_rebuilt_when_it_is_damaged() {
+async fn cached_code_is_reused_and_rebuilt_if_corrupt() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let file = file("app.wat", module("(call $exit (i32.const 7))"));
@@ -34,7 +34,7 @@ async fn compiled_code_is_used_again_and_rebuilt_when_it_is_damaged() {
     let [code] = kept(&cache).try_into().expect("one file");
     assert_eq!(fs::metadata(&code).expect("file").permissions().mode() & 0o077, 0);
 
-    // What isn't compiled isn't read: the module is gone, its code is enough.
+    // A cache hit does not read the module, so it works even if the file is gone.
     let module = fs::read(&file.path).expect("module");
     fs::remove_file(&file.path).expect("removed");
     assert_eq!(run(&with_cache(&cache), &image).await, Outcome::Code(7));
@@ -45,7 +45,7 @@ async fn compiled_code_is_used_again_and_rebuilt_when_it_is_damaged() {
     let middle = damaged.len() / 2;
     damaged[middle] ^= 0xff;
     for damage in [damaged, whole[..middle].to_vec(), Vec::new()] {
-        // As another file of that name: the one before is mapped into memory for as long as its code runs.
+        // Replace the file by renaming, because the old one stays mapped while its code runs.
         let damaged = directory.path().join("damaged");
         fs::write(&damaged, damage).expect("written");
         fs::rename(&damaged, &code).expect("put in place");
@@ -55,7 +55,7 @@ async fn compiled_code_is_used_again_and_rebuilt_when_it_is_damaged() {
 }
 
 #[tokio::test]
-async fn what_no_engine_will_use_again_and_the_oldest_beyond_the_bound_are_removed() {
+async fn incompatible_and_oldest_code_is_evicted() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let (one, two) = (file("one.wat", module("")), file("two.wat", module("unreachable")));
@@ -77,9 +77,10 @@ async fn what_no_engine_will_use_again_and_the_oldest_beyond_the_bound_are_remov
     assert_eq!(kept(&cache).len(), 3);
 }
 
-/// Right by name and digest, but another program: whoever can put it there must not run it.
+/// A file has a valid name and digest but contains another program. Being able to place it must not be enough to have
+/// it run.
 #[tokio::test]
-async fn code_that_others_could_have_written_is_never_run() {
+async fn untrusted_cache_file_is_never_run() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let (seven, eight) =
@@ -116,7 +117,7 @@ async fn code_that_others_could_have_written_is_never_run() {
 }
 
 #[tokio::test]
-async fn a_module_is_compiled_once_however_many_want_it() {
+async fn concurrent_prepares_compile_once() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let text = module("(call $exit (i32.const 7))");
@@ -133,11 +134,11 @@ async fn a_module_is_compiled_once_however_many_want_it() {
     assert_eq!(engine.compiled(), 1);
     let again = with_cache(&cache);
     again.prepare(&images[0]).await.expect("prepared");
-    assert_eq!(again.compiled(), 0, "its code was kept");
+    assert_eq!(again.compiled(), 0, "loaded from the cache");
 }
 
 #[tokio::test]
-async fn no_more_code_is_kept_than_it_may_be() {
+async fn cache_size_limit_is_enforced() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let config = EngineConfig { cache_dir: Some(cache.clone()), cache_bytes: 1, workers: 1, ..EngineConfig::default() };
@@ -145,24 +146,24 @@ async fn no_more_code_is_kept_than_it_may_be() {
     for code in 0..3 {
         let file = file("app.wat", module(&format!("(call $exit (i32.const {code}))")));
         engine.prepare(&Image::open(&file.path).expect("image")).await.expect("prepared");
-        assert_eq!(kept(&cache).len(), 1, "the latest alone");
+        assert_eq!(kept(&cache).len(), 1, "only the newest entry remains");
     }
 }
 
 #[tokio::test]
-async fn a_directory_that_others_can_write_is_no_cache() {
+async fn world_writable_cache_dir_is_rejected() {
     let directory = tempfile::tempdir().expect("directory");
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o777)).expect("mode");
     let config = EngineConfig { cache_dir: Some(directory.path().into()), ..EngineConfig::default() };
     let error = Engine::new(config).expect_err("refused");
-    assert!(matches!(error, EngineError::Cache(_)), "those who can do without know it: {error:?}");
+    assert!(matches!(error, EngineError::Cache(_)), "callers can recognise a cache error: {error:?}");
     let words = error.to_string();
     assert!(words.contains("0700") && words.contains(&*directory.path().to_string_lossy()), "{words}");
 }
 
 // spec: RES-09
 #[tokio::test]
-async fn code_that_no_container_uses_is_forgotten_when_it_is_asked_for() {
+async fn unused_code_is_removed_on_request() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let engine = with_cache(&cache);
@@ -176,9 +177,9 @@ async fn code_that_no_container_uses_is_forgotten_when_it_is_asked_for() {
     let freed = engine.forget_unused_code();
     assert_eq!((kept(&cache).len(), sizes()), (1, before - freed));
     assert!(freed > 0);
-    assert_eq!(engine.forget_unused_code(), 0, "that runs");
+    assert_eq!(engine.forget_unused_code(), 0, "code in use is kept");
     container.kill();
     container.wait().await;
     assert_eq!(run(&engine, &images[1]).await, Outcome::Code(7));
-    assert_eq!(engine.compiled(), 3, "one of them twice");
+    assert_eq!(engine.compiled(), 3, "one module was compiled twice");
 }

@@ -1,4 +1,4 @@
-//! Instances that come and go, thousands of them.
+//! Leak test that starts and ends thousands of instances.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,15 +8,15 @@ use husk_engine::{ContainerConfig, Mount};
 
 use crate::support::{image, module, start};
 
-/// More rounds, for who has the time.
+/// Environment variable that overrides the number of rounds.
 const ROUNDS: &str = "HUSK_CHURN";
-/// Set in the process that this happens in.
+/// Environment variable that is set in the child process that runs the test.
 const ALONE: &str = "HUSK_CHURN_ALONE";
 
-/// Bytes that the process may grow by, whatever the number of rounds.
+/// Maximum growth of the process in bytes, regardless of the number of rounds.
 const GROWTH: u64 = 16 << 20;
 
-/// What this process holds.
+/// Resources held by this process.
 #[derive(Debug)]
 struct Held {
     files: usize,
@@ -34,9 +34,9 @@ fn held() -> Held {
 
 // spec: RES-06
 #[test]
-fn ten_thousand_instances_that_leak_all_they_have_leave_nothing() {
-    // A process of its own: what other tests hold is not counted.
-    let name = "churn::ten_thousand_instances_that_leak_all_they_have_leave_nothing";
+fn ten_thousand_leaky_instances_leave_nothing_behind() {
+    // Run in a child process, so that other tests' resources are not counted.
+    let name = "churn::ten_thousand_leaky_instances_leave_nothing_behind";
     if std::env::var_os(ALONE).is_none() {
         let mut command = Command::new(std::env::current_exe().expect("tests have a path"));
         let output = command.args([name, "--exact"]).env(ALONE, "yes").output().expect("it starts");
@@ -64,7 +64,7 @@ async fn churn(rounds: u32) {
             assert_eq!(container.wait().await, *expected);
         }
     };
-    // What stays for good after the first ones, as threads and arenas do, is no leak.
+    // Warm up first: one-time allocations such as threads and arenas are not leaks.
     for _ in 0..rounds / 20 {
         round().await;
     }
@@ -73,7 +73,7 @@ async fn churn(rounds: u32) {
         round().await;
     }
     let mut now = held();
-    // Who ends is cleared away by others, which wait for more of that for ten seconds and end then.
+    // Cleanup runs on blocking threads, which exit after ten idle seconds.
     let is_over = |now: &Held| now.files <= before.files && now.threads <= before.threads + 8;
     for _ in 0..6000 {
         if is_over(&now) {
@@ -86,7 +86,7 @@ async fn churn(rounds: u32) {
     assert!(now.memory <= before.memory + GROWTH, "{before:?}, then {now:?}");
 }
 
-/// Opens the same file ten times, and ends.
+/// Opens the same file ten times and exits without closing it.
 const LEAKS: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open"
         (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))

@@ -1,5 +1,5 @@
-//! Shares and limits of processors, by what containers have used of them: a slow or busy machine changes how long that takes, and nothing
-//! else.
+//! Tests of CPU weights and limits. They measure consumed CPU time, so a slow or busy machine only makes them take
+//! longer.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::support::{image, module};
 
 const LOOP: &str = "(loop $l (br $l))";
 
-/// An engine of the test's own, whose threads nobody else computes on.
+/// Creates a separate engine, whose threads no other test uses.
 fn engine(workers: usize) -> Engine {
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
     Engine::new(EngineConfig { workers, scratch_dir, ..EngineConfig::default() }).expect("engine")
@@ -27,7 +27,7 @@ async fn start(engine: &Engine, config: ContainerConfig) -> Container {
     engine.start(config, Log::default()).await.expect("started")
 }
 
-/// Waits until so much was used altogether, and says by whom.
+/// Waits until the containers have together consumed `used` more CPU time, and returns each one's part.
 async fn after<const N: usize>(containers: [&Container; N], used: Duration) -> [Duration; N] {
     let before = containers.map(|container| container.cpu().cpu);
     loop {
@@ -46,7 +46,7 @@ fn ms(millis: u64) -> Duration {
 
 // spec: RES-03
 #[tokio::test]
-async fn who_computes_does_so_in_proportion_to_his_requests() {
+async fn cpu_is_shared_in_proportion_to_requests() {
     let engine = engine(1);
     let one = start(&engine, config(LOOP, 100, None).await).await;
     let four = start(&engine, config(LOOP, 400, None).await).await;
@@ -59,25 +59,25 @@ async fn who_computes_does_so_in_proportion_to_his_requests() {
 
 // spec: RES-02
 #[tokio::test]
-async fn who_has_used_up_his_limit_waits_for_the_next_period() {
+async fn container_at_limit_is_throttled() {
     let engine = engine(2);
     let limited = start(&engine, config(LOOP, 100, Some(100)).await).await;
     let other = start(&engine, config(LOOP, 100, None).await).await;
     after([&limited], ms(200)).await;
-    // Ten milliseconds in each period, and a slice more that is made up for.
+    // Each period allows 10 ms. An overrun of one slice is deducted from the next period.
     let Usage { quota, .. } = limited.cpu();
     assert!(quota.periods >= 18 && quota.throttled_periods > 0, "{quota:?}");
     assert!(quota.throttled > Duration::ZERO);
     assert_eq!(other.cpu().quota, Default::default());
-    // He is not ended for it, and can be.
+    // Throttling does not terminate the container, and it can still be killed.
     assert_eq!(limited.outcome(), None);
     limited.kill();
     assert_eq!(limited.wait().await, Outcome::Signal(9));
 }
 
-/// As everywhere here, but for what stops guests.
+/// Repeats the checks of the other tests with epoch metering.
 #[tokio::test]
-async fn guests_that_are_stopped_by_a_clock_share_and_wait_and_end_as_others_do() {
+async fn epoch_metering_shares_throttles_and_kills() {
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
     let metering = Metering::Epochs;
     let engine = Engine::new(EngineConfig { workers: 1, scratch_dir, metering, ..EngineConfig::default() });
@@ -96,19 +96,19 @@ async fn guests_that_are_stopped_by_a_clock_share_and_wait_and_end_as_others_do(
     assert!((3.6..4.4).contains(&ratio), "{one:?} and {four:?}");
     let mut counted = config(LOOP, 100, None).await;
     counted.fuel_budget = Some(1_000_000);
-    let refused = engine.start(counted, Log::default()).await.expect_err("nothing is counted");
+    let refused = engine.start(counted, Log::default()).await.expect_err("fuel is not metered");
     assert_eq!(refused.reason, "CreateContainerError");
-    assert!(refused.message.contains("budget of fuel"), "{}", refused.message);
+    assert!(refused.message.contains("fuel budget"), "{}", refused.message);
 }
 
 // spec: RES-11
 #[tokio::test]
-async fn a_limit_that_is_lifted_is_lifted_at_once() {
+async fn removing_limit_takes_effect_immediately() {
     let engine = engine(1);
     let limited = start(&engine, config(LOOP, 10, Some(10)).await).await;
     after([&limited], ms(10)).await;
     limited.change_cpu(CpuShare { request: 10, limit: None });
-    // By his limit of a millisecond in each period this would take a hundred seconds.
+    // Under the old limit of 1 ms per period, this would take 100 seconds.
     after([&limited], ms(1000)).await;
     limited.change_cpu(CpuShare { request: 10, limit: Some(50) });
     after([&limited], ms(50)).await;
@@ -133,15 +133,15 @@ async fn containers_of_a_pod_share_its_limit() {
     let usage = pod.cpu();
     assert!(usage.quota.periods >= 17 && usage.quota.throttled_periods > 0, "{usage:?}");
     assert!(usage.cpu >= first + second);
-    // The pod has used what they have, also when they are gone.
+    // The pod's usage includes containers that have exited.
     containers.clear();
     assert!(pod.cpu().cpu >= usage.cpu);
 }
 
 #[tokio::test]
-async fn what_is_started_in_a_container_computes_in_its_share() {
+async fn exec_counts_against_container_limit() {
     let engine = engine(1);
-    // The container itself sleeps; without an argument, that is.
+    // Without an argument the module sleeps, as the main process does.
     let body = "(if (call $has_argument) (then (loop $l (br $l)))) (call $sleep (i64.const 31536000))";
     let text = module(body).replace(
         "(memory (export",
@@ -162,11 +162,11 @@ async fn what_is_started_in_a_container_computes_in_its_share() {
 }
 
 #[tokio::test]
-async fn who_sleeps_costs_nothing() {
+async fn sleeping_guest_uses_no_cpu() {
     let engine = engine(1);
     let busy = start(&engine, config(LOOP, 100, None).await).await;
     let asleep = start(&engine, config("(call $sleep (i64.const 31536000))", 100, None).await).await;
-    // Once it is asleep, which may take a while.
+    // Wait until it is asleep, which may take a while.
     let mut before = Duration::ZERO;
     while before.is_zero() || asleep.cpu().cpu != before {
         before = asleep.cpu().cpu;

@@ -1,4 +1,4 @@
-//! Devices, from components and from core modules, against fakes that know registers only.
+//! Tests of peripherals from components and core modules, against register-level fakes.
 
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Device, DeviceKind, Hardware, Log, OutputWiring, Sample, StartError};
@@ -16,7 +16,7 @@ fn config(kind: &str, devices: &[Device], words: &[&str]) -> ContainerConfig {
     config
 }
 
-/// Runs it to its end: what it wrote, and how it ended.
+/// Runs the guest to completion, and returns its output and outcome.
 async fn run(kind: &str, devices: &[Device], words: &[&str]) -> (Vec<String>, Outcome) {
     let (container, log) = start(config(kind, devices, words)).await;
     let outcome = container.wait().await;
@@ -38,7 +38,7 @@ async fn fails(devices: &[Device], words: &[&str], expected: &str) {
     }
 }
 
-/// Waits for something that another thread does.
+/// Waits for a condition that another thread makes true.
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let wait = async {
         while !is_so() {
@@ -50,7 +50,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 
 // spec: RES-14
 #[tokio::test]
-async fn a_guest_sees_what_its_container_claims_and_nothing_else() {
+async fn guest_sees_only_claimed_peripherals() {
     let relay = Line::default().output("relay-1", OutputWiring::default());
     let sensor = Sensor::default().bus("bus0", None);
     says(&[relay.clone(), sensor.clone()], &["names"], &["gpio.husk.dev/relay-1", "i2c.husk.dev/bus0"]).await;
@@ -72,7 +72,7 @@ async fn a_guest_sees_what_its_container_claims_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn pins_are_driven_and_looked_at_whatever_is_active_on_their_lines() {
+async fn pins_honour_active_low() {
     for active_low in [false, true] {
         let (relay, button) = (Line::default(), Line::default());
         let wiring = OutputWiring { active_low, safe: false };
@@ -95,20 +95,20 @@ async fn pins_are_driven_and_looked_at_whatever_is_active_on_their_lines() {
 }
 
 #[tokio::test]
-async fn a_pin_is_used_in_its_direction() {
+async fn wrong_pin_direction_is_rejected() {
     let devices = [Line::default().output("relay", OutputWiring::default()), Line::default().input("button", false)];
     fails(&devices, &["set", "button", "high"], "gpio.husk.dev/button: wrong pin direction").await;
     fails(&devices, &["edges", "relay", "1", "1s"], "gpio.husk.dev/relay: wrong pin direction").await;
 }
 
 #[tokio::test]
-async fn changes_of_a_pin_are_waited_for() {
+async fn guest_waits_for_pin_edges() {
     for (kind, active_low) in [(KINDS[0], false), (KINDS[1], false), (KINDS[0], true), (KINDS[1], true)] {
         let line = Line::default();
         line.set(active_low);
         let device = line.input("button", active_low);
         device.check().expect("it opens");
-        // Before it is watched: nobody's.
+        // Edges from before the subscription are discarded.
         line.set(!active_low);
         line.set(active_low);
         let (container, log) = start(config(kind, &[device], &["edges", "button", "3", "1m"])).await;
@@ -120,8 +120,8 @@ async fn changes_of_a_pin_are_waited_for() {
         assert_eq!(text(&log), ["watching", "rising", "falling", "rising"], "{kind}");
     }
     let silent = Line::default().input_without_edges("button");
-    fails(&[silent], &["edges", "button", "1", "1s"], "its chip raises no interrupts").await;
-    // A guest that waits can be ended.
+    fails(&[silent], &["edges", "button", "1", "1s"], "the GPIO controller raises no interrupts").await;
+    // A waiting guest can be killed.
     for kind in KINDS {
         let (container, log) =
             start(config(kind, &[Line::default().input("button", false)], &["edges", "button", "1", "1h"])).await;
@@ -132,7 +132,7 @@ async fn changes_of_a_pin_are_waited_for() {
 }
 
 #[tokio::test]
-async fn a_transaction_on_a_bus_is_one_whatever_it_is_made_of() {
+async fn i2c_operations_form_one_transaction() {
     let sensor = Sensor::default();
     sensor.set(0, 0x1940);
     let bus = [sensor.bus("bus0", None)];
@@ -145,7 +145,7 @@ async fn a_transaction_on_a_bus_is_one_whatever_it_is_made_of() {
 }
 
 #[tokio::test]
-async fn errors_of_a_bus_have_their_kinds() {
+async fn i2c_errors_keep_their_kind() {
     let sensor = Sensor::default();
     let bus = [sensor.bus("bus0", None)];
     let all: Vec<&str> = ["i2c", "bus0", "0x48"].into_iter().chain(["r1"; 43]).collect();
@@ -160,7 +160,7 @@ async fn errors_of_a_bus_have_their_kinds() {
 }
 
 #[tokio::test]
-async fn a_device_on_a_bus_of_spi_reads_and_writes() {
+async fn spi_device_reads_and_writes() {
     let flash = [Flash::device("flash")];
     says(&flash, &["spi", "flash", "w9f", "r3"], &["ef4018"]).await;
     says(&flash, &["spi", "flash", "x00f0", "d5", "x55"], &["ff0f", "aa"]).await;
@@ -170,7 +170,7 @@ async fn a_device_on_a_bus_of_spi_reads_and_writes() {
 
 // spec: RES-14
 #[tokio::test]
-async fn a_channel_has_its_safe_duty_while_nobody_has_it() {
+async fn unclaimed_pwm_has_safe_duty_cycle() {
     let fan = Fan::default();
     let device = fan.device("fan", 100);
     device.check().expect("it can be set");
@@ -186,9 +186,9 @@ async fn a_channel_has_its_safe_duty_while_nobody_has_it() {
     }
 }
 
-/// "At least" is all that embedded-hal promises, and no load on the machine makes it less.
+/// embedded-hal only promises a minimum delay, and machine load cannot shorten it.
 #[tokio::test]
-async fn a_driver_waits_for_at_least_its_delay_and_needs_no_claim() {
+async fn delay_waits_long_enough_without_claim() {
     for kind in KINDS {
         for (count, unit) in [("50000000", "ns"), ("50000", "us"), ("50", "ms")] {
             let (said, outcome) = run(kind, &[], &["delay", count, unit]).await;
@@ -199,14 +199,14 @@ async fn a_driver_waits_for_at_least_its_delay_and_needs_no_claim() {
 }
 
 #[tokio::test]
-async fn a_converter_measures_or_fails() {
+async fn adc_returns_sample_or_error() {
     let sample = Sample { raw: -12, scaled: -9.5 };
     says(&[adc("light", Ok(sample))], &["adc", "light"], &["-12 -9.5"]).await;
     fails(&[adc("light", Err("timed out".into()))], &["adc", "light"], "ADC read failed").await;
 }
 
 #[tokio::test]
-async fn a_serial_port_goes_both_ways_until_its_cable_is_pulled() {
+async fn serial_port_is_bidirectional_until_closed() {
     for kind in KINDS {
         let (device, mut far) = serial("modem");
         let words = ["send", "modem", "AT+CSQ", "receive", "modem", "4", "1m", "receive", "modem", "1", "1m"];
@@ -225,7 +225,7 @@ async fn a_serial_port_goes_both_ways_until_its_cable_is_pulled() {
 
 // spec: RES-14
 #[tokio::test]
-async fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
+async fn safe_state_is_restored_after_any_exit() {
     let line = Line::default();
     let relay = line.output("relay", OutputWiring { active_low: false, safe: false });
     let ends: [(&[&str], Option<&str>, Outcome); 6] = [
@@ -250,7 +250,7 @@ async fn a_device_is_safe_when_its_container_has_ended_however_it_did() {
             assert_eq!(container.wait().await, *expected, "{words:?}");
             assert!(!line.is_high(), "{kind} {words:?}");
         }
-        // By nobody who is left: all that knew of it is gone.
+        // Dropping the last handle to the container also restores the safe state.
         let (container, log) =
             start(config(kind, std::slice::from_ref(&relay), &["set", "relay", "high", "say", "on", "forever"])).await;
         assert_eq!(next_line(&log).await, "on");
@@ -268,7 +268,7 @@ fn refused(result: Result<Container, StartError>) -> StartError {
 
 // spec: RES-14
 #[tokio::test]
-async fn nobody_has_what_another_container_has() {
+async fn claims_are_exclusive() {
     let line = Line::default();
     let relay = line.output("relay", OutputWiring::default());
     let fan = Fan::default().device("fan", 0);
@@ -278,11 +278,11 @@ async fn nobody_has_what_another_container_has() {
     let both = || config(KINDS[0], &[fan.clone(), relay.clone()], &["names"]);
     let error = refused(engine().start(both(), Log::default()).await);
     assert_eq!(error.reason, "CreateContainerError");
-    assert_eq!(error.message, "device gpio.husk.dev/relay: another container has it");
-    assert!(line.is_high(), "it goes on");
+    assert_eq!(error.message, "device gpio.husk.dev/relay: in use by another container");
+    assert!(line.is_high(), "the first container is unaffected");
     first.kill();
     first.wait().await;
-    // What it had got before it was refused is free again, too; that takes a moment.
+    // The peripheral that the rejected container had already claimed is released too, asynchronously.
     let mut started = None;
     for _ in 0..1000 {
         match engine().start(both(), Log::default()).await {
@@ -290,27 +290,27 @@ async fn nobody_has_what_another_container_has() {
                 started = Some(container);
                 break;
             }
-            Err(error) => assert!(error.message.contains("another container has it"), "{error}"),
+            Err(error) => assert!(error.message.contains("in use by another container"), "{error}"),
         }
     }
     assert_eq!(started.expect("it starts").wait().await, Outcome::Code(0));
 }
 
 #[tokio::test]
-async fn what_is_not_there_keeps_its_container_from_being_made() {
+async fn missing_peripheral_fails_container_creation() {
     let line = Line::default();
     let devices = [line.output("relay", OutputWiring::default()), missing(DeviceKind::I2c, "bus0")];
     assert_eq!(devices[1].check(), Err("/dev/nowhere: no such file".into()));
     let error = refused(engine().start(config(KINDS[0], &devices, &["names"]), Log::default()).await);
     assert_eq!(error.message, "device i2c.husk.dev/bus0: /dev/nowhere: no such file");
     let mistaken = Device::new(DeviceKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
-    assert_eq!(mistaken.check(), Err("it is opened as Pwm".into()));
+    assert_eq!(mistaken.check(), Err("opened as the wrong kind: Pwm".into()));
 }
 
 // spec: TERM-04
 // spec: RES-14
 #[tokio::test]
-async fn a_call_that_hangs_holds_up_its_own_container_and_nobody_else() {
+async fn hung_call_blocks_only_its_container() {
     let (sensor, line) = (Sensor::default(), Line::default());
     let (bus, relay) = (sensor.bus("bus0", None), line.output("relay", OutputWiring::default()));
     for kind in KINDS {
@@ -318,14 +318,14 @@ async fn a_call_that_hangs_holds_up_its_own_container_and_nobody_else() {
         let words = ["set", "relay", "high", "say", "on", "i2c", "bus0", "0x48", "r2"];
         let (stuck, log) = start(config(kind, &[bus.clone(), relay.clone()], &words)).await;
         assert_eq!(next_line(&log).await, "on");
-        // Others go on meanwhile, with other devices as well.
+        // Other containers and peripherals are unaffected.
         says(&[adc("light", Ok(Sample::default()))], &["adc", "light"], &["0 0"]).await;
         stuck.kill();
         assert_eq!(stuck.wait().await, Outcome::Signal(9));
-        assert!(!line.is_high(), "what doesn't hang is safe");
-        // The bus is nobody's until the call has come back.
+        assert!(!line.is_high(), "the other peripheral is in its safe state");
+        // The bus cannot be claimed until the call returns.
         let error = refused(engine().start(config(kind, std::slice::from_ref(&bus), &["names"]), Log::default()).await);
-        assert!(error.message.contains("has not come back yet"), "{error}");
+        assert!(error.message.contains("has not returned yet"), "{error}");
         sensor.hang(false);
         sensor.set(0, 0x1234);
         says(std::slice::from_ref(&bus), &["i2c", "bus0", "0x48", "w00", "r2"], &["1234"]).await;
@@ -334,7 +334,7 @@ async fn a_call_that_hangs_holds_up_its_own_container_and_nobody_else() {
 
 // spec: RES-14
 #[tokio::test]
-async fn a_device_that_hangs_when_it_is_opened_is_given_up_and_free_when_it_comes_back() {
+async fn hung_open_times_out_and_is_released() {
     let (free, hung) = std::sync::mpsc::channel::<()>();
     let hung = std::sync::Mutex::new(hung);
     let devices = [Device::new(DeviceKind::Pwm, "fan", move || {
@@ -343,21 +343,21 @@ async fn a_device_that_hangs_when_it_is_opened_is_given_up_and_free_when_it_come
     })];
     let (engine, stuck) = (engine(), config(KINDS[0], &devices, &["names"]));
     let started = tokio::time::timeout(std::time::Duration::from_secs(60), engine.start(stuck, Log::default())).await;
-    assert_eq!(refused(started.expect("it is given up")).message, "device pwm.husk.dev/fan: it doesn't answer");
+    assert_eq!(refused(started.expect("start returns")).message, "device pwm.husk.dev/fan: open timed out");
     drop(free);
-    // Letting go of it takes a moment.
+    // The release is asynchronous.
     for _ in 0..1000 {
         if let Ok(container) = engine.start(config(KINDS[0], &devices, &["names"]), Log::default()).await {
             return assert_eq!(container.wait().await, Outcome::Code(0));
         }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    panic!("it stays with a container that never was");
+    panic!("the failed container's claim was never released");
 }
 
 // spec: RES-14
 #[tokio::test]
-async fn what_runs_in_a_container_has_its_devices_for_as_long_as_that_lives() {
+async fn exec_shares_peripherals_until_container_exits() {
     let line = Line::default();
     let relay = line.output("relay", OutputWiring::default());
     for kind in KINDS {
@@ -366,8 +366,8 @@ async fn what_runs_in_a_container_has_its_devices_for_as_long_as_that_lives() {
         let command = ["device-tool", "set", "relay", "high"].map(String::from);
         let mut exec = container.exec(&command).await.expect("started");
         assert_eq!(exec.wait().await.outcome, Outcome::Code(0));
-        assert!(line.is_high(), "it is the container's, which goes on");
-        // One that would drive it without end doesn't after the container has ended.
+        assert!(line.is_high(), "the claim belongs to the container, which is still running");
+        // An exec process cannot drive the pin after the container has exited.
         let words =
             ["device-tool"].into_iter().chain(["set", "relay", "high", "set", "relay", "low"].repeat(500).into_iter());
         let command: Vec<String> = words.map(String::from).collect();
@@ -380,7 +380,7 @@ async fn what_runs_in_a_container_has_its_devices_for_as_long_as_that_lives() {
 }
 
 #[tokio::test]
-async fn a_pin_that_fails_says_so_and_its_node_goes_on() {
+async fn pin_failure_is_reported_to_guest() {
     let line = Line::default();
     let relay = line.output("relay", OutputWiring::default());
     relay.check().expect("it works still");
@@ -390,7 +390,7 @@ async fn a_pin_that_fails_says_so_and_its_node_goes_on() {
 }
 
 #[tokio::test]
-async fn a_core_module_that_hands_over_nonsense_hears_so_or_ends() {
+async fn invalid_arguments_return_error_or_trap() {
     let sensor = Sensor::default();
     let devices = [sensor.bus("bus0", None), Line::default().output("relay", OutputWiring::default())];
     let module = |body: &str| {
@@ -421,10 +421,10 @@ async fn a_core_module_that_hands_over_nonsense_hears_so_or_ends() {
         format!("(call $i2c {handle} (i32.const 0x48) (i32.const 100) (i32.const {count}))")
     };
     let block = |before: String, value: String| format!("(block (result i32) {before} {value})");
-    // Exit codes are the numbers of failures, with the other sign.
+    // The exit code is the negated error code.
     for (what, body, expected) in [
-        ("a handle of nothing", "(call $gpio_set (i32.const 77) (i32.const 1))".into(), Outcome::Code(3)),
-        ("no handle", "(call $close (i32.const -1))".into(), Outcome::Code(3)),
+        ("an unknown handle", "(call $gpio_set (i32.const 77) (i32.const 1))".into(), Outcome::Code(3)),
+        ("a negative handle", "(call $close (i32.const -1))".into(), Outcome::Code(3)),
         ("a handle of another kind", format!("(call $gpio_set {bus} (i32.const 1))"), Outcome::Code(3)),
         ("an output that is watched", format!("(call $gpio_edge {relay} (i64.const 0))"), Outcome::Code(3)),
         ("no such kind", "(call $open (i32.const 7) (i32.const 0) (i32.const 4))".into(), Outcome::Code(3)),
@@ -433,9 +433,9 @@ async fn a_core_module_that_hands_over_nonsense_hears_so_or_ends() {
             "(call $open (i32.const 2) (i32.const 65535) (i32.const 4))".into(),
             Outcome::Trap(Trap::Unreachable),
         ),
-        ("a name without end", "(call $open (i32.const 2) (i32.const 0) (i32.const -1))".into(), Outcome::Code(1)),
+        ("an oversized name", "(call $open (i32.const 2) (i32.const 0) (i32.const -1))".into(), Outcome::Code(1)),
         (
-            "names to beyond its memory",
+            "a names buffer beyond its memory",
             "(call $names (i32.const 65530) (i32.const 100))".into(),
             Outcome::Trap(Trap::Unreachable),
         ),
@@ -445,7 +445,7 @@ async fn a_core_module_that_hands_over_nonsense_hears_so_or_ends() {
             Outcome::Trap(Trap::Unreachable),
         ),
         ("many steps", transfer(bus, "65"), Outcome::Code(7)),
-        ("less than no steps", transfer(bus, "-1"), Outcome::Code(7)),
+        ("a negative step count", transfer(bus, "-1"), Outcome::Code(7)),
         ("no such step", block(steps(9, 0, 1), transfer(bus, "1")), Outcome::Code(3)),
         (
             "a read to beyond its memory",

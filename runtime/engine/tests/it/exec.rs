@@ -1,4 +1,4 @@
-//! exec: more instances in a container's context.
+//! Tests of exec, which runs additional instances in a container's context.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use husk_engine::{Container, ContainerConfig, Image};
 
 use crate::support::{engine, module, start};
 
-/// Writes its arguments to stdout, each with a zero byte after it, and exits with their number.
+/// Writes its arguments to stdout, each followed by a NUL byte, and exits with their count.
 const ARGUMENTS: &str = r#"(module
     (import "wasi_snapshot_preview1" "args_sizes_get" (func $sizes (param i32 i32) (result i32)))
     (import "wasi_snapshot_preview1" "args_get" (func $args (param i32 i32) (result i32)))
@@ -22,7 +22,7 @@ const ARGUMENTS: &str = r#"(module
         (drop (call $fd_write (i32.const 1) (i32.const 512) (i32.const 1) (i32.const 520)))
         (call $exit (i32.load (i32.const 0)))))"#;
 
-/// An image whose entry sleeps, with more modules round it.
+/// Starts a container from an image that has a sleeping entry module and several other modules.
 async fn pod() -> (Container, tempfile::TempDir) {
     let directory = tempfile::tempdir().expect("directory");
     let root = directory.path();
@@ -36,7 +36,7 @@ async fn pod() -> (Container, tempfile::TempDir) {
         module("(call $write (i32.const 1) (i32.const 0) (i32.const 60000)) (call $write (i32.const 2) (i32.const 0) (i32.const 60000))"),
     )
     .expect("flood");
-    // The .wat ending is part of the name here; links give the names that commands use.
+    // Only `.wasm` is stripped from module names, so symlinks provide the command names.
     for name in ["arguments", "trap", "flood"] {
         std::os::unix::fs::symlink(format!("{name}.wat"), root.join("bin").join(name)).expect("link");
     }
@@ -54,7 +54,7 @@ fn command(words: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_module_is_found_along_path_and_has_its_own_output_and_code() {
+async fn exec_finds_module_on_path() {
     let (container, _directory) = pod().await;
     for name in ["arguments", "/bin/arguments", "bin/arguments.wat"] {
         let argv = command(&[name, "a b", ""]);
@@ -64,7 +64,7 @@ async fn a_module_is_found_along_path_and_has_its_own_output_and_code() {
     }
     let output = container.exec(&command(&["trap"])).await.expect("exec").wait().await;
     assert_eq!(output.outcome, Outcome::Trap(Trap::Unreachable));
-    assert_eq!(container.outcome(), None, "the container goes on");
+    assert_eq!(container.outcome(), None, "the container keeps running");
 }
 
 #[tokio::test]
@@ -77,18 +77,18 @@ async fn output_is_bounded() {
 }
 
 #[tokio::test]
-async fn an_exec_can_be_ended() {
+async fn exec_can_be_killed() {
     let (container, _directory) = pod().await;
     let mut exec = container.exec(&command(&["main.wat"])).await.expect("exec");
     exec.kill();
     assert_eq!(exec.wait().await.outcome, Outcome::Signal(9));
-    assert_eq!(container.outcome(), None, "the container goes on");
+    assert_eq!(container.outcome(), None, "the container keeps running");
 }
 
 #[tokio::test]
-async fn an_exec_ends_with_its_container() {
+async fn exec_is_killed_with_its_container() {
     let (container, _directory) = pod().await;
-    // No module has this name: it is the entry module again, which sleeps.
+    // No module has this name, so the entry module runs again and sleeps.
     let mut exec = container.exec(&command(&["sh", "-c", "sleep 1"])).await.expect("exec");
     container.kill();
     assert_eq!(exec.wait().await.outcome, Outcome::Signal(9));
@@ -96,7 +96,7 @@ async fn an_exec_ends_with_its_container() {
 }
 
 #[tokio::test]
-async fn an_empty_command_is_an_error() {
+async fn empty_command_is_an_error() {
     let (container, _directory) = pod().await;
     assert!(container.exec(&[]).await.is_err());
 }
@@ -121,7 +121,7 @@ async fn command_and_args_become_argv() {
 }
 
 #[tokio::test]
-async fn the_environment_has_what_every_container_has() {
+async fn environment_includes_defaults() {
     let environment = ARGUMENTS.replace("args_", "environ_");
     let file = crate::support::file("env.wat", environment);
     let mut config = ContainerConfig::new(Image::open(&file.path).expect("image"));

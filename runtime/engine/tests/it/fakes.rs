@@ -1,4 +1,4 @@
-//! Hardware at the level of its registers, behind the traits of embedded-hal, with a side from which tests look at it.
+//! Register-level fake hardware that implements the embedded-hal traits, with handles through which tests inspect it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -12,7 +12,7 @@ use embedded_hal::spi::{self, SpiDevice};
 use husk_engine::{Adc, Change, Device, DeviceKind, EdgeError, Edges, Hardware, OutputWiring, Sample};
 use tokio::sync::mpsc;
 
-/// A line. Clones are the same line.
+/// A fake GPIO line. Clones refer to the same line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Line {
     is_high: Arc<AtomicBool>,
@@ -25,7 +25,7 @@ impl Line {
         self.is_high.load(Ordering::SeqCst)
     }
 
-    /// Moves it from outside.
+    /// Sets the level externally.
     pub(crate) fn set(&self, is_high: bool) {
         if self.is_high.swap(is_high, Ordering::SeqCst) != is_high
             && let Some(watcher) = &*self.watcher.lock().expect("a lock")
@@ -38,7 +38,7 @@ impl Line {
         self.is_broken.store(true, Ordering::SeqCst);
     }
 
-    /// A device that drives it.
+    /// Returns an output peripheral for this line.
     pub(crate) fn output(&self, label: &str, wiring: OutputWiring) -> Device {
         let line = self.clone();
         Device::new(DeviceKind::Gpio, label, move || {
@@ -47,7 +47,7 @@ impl Line {
         })
     }
 
-    /// A device that looks at it.
+    /// Returns an input peripheral for this line.
     pub(crate) fn input(&self, label: &str, active_low: bool) -> Device {
         let line = self.clone();
         Device::new(DeviceKind::Gpio, label, move || {
@@ -57,7 +57,7 @@ impl Line {
         })
     }
 
-    /// The same of a chip that raises no interrupts.
+    /// Returns an input peripheral without edge detection.
     pub(crate) fn input_without_edges(&self, label: &str) -> Device {
         let line = self.clone();
         Device::new(DeviceKind::Gpio, label, move || Ok(Hardware::input(Pin(line.clone()), false, None)))
@@ -109,12 +109,12 @@ impl Edges for Changes {
     }
 }
 
-/// A bus with one sensor: registers of two bytes, and a byte that chooses one. Clones are the same.
+/// An I2C bus with one sensor, which has 16-bit registers and a register pointer. Clones refer to the same sensor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sensor {
     registers: Arc<Mutex<BTreeMap<u8, u16>>>,
     pointer: Arc<Mutex<u8>>,
-    /// What its transactions were, in letters.
+    /// Log of the transactions, such as `w1r2`.
     pub(crate) seen: Arc<Mutex<Vec<String>>>,
     hangs: Arc<(Mutex<bool>, Condvar)>,
 }
@@ -130,7 +130,7 @@ impl Sensor {
         self.registers.lock().expect("a lock").get(&register).copied().unwrap_or_default()
     }
 
-    /// Its bus is held by somebody, or free again.
+    /// Makes transactions block, or unblocks them.
     pub(crate) fn hang(&self, hangs: bool) {
         *self.hangs.0.lock().expect("a lock") = hangs;
         self.hangs.1.notify_all();
@@ -180,7 +180,7 @@ impl I2c for Bus {
     }
 }
 
-/// A chip that says its three bytes of identity, and answers all else with what it was sent, turned over.
+/// An SPI flash chip that returns its three ID bytes for reads, and the inverted data for transfers.
 pub(crate) struct Flash;
 
 impl Flash {
@@ -209,7 +209,7 @@ impl SpiDevice for Flash {
     }
 }
 
-/// An output that is on for a part of the time.
+/// A fake PWM output.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fan(Arc<AtomicU16>);
 
@@ -247,12 +247,12 @@ impl Adc for Constant {
     }
 }
 
-/// An input that always measures the same.
+/// Returns an ADC channel that always returns `sample`.
 pub(crate) fn adc(label: &str, sample: Result<Sample, String>) -> Device {
     Device::new(DeviceKind::Adc, label, move || Ok(Hardware::adc(Constant(sample.clone()))))
 }
 
-/// A serial port, and its other end.
+/// Returns a serial port and its peer.
 pub(crate) fn serial(label: &str) -> (Device, tokio::io::DuplexStream) {
     let (near, far) = tokio::io::duplex(64);
     let near = Mutex::new(Some(near));
@@ -263,7 +263,7 @@ pub(crate) fn serial(label: &str) -> (Device, tokio::io::DuplexStream) {
     (device, far)
 }
 
-/// What can't be opened.
+/// Returns a peripheral that fails to open.
 pub(crate) fn missing(kind: DeviceKind, label: &str) -> Device {
     Device::new(kind, label, || Err("/dev/nowhere: no such file".to_owned()))
 }

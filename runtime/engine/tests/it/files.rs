@@ -8,7 +8,7 @@ use husk_engine::{ContainerConfig, Engine, EngineConfig, Mount};
 
 use crate::support::{engine, image, start};
 
-/// Creates the file `new` in the first directory it was given and exits with the error number of that.
+/// Creates the file `new` in the first preopened directory, and exits with the resulting errno.
 const CREATES: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open"
         (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
@@ -26,7 +26,7 @@ async fn create(host: &Path, read_only: bool) -> Outcome {
 }
 
 #[tokio::test]
-async fn a_read_only_mount_can_not_be_written() {
+async fn read_only_mount_rejects_writes() {
     let directory = tempfile::tempdir().expect("directory");
     let outcome = create(directory.path(), true).await;
     assert!(matches!(outcome, Outcome::Code(code) if code != 0), "{outcome:?}");
@@ -36,7 +36,7 @@ async fn a_read_only_mount_can_not_be_written() {
 }
 
 #[tokio::test]
-async fn a_link_does_not_lead_out_of_a_mount() {
+async fn symlink_cannot_escape_mount() {
     let directory = tempfile::tempdir().expect("directory");
     let outside = tempfile::tempdir().expect("directory");
     std::os::unix::fs::symlink(outside.path().join("new"), directory.path().join("new")).expect("link");
@@ -46,7 +46,7 @@ async fn a_link_does_not_lead_out_of_a_mount() {
 }
 
 #[tokio::test]
-async fn a_mount_that_is_not_there_is_named() {
+async fn missing_mount_source_is_named_in_error() {
     let mut config = ContainerConfig::new(image(CREATES).await);
     config.mounts = vec![Mount::new("/nowhere/at/all", "/data", false)];
     let error = engine().start(config, husk_engine::Log::default()).await.expect_err("no such directory");
@@ -55,13 +55,13 @@ async fn a_mount_that_is_not_there_is_named() {
 }
 
 #[tokio::test]
-async fn a_container_may_write_to_its_root_until_it_ends() {
+async fn root_is_writable_and_removed_afterwards() {
     let file = crate::support::file("create.wat", CREATES);
     let opened = husk_engine::Image::open(&file.path).expect("image");
     let scratch = tempfile::tempdir().expect("directory");
     let config = EngineConfig { scratch_dir: Some(scratch.path().into()), workers: 1, ..EngineConfig::default() };
     let engine = Engine::new(config).expect("engine");
-    // The root is the only directory: what the guest creates is in it.
+    // The root is the only preopened directory, so the guest creates its file there.
     for (read_only_root, created) in [(false, true), (true, false)] {
         let mut config = ContainerConfig::new(opened.clone());
         config.read_only_root = read_only_root;
@@ -69,7 +69,7 @@ async fn a_container_may_write_to_its_root_until_it_ends() {
         assert_eq!(container.wait().await == Outcome::Code(0), created);
     }
     drop(engine);
-    // Of an engine whose process is gone: no process has this number, it is above what Linux hands out.
+    // Simulate a dead engine's directory, with a PID above Linux's maximum.
     fs::create_dir(scratch.path().join("husk-4194999-abc")).expect("directory");
     let config = EngineConfig { scratch_dir: Some(scratch.path().into()), workers: 1, ..EngineConfig::default() };
     drop(Engine::new(config).expect("engine"));
@@ -80,7 +80,7 @@ async fn a_container_may_write_to_its_root_until_it_ends() {
 }
 
 #[tokio::test]
-async fn the_working_directory_is_made() {
+async fn working_directory_is_created() {
     let creates = CREATES
         .replace("\"new\"", "\"made/dir/new\"")
         .replace("(i32.const 3) (i32.const 1)", "(i32.const 12) (i32.const 1)");
@@ -104,12 +104,12 @@ async fn the_working_directory_is_made() {
     config.working_dir = Some("/data/a/b".into());
     start(config.clone()).await;
     config.working_dir = Some("/data/c".into());
-    let error = engine().start(config, husk_engine::Log::default()).await.expect_err("nothing can be made there");
+    let error = engine().start(config, husk_engine::Log::default()).await.expect_err("the mount is read-only");
     assert!(error.message.contains("workingDir /data/c") && error.message.contains("read-only"), "{}", error.message);
 }
 
 #[tokio::test]
-async fn the_working_directory_of_a_directory_image_is_in_the_image_or_tmp() {
+async fn directory_image_working_dir_is_in_image_or_tmp() {
     let directory = tempfile::tempdir().expect("directory");
     fs::write(directory.path().join("main.wat"), crate::support::module("")).expect("written");
     fs::create_dir(directory.path().join("srv")).expect("made");

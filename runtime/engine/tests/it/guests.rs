@@ -1,4 +1,4 @@
-//! The example guests that end in every way, as components and as core modules.
+//! Tests of every way in which the example guests exit, as components and as core modules.
 
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Log};
@@ -16,7 +16,7 @@ const KINDS: [&str; 2] = ["crasher", "crasher.p1"];
 
 // spec: STATE-07
 #[tokio::test]
-async fn programs_end_as_the_table_says() {
+async fn exits_and_traps_map_to_outcomes() {
     let ways: [(&[&str], Outcome); 9] = [
         (&["exit", "0"], Outcome::Code(0)),
         (&["exit", "42"], Outcome::Code(42)),
@@ -39,7 +39,7 @@ async fn programs_end_as_the_table_says() {
 
 // spec: TERM-03
 #[tokio::test]
-async fn programs_without_a_handler_end_by_their_signal() {
+async fn unhandled_signal_terminates_guest() {
     for kind in KINDS {
         for way in ["loop", "sleep"] {
             let (container, _) = crasher(kind, &[way]).await;
@@ -51,7 +51,7 @@ async fn programs_without_a_handler_end_by_their_signal() {
 
 // spec: TERM-03
 #[tokio::test]
-async fn programs_with_a_handler_stop_by_themselves() {
+async fn guest_with_handler_exits_cleanly() {
     for kind in ["pause", "pause.p1"] {
         let (container, _) = start(ContainerConfig::new(guest(kind))).await;
         assert!(container.handles_signals());
@@ -61,7 +61,7 @@ async fn programs_with_a_handler_stop_by_themselves() {
 }
 
 #[tokio::test]
-async fn a_program_in_c_runs() {
+async fn c_guest_runs() {
     let (container, log) = start(ContainerConfig::new(guest("c-hello.p1"))).await;
     assert_eq!(next_line(&log).await, "hello from C, world");
     container.signal("SIGTERM").expect("a signal");

@@ -1,4 +1,4 @@
-//! What is no image, and how that is said.
+//! Tests of invalid images and their error messages.
 
 use std::ffi::CString;
 use std::fs;
@@ -9,7 +9,7 @@ use husk_engine::{Image, ImageError};
 
 use crate::support::{engine, file};
 
-/// The words in which a file is refused; they name the file.
+/// Returns the message with which a file is rejected, and asserts that it names the file.
 async fn refusal(name: &str, content: impl AsRef<[u8]>) -> String {
     let file = file(name, content);
     let error = match Image::open(&file.path) {
@@ -28,14 +28,14 @@ fn has(words: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_there() {
+async fn missing_file_is_rejected() {
     let error = Image::open("/nowhere/app.wasm").expect_err("refused");
     assert!(matches!(error, ImageError::NotFound { .. }));
     has(&error.to_string(), &["/nowhere/app.wasm", "not found"]);
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_wasm() {
+async fn non_wasm_file_is_described() {
     let cases: [(&[u8], &str); 5] = [
         (b"", "it is empty"),
         (b"\x7fELF\x02\x01\x01", "ELF"),
@@ -49,22 +49,22 @@ async fn a_file_that_is_no_wasm() {
     has(&refusal("app.wat", "(module\n (func (result i33)))").await, &["line 2, column 16: "]);
 }
 
-/// A pipe that nobody writes to: who opens it waits.
+/// Creates a FIFO without a writer, on which a blocking open would hang.
 fn pipe(path: &Path) {
     let path = CString::new(path.as_os_str().as_bytes()).expect("no zero byte");
-    // SAFETY: the path is a C string that lives as long as the call.
+    // SAFETY: the path is a valid C string that outlives the call.
     let made = unsafe { libc::mkfifo(path.as_ptr(), 0o600) };
     assert_eq!(made, 0, "{}", std::io::Error::last_os_error());
 }
 
 #[test]
-fn what_has_no_end_is_not_read() {
+fn special_and_oversized_files_are_not_read() {
     has(&Image::open("/dev/zero").expect_err("refused").to_string(), &["/dev/zero", "a device, not a file"]);
 
     let directory = tempfile::tempdir().expect("directory");
     let big = directory.path().join("big.wasm");
     fs::File::create(&big).and_then(|file| file.set_len((256 << 20) + 1)).expect("made");
-    has(&Image::open(&big).expect_err("refused").to_string(), &["big.wasm", "bigger than"]);
+    has(&Image::open(&big).expect_err("refused").to_string(), &["big.wasm", "exceeds this node's size limit"]);
     fs::remove_file(&big).expect("removed");
 
     pipe(&directory.path().join("app.wasm"));
@@ -77,9 +77,9 @@ fn what_has_no_end_is_not_read() {
 }
 
 #[tokio::test]
-async fn a_truncated_module() {
+async fn truncated_module_is_rejected() {
     let whole = wat::parse_str(crate::support::module("(call $exit (i32.const 1))")).expect("valid");
-    // Names for debuggers come last, as a section of their own: a module without them is whole.
+    // The name section comes last and is optional, so a module cut off just before it is complete.
     let names = whole.windows(5).position(|bytes| bytes == b"\x04name").expect("a section of names");
     let names = whole[..names].iter().rposition(|byte| *byte == 0).expect("kind of the section");
     for length in 5..names {
@@ -93,13 +93,13 @@ async fn a_truncated_module() {
 }
 
 #[tokio::test]
-async fn an_invalid_module() {
+async fn invalid_module_is_rejected() {
     let invalid = wat::parse_str(r#"(module (func (export "_start") (result i32) (i64.const 0)))"#).expect("encodes");
     has(&refusal("app.wasm", invalid).await, &["not valid", "type mismatch"]);
 }
 
 #[tokio::test]
-async fn an_unknown_import_is_named() {
+async fn unknown_import_is_named() {
     let module = r#"(module (import "env" "host_call" (func)) (func (export "_start")))"#;
     has(&refusal("app.wat", module).await, &["`env::host_call`", "does not provide"]);
 
@@ -119,14 +119,14 @@ async fn an_unknown_import_is_named() {
 }
 
 #[tokio::test]
-async fn a_module_without_an_entry() {
+async fn module_without_entry_point_is_rejected() {
     has(&refusal("lib.wat", r#"(module (func (export "add")))"#).await, &["no entry", "`_start`", "not as a library"]);
     has(&refusal("lib.wat", r#"(module (func (export "_start") (param i32)))"#).await, &["no entry", "`_start`"]);
     has(&refusal("lib.wat", "(component)").await, &["no entry", "`wasi:cli/run`"]);
 }
 
 #[tokio::test]
-async fn a_file_that_changes_between_opening_and_compiling() {
+async fn file_changed_after_open_is_rejected() {
     let file = file("app.wat", r#"(module (func (export "_start")) (global i32 (i32.const 77)))"#);
     let image = Image::open(&file.path).expect("image");
     fs::write(&file.path, r#"(module (func (export "_start") unreachable))"#).expect("changed");
@@ -135,7 +135,7 @@ async fn a_file_that_changes_between_opening_and_compiling() {
 }
 
 #[tokio::test]
-async fn directories() {
+async fn directory_image_resolves_entry_module() {
     let start = r#"(module (func (export "_start")))"#;
     let directory = tempfile::tempdir().expect("directory");
     let root = directory.path();

@@ -1,4 +1,4 @@
-//! Signals and KILL.
+//! Tests of signal delivery and SIGKILL.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use husk_engine::{ContainerConfig, Delivery, Engine, EngineConfig, Log, LogConfi
 
 use crate::support::{image, module, next_line, start, text};
 
-/// Says "up" and goes on with `body`.
+/// Returns a module that prints "up" and then runs `body`.
 fn announced(body: &str) -> String {
     module(&format!(
         "(i32.store (i32.const 0) (i32.const 0x0a7075)) (call $write (i32.const 1) (i32.const 0) (i32.const 3)) {body}"
@@ -19,15 +19,15 @@ const LOOP: &str = "(loop $l (br $l))";
 const READ: &str = "(i32.store (i32.const 512) (i32.const 0)) (i32.store (i32.const 516) (i32.const 16))
     (drop (call $fd_read (i32.const 0) (i32.const 512) (i32.const 1) (i32.const 520)))";
 
-/// No end of it in a thousand years, and never deeper than this.
+/// Recursion that never finishes in practice, with a depth of at most 90.
 const RECURSION: &str = "(call $twice (i32.const 90))";
-/// Takes memory, and writes to all of it at once.
+/// Grows the memory, then repeatedly fills it with a single instruction.
 const FLOOD: &str = "(drop (memory.grow (i32.const 1000)))
     (loop $l (memory.fill (i32.const 4096) (i32.const 7) (i32.const 65000000)) (br $l))";
-/// Writes without end.
+/// Writes output forever.
 const CHATTER: &str = "(loop $l (call $write (i32.const 1) (i32.const 0) (i32.const 3)) (br $l))";
 
-// Within which time is what the example `kill` measures.
+// The `kill` example measures the latency.
 // spec: TERM-04
 #[tokio::test]
 async fn kill_ends_any_guest() {
@@ -51,7 +51,7 @@ async fn kill_ends_any_guest() {
     }
 }
 
-/// Says a word now and then: after some slices of fuel.
+/// Prints a line every few fuel slices.
 const NOW_AND_THEN: &str = "(loop $l
     (i32.store (i32.const 8) (i32.add (i32.load (i32.const 8)) (i32.const 1)))
     (if (i32.eqz (i32.rem_u (i32.load (i32.const 8)) (i32.const 100000)))
@@ -60,7 +60,7 @@ const NOW_AND_THEN: &str = "(loop $l
 
 // spec: TERM-04
 #[tokio::test]
-async fn an_instruction_that_moves_much_lets_others_run_meanwhile() {
+async fn bulk_instruction_yields_to_other_guests() {
     let moves = [
         ("memory.fill", "(memory.fill (i32.const 65536) (i32.const 7) (i32.const 65470464))"),
         ("memory.copy", "(memory.copy (i32.const 65536) (i32.const 65537) (i32.const 65470463))"),
@@ -70,7 +70,7 @@ async fn an_instruction_that_moves_much_lets_others_run_meanwhile() {
     ];
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
     let engine = Engine::new(EngineConfig { workers: 1, scratch_dir, ..EngineConfig::default() }).expect("engine");
-    // Others have their share of the processor, which is many lines.
+    // The other guest prints many lines during its CPU share, so the log must be large.
     let log = Log::new(LogConfig { max_bytes: 64 << 20, max_lines: 4 << 20, ..LogConfig::default() });
     let others = engine.start(ContainerConfig::new(image(&announced(NOW_AND_THEN)).await), log.clone()).await;
     let others = others.expect("started");
@@ -96,7 +96,7 @@ async fn an_instruction_that_moves_much_lets_others_run_meanwhile() {
     others.kill();
 }
 
-/// Says "up", opens the file `pipe` in the first directory, and reads it again and again.
+/// Prints "up", opens the file `pipe` in the first preopened directory, and reads it in a loop.
 const READS_PIPE: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open"
         (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
@@ -119,7 +119,7 @@ async fn kill_does_not_wait_for_a_read() {
     let directory = tempfile::tempdir().expect("directory");
     let pipe = directory.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo").success());
-    // Held open for writing, so that opening it for reading succeeds and reading it doesn't.
+    // Hold the FIFO open for writing, so that the guest's open succeeds and its read blocks.
     let _writer = std::fs::File::options().read(true).write(true).open(&pipe).expect("pipe");
     let mut config = ContainerConfig::new(image(READS_PIPE).await);
     config.mounts = vec![Mount::new(directory.path(), "/data", false)];
@@ -130,7 +130,7 @@ async fn kill_does_not_wait_for_a_read() {
 }
 
 #[tokio::test]
-async fn more_endless_loops_than_threads_leave_room_for_others() {
+async fn more_busy_guests_than_threads_all_run() {
     let image = image(&announced(LOOP)).await;
     let mut greedy = Vec::new();
     for _ in 0..8 {
@@ -147,7 +147,7 @@ async fn more_endless_loops_than_threads_leave_room_for_others() {
 
 // spec: TERM-03
 #[tokio::test]
-async fn a_guest_that_handles_no_signals_ends_by_them() {
+async fn default_disposition_applies_without_handler() {
     for (name, number) in [("SIGTERM", 15), ("SIGINT", 2), ("SIGUSR1", 10), ("SIGRTMIN+3", 37)] {
         let (container, log) = start(ContainerConfig::new(image(&announced(YEAR)).await)).await;
         next_line(&log).await;
@@ -173,7 +173,7 @@ const WAITS: &str = r#"(module
 
 // spec: TERM-03
 #[tokio::test]
-async fn a_module_that_imports_the_signals_takes_them_itself() {
+async fn core_module_receives_queued_signals() {
     for (name, number) in [("SIGTERM", 15), ("SIGHUP", 1), ("SIGWINCH", 28), ("SIGRTMIN", 34)] {
         let (container, _) = start(ContainerConfig::new(image(WAITS).await)).await;
         assert!(container.handles_signals());
@@ -186,7 +186,7 @@ async fn a_module_that_imports_the_signals_takes_them_itself() {
 }
 
 #[tokio::test]
-async fn kill_is_not_delivered_but_ends() {
+async fn sigkill_cannot_be_handled() {
     let (container, _) = start(ContainerConfig::new(image(WAITS).await)).await;
     assert_eq!(container.signal("SIGKILL"), Ok(Delivery::Ends));
     assert_eq!(container.wait().await, Outcome::Signal(9));
@@ -222,7 +222,7 @@ const SUBSCRIBES: &str = r#"(component
 
 // spec: TERM-03
 #[tokio::test]
-async fn a_component_that_imports_the_signals_takes_them_itself() {
+async fn component_receives_queued_signals() {
     for (name, code) in [("SIGTERM", 0), ("SIGINT", 1), ("SIGPWR", 0)] {
         let (container, _) = start(ContainerConfig::new(image(SUBSCRIBES).await)).await;
         assert_eq!(container.signal(name), Ok(Delivery::Queued));
@@ -231,7 +231,7 @@ async fn a_component_that_imports_the_signals_takes_them_itself() {
 }
 
 #[tokio::test]
-async fn a_container_that_nobody_holds_is_killed() {
+async fn dropping_last_handle_kills_container() {
     let (container, log) = start(ContainerConfig::new(image(&announced(LOOP)).await)).await;
     next_line(&log).await;
     let waiting = {
@@ -244,7 +244,7 @@ async fn a_container_that_nobody_holds_is_killed() {
 }
 
 #[tokio::test]
-async fn standard_input_is_empty_unless_it_is_kept_open() {
+async fn stdin_is_empty_unless_kept_open() {
     let body = format!("{READ} (call $exit (i32.load (i32.const 520)))");
     let (container, log) = start(ContainerConfig::new(image(&announced(&body)).await)).await;
     assert_eq!(container.wait().await, Outcome::Code(0));
@@ -257,9 +257,9 @@ async fn standard_input_is_empty_unless_it_is_kept_open() {
     assert_eq!(container.wait().await, Outcome::Code(5));
 }
 
-/// Who is killed again while what it had is cleared away ends all the same; nobody waits for anybody then.
+/// Repeated kills during an instance's cleanup must not deadlock.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guest_may_be_killed_while_it_is_being_killed() {
+async fn repeated_kill_does_not_deadlock() {
     let image = image(&module("(loop $l (call $sleep (i64.const 0)) (br $l))")).await;
     for _ in 0..200 {
         let (container, _) = start(ContainerConfig::new(image.clone())).await;
@@ -270,7 +270,7 @@ async fn a_guest_may_be_killed_while_it_is_being_killed() {
             }
         });
         let ended = tokio::time::timeout(Duration::from_secs(60), container.wait()).await;
-        assert_eq!(ended.expect("it ends"), Outcome::Signal(9));
-        impatient.join().expect("it ends as well");
+        assert_eq!(ended.expect("no deadlock"), Outcome::Signal(9));
+        impatient.join().expect("the killing thread finishes");
     }
 }

@@ -1,4 +1,4 @@
-//! Output and its bounds.
+//! Tests of container output and the log's limits.
 
 use husk_engine::{ContainerConfig, Log, LogConfig, Stream};
 
@@ -33,7 +33,7 @@ async fn output_is_kept_with_stream_and_time() {
 }
 
 #[tokio::test]
-async fn the_oldest_lines_go_first() {
+async fn oldest_lines_are_dropped_first() {
     let log = Log::new(LogConfig { max_bytes: 100, max_lines: 3, max_line: 40, ..LogConfig::default() });
     for line in 0..10 {
         log.write(Stream::Stdout, format!("line {line}\n").as_bytes());
@@ -45,7 +45,7 @@ async fn the_oldest_lines_go_first() {
 }
 
 #[tokio::test]
-async fn a_long_line_is_cut_between_characters() {
+async fn long_line_is_split_at_character_boundary() {
     let log = Log::new(LogConfig { max_line: 5, ..LogConfig::default() });
     log.write(Stream::Stdout, "aaaaéb\n".as_bytes());
     let lines = log.lines();
@@ -54,7 +54,7 @@ async fn a_long_line_is_cut_between_characters() {
 }
 
 #[tokio::test]
-async fn a_follower_sees_each_line_once_and_ends_with_the_log() {
+async fn follower_reads_each_line_once_until_close() {
     let log = Log::new(LogConfig { max_lines: 2, ..LogConfig::default() });
     log.write(Stream::Stdout, b"1\n2\n3\n");
     let mut follower = log.follow();

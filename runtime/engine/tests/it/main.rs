@@ -1,4 +1,4 @@
-//! The engine through its public surface, with guests written in Wasm's text form.
+//! Integration tests of the engine's public API, with guests written in the Wasm text format.
 
 mod cache;
 mod churn;

@@ -1,4 +1,4 @@
-//! The memory limit.
+//! Tests of memory limits.
 
 use husk_core::cpu::CpuShare;
 use husk_core::io::{Outcome, Trap};
@@ -6,7 +6,7 @@ use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, Log, Pod};
 
 use crate::support::{image, module, next_line, start};
 
-/// An engine of the test's own.
+/// Creates a separate engine for one test.
 fn engine() -> Engine {
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
     Engine::new(EngineConfig { scratch_dir, ..EngineConfig::default() }).expect("engine")
@@ -26,21 +26,21 @@ async fn limited(image: Image, pages: u64) -> Outcome {
 
 // spec: RES-04
 #[tokio::test]
-async fn crossing_the_limit_ends_the_guest() {
+async fn exceeding_limit_is_oom_kill() {
     let image = image(&module("(loop $l (br_if $l (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))")).await;
     assert_eq!(limited(image, 100).await, Outcome::Trap(Trap::OutOfMemory));
 }
 
 // spec: RES-04
 #[tokio::test]
-async fn a_module_that_begins_beyond_the_limit_does_not_begin() {
+async fn initial_memory_above_limit_is_oom_kill() {
     let image = image(r#"(module (memory 100) (func (export "_start")))"#).await;
     assert_eq!(limited(image.clone(), 99).await, Outcome::Trap(Trap::OutOfMemory));
     assert_eq!(limited(image, 100).await, Outcome::Code(0));
 }
 
 #[tokio::test]
-async fn a_modules_own_maximum_is_no_limit_of_the_container() {
+async fn declared_maximum_fails_grow_without_oom_kill() {
     let image = image(
         r#"(module (memory 1 2) (func (export "_start") (if (i32.ne (memory.grow (i32.const 5)) (i32.const -1)) (then unreachable))))"#,
     )
@@ -49,7 +49,7 @@ async fn a_modules_own_maximum_is_no_limit_of_the_container() {
 }
 
 #[tokio::test]
-async fn a_guest_has_so_many_memories_and_no_more() {
+async fn number_of_memories_is_limited() {
     for (memories, is_started) in [(16, true), (17, false)] {
         let image = image(&format!(r#"(module {} (func (export "_start")))"#, "(memory 0)".repeat(memories))).await;
         let outcome = start(ContainerConfig::new(image)).await.0.wait().await;
@@ -59,7 +59,7 @@ async fn a_guest_has_so_many_memories_and_no_more() {
 
 // spec: RES-12
 #[tokio::test]
-async fn containers_of_a_pod_share_its_limit_and_all_pods_that_of_the_node() {
+async fn pod_and_node_limits_are_shared() {
     let engine = engine();
     let image = image(&module(HOLDS_TEN)).await;
     let pod = engine.pod(CpuShare::default(), Some(15 * PAGE));
@@ -86,14 +86,14 @@ async fn containers_of_a_pod_share_its_limit_and_all_pods_that_of_the_node() {
     assert_eq!(last.outcome(), None);
 }
 
-/// Grows to 10 pages, says "up", and sleeps.
+/// Grows to 10 pages, prints "up", and sleeps.
 const HOLDS_TEN: &str = "(drop (memory.grow (i32.const 9)))
     (i32.store (i32.const 0) (i32.const 0x0a7075)) (call $write (i32.const 1) (i32.const 0) (i32.const 3))
     (call $sleep (i64.const 31536000))";
 
 // spec: RES-04
 #[tokio::test]
-async fn all_instances_of_a_container_share_its_limit_and_others_do_not_notice() {
+async fn exec_shares_container_limit_and_fails_alone() {
     let image = image(&module(HOLDS_TEN)).await;
     let mut config = ContainerConfig::new(image);
     config.memory_limit = Some(15 * PAGE);

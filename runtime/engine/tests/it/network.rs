@@ -1,4 +1,4 @@
-//! Pods' addresses, with the example guests on them.
+//! Tests of pod addresses, using the example guests.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -8,7 +8,7 @@ use husk_engine::{Container, ContainerConfig, Delivery, ExecOutput, Image};
 
 use crate::support::{guest, next_line, start, text};
 
-/// A web server on port 8080 of a pod.
+/// Starts a web server on port 8080 of a pod.
 async fn web(image: &Image, ip: Ipv4Addr) -> (Container, husk_engine::Log) {
     let mut config = ContainerConfig::new(image.clone());
     config.args = vec!["--port=8080".into()];
@@ -21,7 +21,7 @@ async fn web(image: &Image, ip: Ipv4Addr) -> (Container, husk_engine::Log) {
     (container, log)
 }
 
-/// A container that sleeps, and the commands that run in it.
+/// Starts a sleeping container in which to exec commands.
 async fn shell(ip: Ipv4Addr) -> Container {
     let mut config = ContainerConfig::new(guest("toolbox"));
     config.command = vec!["sleep".into(), "86400".into()];
@@ -36,7 +36,7 @@ async fn sh(container: &Container, line: &str) -> ExecOutput {
     container.exec(&command).await.expect("exec").wait().await
 }
 
-/// What the node gets of a pod, as a probe does.
+/// Sends an HTTP request from the host to a pod, as a probe does.
 async fn get(ip: Ipv4Addr, path: &'static str) -> std::io::Result<String> {
     let get = move || {
         let mut stream = TcpStream::connect((ip, 8080))?;
@@ -50,7 +50,7 @@ async fn get(ip: Ipv4Addr, path: &'static str) -> std::io::Result<String> {
 
 // spec: NET-01
 #[tokio::test]
-async fn two_pods_use_port_8080_and_are_reached_at_their_addresses() {
+async fn two_pods_listen_on_same_port() {
     let image = guest("web");
     let (one, other) = (Ipv4Addr::new(127, 78, 1, 1), Ipv4Addr::new(127, 78, 1, 2));
     let (first, first_log) = web(&image, one).await;
@@ -60,7 +60,8 @@ async fn two_pods_use_port_8080_and_are_reached_at_their_addresses() {
     assert!(text(&first_log).iter().any(|line| line.contains("/healthz")));
     assert!(!text(&second_log).iter().any(|line| line.contains("/healthz")));
 
-    // Another container of the first pod: localhost is its neighbour. A third pod: localhost is nobody, names are known.
+    // Another container of the first pod reaches the server on localhost. A third pod does not, but can use addresses
+    // and known names.
     let (neighbour, stranger) = (shell(one).await, shell(Ipv4Addr::new(127, 78, 1, 3)).await);
     for (container, host, reached) in [
         (&neighbour, "localhost", true),
@@ -75,7 +76,7 @@ async fn two_pods_use_port_8080_and_are_reached_at_their_addresses() {
         assert_eq!(output.outcome == Outcome::Code(0) && said == "ok\n", reached, "{host}: {output:?} {said}");
     }
 
-    // With its container a pod's port is free again.
+    // A pod's port is released when its container exits.
     first.kill();
     first.wait().await;
     assert!(get(one, "/healthz").await.is_err());
@@ -84,7 +85,7 @@ async fn two_pods_use_port_8080_and_are_reached_at_their_addresses() {
 
 // spec: NET-01
 #[tokio::test]
-async fn services_of_the_host_are_not_reachable() {
+async fn host_services_are_unreachable() {
     let stranger = shell(Ipv4Addr::new(127, 78, 2, 1)).await;
     for everywhere in ["127.0.0.1:0", "0.0.0.0:0"] {
         let host = TcpListener::bind(everywhere).expect("host's service");
@@ -94,12 +95,12 @@ async fn services_of_the_host_are_not_reachable() {
             assert!(matches!(output.outcome, Outcome::Code(code) if code != 0), "{name}: {output:?}");
         }
         host.set_nonblocking(true).expect("set");
-        assert!(host.accept().is_err(), "nobody called");
+        assert!(host.accept().is_err(), "no connection arrived");
     }
 }
 
 #[tokio::test]
-async fn a_server_that_waits_for_connections_can_be_killed_and_stopped() {
+async fn idle_server_can_be_killed_and_stopped() {
     let image = guest("web");
     let ip = Ipv4Addr::new(127, 78, 3, 1);
     let (server, _) = web(&image, ip).await;

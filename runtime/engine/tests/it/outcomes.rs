@@ -64,7 +64,7 @@ async fn traps_keep_their_kind() {
 
 // spec: STATE-07
 #[tokio::test]
-async fn a_fuel_budget_ends_the_guest_that_used_it_up() {
+async fn exhausted_fuel_budget_traps() {
     let mut config = ContainerConfig::new(image(&module("(loop $l (br $l))")).await);
     config.fuel_budget = Some(3_000_000);
     let (container, _) = start(config).await;
@@ -72,7 +72,7 @@ async fn a_fuel_budget_ends_the_guest_that_used_it_up() {
 }
 
 #[tokio::test]
-async fn a_trap_is_told_in_words() {
+async fn trap_detail_describes_cause() {
     let (container, _) = start(ContainerConfig::new(image(&module("unreachable")).await)).await;
     container.wait().await;
     let detail = container.detail().expect("detail");
@@ -80,10 +80,10 @@ async fn a_trap_is_told_in_words() {
 }
 
 #[tokio::test]
-async fn a_guest_runs_once_its_container_is_started() {
+async fn created_container_runs_only_after_start() {
     let config = ContainerConfig::new(image(&module("(call $exit (i32.const 3))")).await);
     let created = engine().create(config.clone(), Log::default()).await.expect("created");
-    // Another one that is made and started after it.
+    // A container that is created and started later runs to completion first.
     assert_eq!(start(config.clone()).await.0.wait().await, Outcome::Code(3));
     assert_eq!(created.outcome(), None);
     created.start();

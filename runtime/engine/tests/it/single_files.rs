@@ -1,4 +1,4 @@
-//! Mounts of single files.
+//! Tests of single-file mounts.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,9 +9,9 @@ use tempfile::TempDir;
 
 use crate::support::{engine, guest, start, text};
 
-/// A folder on the disk of the node's data, so that files in it can have another name there.
+/// Creates a directory on the same file system as the engine's scratch directory, so that its files can be hard-linked.
 fn folder() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir")
 }
 
 async fn shell(image: Image, mounts: Vec<Mount>, script: &str) -> (Outcome, Vec<String>) {
@@ -22,7 +22,7 @@ async fn shell(image: Image, mounts: Vec<Mount>, script: &str) -> (Outcome, Vec<
     (container.wait().await, text(&log))
 }
 
-/// An image with files.
+/// Creates a directory image with some files.
 fn directory_image(folder: &Path) -> Image {
     let toolbox = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join("toolbox.wasm");
     fs::create_dir_all(folder.join("etc/sub")).expect("made");
@@ -33,7 +33,7 @@ fn directory_image(folder: &Path) -> Image {
 }
 
 #[tokio::test]
-async fn a_file_is_seen_where_it_is_mounted_and_written_in_its_place() {
+async fn writable_file_mount_writes_through() {
     let folder = folder();
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
@@ -45,7 +45,7 @@ async fn a_file_is_seen_where_it_is_mounted_and_written_in_its_place() {
 }
 
 #[tokio::test]
-async fn what_a_guest_does_to_a_read_only_file_stays_with_it() {
+async fn read_only_file_mount_protects_original() {
     let folder = folder();
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
@@ -57,7 +57,7 @@ async fn what_a_guest_does_to_a_read_only_file_stays_with_it() {
 }
 
 #[tokio::test]
-async fn a_file_held_open_is_mounted_whatever_becomes_of_its_name() {
+async fn fd_mount_survives_rename() {
     let folder = folder();
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
@@ -69,7 +69,7 @@ async fn a_file_held_open_is_mounted_whatever_becomes_of_its_name() {
 }
 
 #[tokio::test]
-async fn a_file_stands_beside_those_of_an_image() {
+async fn file_mount_keeps_image_files_visible() {
     let folder = folder();
     let image = directory_image(&folder.path().join("image"));
     let file = folder.path().join("settings");
@@ -82,13 +82,13 @@ async fn a_file_stands_beside_those_of_an_image() {
     }
     let mounts = vec![Mount::new(&file, "/settings", true)];
     let (_, said) = shell(image, mounts, "cat /settings /etc/own").await;
-    assert_eq!(said, ["of the host", "of the image"], "beside the root's own");
+    assert_eq!(said, ["of the host", "of the image"], "mounted in the image's root");
     let own = |name: &str| fs::read_to_string(folder.path().join("image/etc").join(name)).expect("there");
     assert_eq!((own("own").as_str(), own("sub/deep").as_str()), ("of the image\n", "deep in it\n"));
 }
 
 #[tokio::test]
-async fn what_can_not_be_mounted_is_named() {
+async fn unsupported_mount_is_reported() {
     let folder = folder();
     let file = folder.path().join("settings");
     fs::write(&file, "").expect("written");
@@ -99,11 +99,11 @@ async fn what_can_not_be_mounted_is_named() {
             vec![Mount::new(&volume, "/data", false), Mount::new(&file, "/data/settings", true)],
             "/data, which is a volume",
         ),
-        (vec![Mount::new("/dev/null", "/null", true)], "neither a folder nor a file"),
+        (vec![Mount::new("/dev/null", "/null", true)], "only directories and regular files"),
     ] {
         let mut config = ContainerConfig::new(guest("toolbox"));
         config.mounts = mounts;
-        let error = engine().start(config, Log::default()).await.expect_err("it can't");
+        let error = engine().start(config, Log::default()).await.expect_err("mount is rejected");
         assert_eq!(error.reason, "CreateContainerError");
         assert!(error.message.contains(wanted), "{}", error.message);
     }

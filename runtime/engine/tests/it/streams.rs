@@ -1,4 +1,4 @@
-//! Processes with streams, and readers of a container's own.
+//! Tests of exec with streams, and of attaching to a container.
 
 use bytes::Bytes;
 use husk_core::io::Outcome;
@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::support::{guest, image, module, next_line, start, text};
 
-/// A shell that waits.
+/// Starts a container that runs a shell script.
 async fn shell(script: &str) -> (Container, Log) {
     let mut config = ContainerConfig::new(guest("toolbox"));
     config.command = ["sh", "-c", script].map(String::from).to_vec();
@@ -26,7 +26,7 @@ async fn all(mut pieces: mpsc::Receiver<Bytes>) -> Vec<u8> {
     bytes
 }
 
-/// Reads until it says that.
+/// Reads until the output contains `wanted`.
 async fn until(pieces: &mut mpsc::Receiver<Bytes>, wanted: &str) -> String {
     let mut seen = String::new();
     while !seen.contains(wanted) {
@@ -37,7 +37,7 @@ async fn until(pieces: &mut mpsc::Receiver<Bytes>, wanted: &str) -> String {
 }
 
 #[tokio::test]
-async fn outputs_are_apart_and_the_input_has_an_end() {
+async fn stdout_and_stderr_are_separate_and_stdin_closes() {
     let (container, log) = shell("sleep 86400").await;
     let (keys, stdin) = mpsc::channel(1);
     let (stdout, out) = mpsc::channel(1);
@@ -57,7 +57,7 @@ async fn outputs_are_apart_and_the_input_has_an_end() {
     assert!(log.lines().is_empty());
 }
 
-/// Writes a hundred times 60,000 bytes.
+/// Writes 60,000 bytes a hundred times.
 const FLOOD: &str = "(local $n i32)
     (loop
         (call $write (i32.const 1) (i32.const 0) (i32.const 60000))
@@ -65,7 +65,7 @@ const FLOOD: &str = "(local $n i32)
         (br_if 0 (i32.lt_u (local.get $n) (i32.const 100))))";
 
 #[tokio::test]
-async fn a_guest_waits_for_who_reads() {
+async fn slow_reader_blocks_guest() {
     let (container, _) =
         start(ContainerConfig::new(image(&module(&format!("{FLOOD} (call $sleep (i64.const 86400))"))).await)).await;
     let flood = async || {
@@ -85,20 +85,21 @@ async fn a_guest_waits_for_who_reads() {
     }
     process.kill();
     assert_eq!(process.wait().await.0, Outcome::Signal(9));
-    assert_eq!(read + all(pieces).await.len(), 6_000_000, "nothing is lost or said twice");
+    assert_eq!(read + all(pieces).await.len(), 6_000_000, "nothing is lost or duplicated");
 
     let (mut process, pieces) = flood().await;
     process.kill();
     process.wait().await;
     let left = all(pieces).await.len();
-    assert!(left < 128 * 1024, "{left} bytes were kept for nobody");
+    assert!(left < 128 * 1024, "{left} bytes were buffered without a reader");
 }
 
 #[tokio::test]
-async fn a_process_ends_when_nobody_holds_it() {
+async fn dropping_process_handle_kills_it() {
     let (container, log) = shell("echo up; sleep 86400").await;
     next_line(&log).await;
-    // What it waits for counts too, and it may not wait yet: less than a page, and any instance has one.
+    // The container may still allocate buffers when it starts to sleep. Allow half a page for that: every instance uses
+    // at least a whole one.
     let before = container.memory().used + (32 << 10);
     let (stdout, mut pieces) = mpsc::channel(1);
     let streams = Streams { stdout: Some(stdout), ..Streams::default() };
@@ -113,7 +114,7 @@ async fn a_process_ends_when_nobody_holds_it() {
 }
 
 #[tokio::test]
-async fn a_terminal_shows_keys_and_makes_lines_of_them() {
+async fn terminal_echoes_and_edits_lines() {
     let (container, _) = shell("sleep 86400").await;
     let (keys, stdin) = mpsc::channel(1);
     let (stdout, mut screen) = mpsc::channel(64);
@@ -132,7 +133,7 @@ async fn a_terminal_shows_keys_and_makes_lines_of_them() {
 }
 
 #[tokio::test]
-async fn a_terminal_interrupts_what_runs_in_it() {
+async fn ctrl_c_interrupts_process() {
     let forever = module("(call $sleep (i64.const 86400))");
     let (container, _) = start(ContainerConfig::new(image(&forever).await)).await;
     let (keys, stdin) = mpsc::channel(1);
@@ -146,7 +147,7 @@ async fn a_terminal_interrupts_what_runs_in_it() {
 }
 
 #[tokio::test]
-async fn who_is_attached_has_what_comes_from_then_on() {
+async fn attach_receives_only_later_output() {
     let mut config = ContainerConfig::new(guest("toolbox"));
     let script =
         "echo before; read first; printf 'prompt> '; read second; echo \"$first, $second\" >&2; read third || echo end";
@@ -162,10 +163,10 @@ async fn who_is_attached_has_what_comes_from_then_on() {
     let (keys, stdin) = mpsc::channel(1);
     let (attached, mut out, _) = attach(Some(stdin), false);
     keys.send("one\n".into()).await.expect("it reads");
-    // Not a whole line, so the log doesn't have it yet.
+    // The prompt is not a complete line, so it is not in the log yet.
     assert_eq!(until(&mut out, "> ").await, "prompt> ");
     drop((keys, attached));
-    assert_eq!(container.outcome(), None, "it goes on, and its input is open");
+    assert_eq!(container.outcome(), None, "the container keeps running with stdin open");
 
     let (keys, stdin) = mpsc::channel(1);
     let (mut attached, out, err) = attach(Some(stdin), true);
@@ -181,7 +182,7 @@ async fn who_is_attached_has_what_comes_from_then_on() {
 }
 
 #[tokio::test]
-async fn a_shell_at_a_terminal_answers_line_by_line() {
+async fn interactive_shell_responds_line_by_line() {
     let (container, log) = shell("echo up; sleep 86400").await;
     next_line(&log).await;
     let (keys, stdin) = mpsc::channel(1);

@@ -1,4 +1,4 @@
-//! An engine, images from text, and the few imports that the guests of these tests need.
+//! Test helpers: a shared engine, images from Wasm text, and the imports that the test guests need.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use husk_core::io::Outcome;
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Image, Log};
 use tempfile::TempDir;
 
-/// One engine for all tests, as on a node.
+/// Returns the engine that all tests share, as containers do on a node.
 pub(crate) fn engine() -> &'static Engine {
     static ENGINE: OnceLock<Engine> = OnceLock::new();
     ENGINE.get_or_init(|| {
@@ -17,7 +17,7 @@ pub(crate) fn engine() -> &'static Engine {
     })
 }
 
-/// A directory with one file.
+/// A file in its own temporary directory.
 pub(crate) struct File {
     pub(crate) path: PathBuf,
     _directory: TempDir,
@@ -30,7 +30,7 @@ pub(crate) fn file(name: &str, content: impl AsRef<[u8]>) -> File {
     File { path, _directory: directory }
 }
 
-/// The image of a text module. It is read again whenever it is compiled, so the file is there for as long as the tests.
+/// Creates an image from a text module. The file outlives the test, because each compilation reads it again.
 pub(crate) async fn image(text: &str) -> Image {
     static FILES: OnceLock<TempDir> = OnceLock::new();
     let folder = FILES.get_or_init(|| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temporary directory"));
@@ -42,7 +42,7 @@ pub(crate) async fn image(text: &str) -> Image {
     image
 }
 
-/// A core module with a body for `_start`.
+/// Returns a core module whose `_start` runs `body`.
 pub(crate) fn module(body: &str) -> String {
     format!(
         r#"(module
@@ -83,27 +83,27 @@ pub(crate) async fn start(config: ContainerConfig) -> (Container, Log) {
     (container, log)
 }
 
-/// Runs a body to its end.
+/// Runs a `_start` body to completion.
 pub(crate) async fn run(body: &str) -> Outcome {
     run_text(&module(body)).await
 }
 
-/// Runs a module or component to its end.
+/// Runs a module or component to completion.
 pub(crate) async fn run_text(text: &str) -> Outcome {
     start(ContainerConfig::new(image(text).await)).await.0.wait().await
 }
 
-/// What a container has written, line by line.
+/// Returns the lines of a container's log.
 pub(crate) fn text(log: &Log) -> Vec<String> {
     log.lines().iter().map(|line| line.text.to_string()).collect()
 }
 
-/// Waits for the next line: the guest is where it says that it is.
+/// Waits for the log's first line, which shows that the guest has reached that point.
 pub(crate) async fn next_line(log: &Log) -> String {
     log.follow().next().await.expect("a line").text.to_string()
 }
 
-/// One of the example guests, which `cargo xtask guests` compiles next to this test's own target directory.
+/// Opens an example guest, which `cargo xtask guests` builds next to this test's temporary directory.
 pub(crate) fn guest(name: &str) -> Image {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
     assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());

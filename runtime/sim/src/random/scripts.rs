@@ -1,4 +1,4 @@
-//! What containers do.
+//! Random container scripts.
 
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{ContainerKind, ContainerSpec};
@@ -15,7 +15,7 @@ const TRAPS: [TrapName; 5] =
     [TrapName::Unreachable, TrapName::Arithmetic, TrapName::Fault, TrapName::OutOfMemory, TrapName::OutOfFuel];
 
 impl Dice {
-    /// What happens to a pod that is created within so many seconds.
+    /// Generates the script for a pod that is created within the first `within` seconds.
     pub(super) fn pod_script(&mut self, subject: &Subject, within: u64) -> PodScript {
         let containers = subject.spec.all_containers().map(|(kind, spec)| (spec.name.clone(), self.script(kind, spec)));
         PodScript {

@@ -1,4 +1,4 @@
-//! What may be ordered, and when.
+//! Invariants on the core's actions.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use super::seen::{HookSeen, PodSeen, Role, Sandbox};
 use super::{Referee, rule};
 use crate::broken::Broken;
 
-/// Time from the stop signal to KILL, at least.
+/// Minimum time between the stop signal and SIGKILL.
 const MINIMUM_GRACE: Duration = Duration::from_secs(2);
 
-/// Events that say why the node ends a pod.
+/// Event reasons with which the node terminates a pod.
 const VERDICTS: [&str; 6] =
     ["Evicted", "Preempted", "Terminated", "DeadlineExceeded", "TaintManagerEviction", "NodeShutdown"];
 
 impl Referee {
-    /// Something was ordered. `slack` is how long the world takes where it has to.
+    /// Checks an action. `slack` is the longest time that the simulated runtime may add to a deletion.
     pub(crate) fn action(&mut self, now: Instant, action: &Action, node: &Node, slack: Duration) -> Result<(), Broken> {
         let (shutting_down, suspending) = (self.shutting_down, self.suspending);
         let Some(pod) = self.seen(action.pod()) else { return Ok(()) };
-        // Who only waits for a place is not ended.
+        // A shutdown does not terminate pods that are still waiting to be scheduled.
         pod.verdict |= shutting_down && !suspending && pod.scheduled;
         pod.suspended = suspending;
-        // Of what is ordered in the same step only what comes after this belongs to its end.
+        // Within a step, only the actions after this one belong to the pod's termination.
         if matches!(action, Action::StatusChanged { .. }) && !pod.gone {
             pod.mind_deletion(now, node, slack)?;
         }
@@ -39,7 +39,7 @@ impl Referee {
 impl PodSeen {
     fn action(&mut self, now: Instant, action: &Action, node: &Node) -> Result<(), Broken> {
         let uid = self.uid.clone();
-        rule!(self.exists(), now, "only pods that there are", "{action:?}");
+        rule!(self.exists(), now, "actions refer to existing pods", "{action:?}");
         match action {
             Action::SetUp { .. } => {
                 self.may_begin(now, action)?;
@@ -68,19 +68,19 @@ impl PodSeen {
             Action::CancelHook { instance, hook } => {
                 let container = self.container(&instance.container);
                 let runs = container.as_ref().is_some_and(|c| c.hooks[*hook as usize] == HookSeen::Runs);
-                // One whose instance has just ended is cancelled as well.
+                // A hook is also cancelled when its instance has just exited.
                 let ended = container.as_ref().is_some_and(|container| container.alive.is_none());
-                rule!(runs || ended, now, "what runs is cancelled", "{action:?}");
+                rule!(runs || ended, now, "only running hooks are cancelled", "{action:?}");
                 if let Some(container) = container.filter(|container| container.alive.is_some()) {
                     container.hooks[*hook as usize] = HookSeen::Over;
                 }
             }
             Action::UpdateResources { instance, revision, resources } => {
                 let runs = self.runs(instance);
-                rule!(runs && !self.gone, now, "what runs is resized", "{action:?}");
-                rule!(self.revision.is_none_or(|last| last < *revision), now, "revisions grow", "{action:?}");
+                rule!(runs && !self.gone, now, "only running instances are resized", "{action:?}");
+                rule!(self.revision.is_none_or(|last| last < *revision), now, "revisions increase", "{action:?}");
                 let allocated = node.allocated(&uid, &instance.container);
-                rule!(allocated == Some(resources), now, "an instance gets what is granted", "{action:?}");
+                rule!(allocated == Some(resources), now, "an instance gets its allocated resources", "{action:?}");
                 self.revision = Some(*revision);
                 if let Some(container) = self.container(&instance.container) {
                     container.gets = Some((*revision, resources.clone()));
@@ -92,21 +92,21 @@ impl PodSeen {
                 self.sandbox = Sandbox::Ending;
             }
             Action::StatusChanged { .. } => {
-                rule!(!self.gone, now, "of a pod that is gone nothing is shown", "{uid}");
+                rule!(!self.gone, now, "a removed pod has no status changes", "{uid}");
                 return self.status_changed(now, node);
             }
             Action::Gone { .. } => {
-                rule!(!self.gone, now, "a pod goes once", "{uid}");
-                rule!(self.asked_to_go, now, "only who is deleted goes", "{uid}");
+                rule!(!self.gone, now, "a pod is removed once", "{uid}");
+                rule!(self.asked_to_go, now, "only deleted pods are removed", "{uid}");
                 self.check_limit(now)?;
                 self.gone = true;
             }
-            // If it is gone by now, this is taken back behind it.
+            // If the pod is already gone, a later `Forget` undoes this.
             Action::Persist { .. } => {}
             Action::Forget { .. } => {
-                rule!(self.gone, now, "a pod is forgotten when it is gone", "{uid}");
+                rule!(self.gone, now, "Forget follows Gone", "{uid}");
                 let alive = self.containers.iter().any(|container| container.alive.is_some());
-                rule!(!alive, now, "nothing is left over", "a container of {uid} still runs");
+                rule!(!alive, now, "no container outlives its pod", "a container of {uid} still runs");
                 self.forgotten = true;
             }
             Action::Record { event } => {
@@ -122,7 +122,8 @@ impl PodSeen {
                 if event.reason == "SandboxChanged" {
                     (self.verdict, self.ends_by) = (false, None);
                 }
-                // One that is stopped for a reason of its own may be started again; with any other the pod's end has begun.
+                // A container that is stopped for its own reason may restart. Any other stop starts the pod's
+                // termination.
                 let caused = || self.containers.iter().any(|own| own.cause && Some(&*own.name) == event.container());
                 if event.reason == "Killing" && !self.asked_to_go && !self.verdict && self.no_app_stays() && !caused() {
                     let grace = node.spec(&uid).and_then(|spec| spec.termination_grace_period_seconds);
@@ -134,26 +135,26 @@ impl PodSeen {
         Ok(())
     }
 
-    /// Is there an instance, and does it run?
+    /// Returns whether the instance exists and has started.
     fn runs(&self, at: &InstanceRef) -> bool {
         let container = self.containers.iter().find(|container| container.name == at.container);
         container.is_some_and(|container| container.alive == Some(at.attempt) && container.started)
     }
 
-    /// Nothing begins in a pod that ends.
+    /// Checks that nothing starts in a pod that is terminating or not yet scheduled.
     fn may_begin(&self, now: Instant, action: &Action) -> Result<(), Broken> {
         let ends = self.gone || self.asked_to_go || self.phase.is_terminal();
-        rule!(!ends, now, "nothing begins in a pod that ends", "{action:?}");
-        rule!(self.scheduled, now, "nothing begins before the pod has its place", "{action:?}");
+        rule!(!ends, now, "nothing starts in a terminating pod", "{action:?}");
+        rule!(self.scheduled, now, "nothing starts before the pod is scheduled", "{action:?}");
         Ok(())
     }
 
     fn pull(&mut self, now: Instant, at: &InstanceRef) -> Result<(), Broken> {
         let ready = self.sandbox == Sandbox::Ready;
-        rule!(ready, now, "first the sandbox", "{at:?}");
+        rule!(ready, now, "the sandbox is ready before a pull", "{at:?}");
         let Some(container) = self.container(&at.container) else { return Ok(()) };
         rule!(container.alive.is_none(), now, "one instance at a time", "{at:?} beside {:?}", container.alive);
-        rule!(container.last_attempt.is_none_or(|last| last < at.attempt), now, "attempts grow", "{at:?}");
+        rule!(container.last_attempt.is_none_or(|last| last < at.attempt), now, "attempt numbers increase", "{at:?}");
         container.last_attempt = Some(at.attempt);
         self.began = true;
         let Some(container) = self.container(&at.container) else { return Ok(()) };
@@ -180,7 +181,7 @@ impl PodSeen {
             rule!(!before || done, now, "init containers come first", "{at:?} before {} was done", other.name);
         }
         let container = &mut self.containers[place];
-        rule!(container.pulled == Some(at.attempt), now, "first the image", "{at:?}");
+        rule!(container.pulled == Some(at.attempt), now, "the image is pulled before a start", "{at:?}");
         rule!(container.alive.is_none(), now, "one instance at a time", "{at:?} beside {:?}", container.alive);
         if let (Some(code), 0, false, false) = (container.ended, container.rules, container.excused, restart_all) {
             let again = match (role, container.policy.unwrap_or(policy)) {
@@ -188,7 +189,7 @@ impl PodSeen {
                 (Role::Init, _) | (_, RestartPolicy::OnFailure) => code != 0,
                 (Role::Sidecar | Role::App, RestartPolicy::Always) => true,
             };
-            rule!(again, now, "restart policies are kept", "{at:?} after exit code {code}");
+            rule!(again, now, "restart policies are honoured", "{at:?} after exit code {code}");
         }
         (container.started_at, container.stopping) = (None, false);
         (container.alive, container.pulled, container.ended, container.excused) = (Some(at.attempt), None, None, false);
@@ -196,14 +197,15 @@ impl PodSeen {
     }
 
     fn signal(&mut self, now: Instant, at: &InstanceRef, node: &Node) -> Result<(), Broken> {
-        rule!(self.runs(at), now, "only what runs gets a signal", "{at:?}");
+        rule!(self.runs(at), now, "only running instances are signalled", "{at:?}");
         self.may_stop(now, at, node)?;
         let ordered = self.asked_to_go && !self.verdict && !self.suspended && !self.deadline && !self.gone;
         let spent = self.deletion.is_none_or(|deletion| deletion.timestamp <= now)
             || self.ends_by.is_some_and(|ends_by| ends_by <= now);
         let place = self.containers.iter().position(|container| container.name == at.container).unwrap_or_default();
         if ordered && !spent && self.containers[place].role == Role::Sidecar && !self.containers[place].cause {
-            // One that is down has had its turn, and those before it need not wait for those behind it: so upstream has it.
+            // As upstream, a sidecar waits only for the next one. If that has already exited, it need not wait for
+            // later ones.
             let next = self.containers.iter().skip(place + 1).position(|other| other.role == Role::Sidecar);
             for (n, other) in self.containers.iter().enumerate() {
                 let first = match other.role {
@@ -225,7 +227,7 @@ impl PodSeen {
         self.may_stop(now, at, node)?;
         let forced = self.gone || self.restart_all || self.deletion.is_some_and(|deletion| deletion.grace_seconds == 0);
         let Some(container) = self.container(&at.container) else { return Ok(()) };
-        rule!(container.alive == Some(at.attempt), now, "only what there is is killed", "{at:?}");
+        rule!(container.alive == Some(at.attempt), now, "only existing instances are killed", "{at:?}");
         rule!(!container.killed, now, "killed once", "{at:?}");
         if container.started && !forced {
             let since = container.signalled.map(|at| now - at);
@@ -236,13 +238,13 @@ impl PodSeen {
         Ok(())
     }
 
-    /// Nothing is stopped without a cause.
+    /// Checks that there is a reason to stop the instance.
     fn may_stop(&mut self, now: Instant, at: &InstanceRef, node: &Node) -> Result<(), Broken> {
         let granted = node.allocated(&self.uid, &at.container);
         let suspended = self.suspended;
         if let Some(container) = self.container(&at.container) {
             container.cause |= suspended;
-            // It goes on to stop, even if what was granted is taken back meanwhile.
+            // The stop continues even if the resize is reverted meanwhile.
             container.cause |= container.restarts_for(granted);
         }
         let pod_ends =
@@ -253,7 +255,7 @@ impl PodSeen {
     }
 
     fn probe(&mut self, now: Instant, at: &InstanceRef, kind: ProbeKind, run: u32, node: &Node) -> Result<(), Broken> {
-        rule!(self.runs(at) && !self.gone, now, "what runs is probed", "{kind:?} of {at:?}");
+        rule!(self.runs(at) && !self.gone, now, "only running instances are probed", "{kind:?} of {at:?}");
         let ends = self.asked_to_go;
         let uid = self.uid.clone();
         let shows_running = node.status(&uid).is_some_and(|status| is_running(status, &at.container));
@@ -266,12 +268,12 @@ impl PodSeen {
             rule!(passed == Some(true), now, "startup gates the others", "{kind:?} of {at:?}");
         }
         let stops = ends && container.role != Role::Sidecar && kind != ProbeKind::Readiness;
-        rule!(!stops, now, "only readiness is probed in a pod that ends", "{kind:?} of {at:?}");
+        rule!(!stops, now, "terminating pods get only readiness probes", "{kind:?} of {at:?}");
         Ok(())
     }
 
     fn hook(&mut self, now: Instant, at: &InstanceRef, hook: Hook, node: &Node) -> Result<(), Broken> {
-        rule!(self.runs(at) && !self.gone, now, "hooks belong to what runs", "{hook:?} of {at:?}");
+        rule!(self.runs(at) && !self.gone, now, "hooks run only in running instances", "{hook:?} of {at:?}");
         if hook == Hook::PreStop {
             self.may_stop(now, at, node)?;
         }
@@ -288,9 +290,9 @@ pub(super) fn is_running(status: &PodStatus, name: &str) -> bool {
     all.any(|container| container.name == name && matches!(container.state, ContainerState::Running { .. }))
 }
 
-/// Records are read as they were written.
+/// Checks that a record round-trips through serialization.
 pub(crate) fn check_record(now: Instant, record: &PodRecord, bytes: &[u8]) -> Result<(), Broken> {
     let read = PodRecord::from_bytes(bytes);
-    rule!(read.as_ref() == Ok(record), now, "a record is read as it was written", "{read:?} of {record:?}");
+    rule!(read.as_ref() == Ok(record), now, "records round-trip", "{read:?} of {record:?}");
     Ok(())
 }

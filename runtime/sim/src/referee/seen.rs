@@ -1,4 +1,4 @@
-//! What the referee knows of a pod, from facts and orders alone.
+//! The checker's model of a pod, derived only from inputs and actions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use husk_core::{Instant, Node};
 use crate::broken::{Broken, rule};
 use crate::scenario::Subject;
 
-/// Beside the grace of its pod a container has this, and so has the pod.
+/// Time allowed beyond the grace period for each container, and once more for the pod.
 const EACH: Duration = Duration::from_secs(2);
 
-/// Exit code of what was made and could not be started.
+/// Exit code of a container that was created but failed to start.
 const START_ERROR_CODE: i32 = 128;
 
-/// A pod.
+/// Observed state of a pod.
 #[derive(Debug)]
 pub(super) struct PodSeen {
     pub(super) uid: PodUid,
@@ -35,44 +35,44 @@ pub(super) struct PodSeen {
     pub(super) generation: i64,
     pub(super) containers: Vec<ContainerSeen>,
     pub(super) sandbox: Sandbox,
-    /// It ended, and its sandbox is removed for good.
+    /// The pod has terminated and its sandbox has been removed permanently.
     pub(super) torn_down: bool,
-    /// Created, and not forgotten.
+    /// The pod has been applied.
     pub(super) known: bool,
     pub(super) forgotten: bool,
     pub(super) gone: bool,
-    /// Its end was asked for by deletion.
+    /// Deletion has been requested.
     pub(super) asked_to_go: bool,
-    /// The node ended it, or may have.
+    /// The node has, or may have, decided to terminate the pod.
     pub(super) verdict: bool,
-    /// The node shuts down and may stop its containers without ending it.
+    /// The node is shutting down, and may stop the containers without terminating the pod.
     pub(super) suspended: bool,
     pub(super) deletion: Option<Deletion>,
-    /// It ended by itself before anybody asked: its sidecars have until then.
+    /// Deadline for the sidecars of a pod that finished before it was deleted.
     pub(super) ends_by: Option<Instant>,
-    /// When it has to be gone.
+    /// Deadline by which the pod must be removed.
     pub(super) limit: Option<Instant>,
-    /// RestartAllContainers is under way.
+    /// `RestartAllContainers` is in progress.
     pub(super) restart_all: bool,
-    /// It was, in this step.
+    /// `RestartAllContainers` started or finished in this step.
     pub(super) restarted_all: bool,
-    /// When that began, or was over, the last time.
+    /// Time at which `RestartAllContainers` last started or finished.
     pub(super) restart_all_since: Option<Instant>,
     pub(super) phase: Phase,
     pub(super) scheduled: bool,
     pub(super) conditions: Vec<(Word, ConditionStatus, Option<Instant>)>,
     pub(super) start_time: Option<Instant>,
     pub(super) qos: Option<QosClass>,
-    /// Something of it was begun.
+    /// An image pull has been started for one of the containers.
     pub(super) began: bool,
-    /// When it was created, in order.
+    /// Position in the order of creation.
     pub(super) accepted: u64,
-    /// It begins anew, after a reboot or because all containers restart, and no app has started since.
+    /// The pod is starting over after a reboot or `RestartAllContainers`, and no app container has started since.
     pub(super) anew: bool,
     pub(super) revision: Option<u32>,
 }
 
-/// The pod's address and volumes.
+/// State of the pod's sandbox: its address and volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sandbox {
     None,
@@ -82,7 +82,7 @@ pub(super) enum Sandbox {
     Ending,
 }
 
-/// What a container is in its pod.
+/// Role of a container in its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Init,
@@ -91,7 +91,7 @@ pub(super) enum Role {
     Ephemeral,
 }
 
-/// A container.
+/// Observed state of a container.
 #[derive(Debug)]
 pub(super) struct ContainerSeen {
     pub(super) name: Arc<str>,
@@ -101,17 +101,17 @@ pub(super) struct ContainerSeen {
     pub(super) hash: u64,
     pub(super) has_startup: bool,
     pub(super) post_start: Option<Handler>,
-    /// After so many failures in a row a probe has failed.
+    /// `failureThreshold` of each probe.
     failure_thresholds: [u32; 3],
-    /// Failures in a row; another instance goes on counting, as upstream has it.
+    /// Consecutive failures of each probe. As upstream, the count carries over to the next instance.
     failures: [u32; 3],
-    /// Resources that have it restarted when they change.
+    /// Resources whose resize requires a restart.
     restarts_for: Vec<String>,
-    /// What its instance was started with or given.
+    /// Resources that the current instance has.
     pub(super) has: Option<Resources>,
-    /// What it is being given, by number of the order.
+    /// Revision and resources of the resize in flight.
     pub(super) gets: Option<(u32, Resources)>,
-    /// The instance that was ordered to start and has not ended.
+    /// Attempt number of the instance that is starting or running.
     pub(super) alive: Option<u32>,
     pub(super) started: bool,
     /// Time of the current instance's `Started` event.
@@ -120,24 +120,24 @@ pub(super) struct ContainerSeen {
     pub(super) stopping: bool,
     pub(super) signalled: Option<Instant>,
     pub(super) killed: bool,
-    /// Something may have made the core want to stop this instance.
+    /// The core may have a reason to stop this instance.
     pub(super) cause: bool,
     pub(super) pulling: Option<u32>,
     pub(super) pulled: Option<u32>,
     pub(super) last_attempt: Option<u32>,
-    /// How the last instance ended; none if there was none, or what it did is lost.
+    /// Exit code of the last instance, or `None` if there was none or its result was lost.
     pub(super) ended: Option<i32>,
-    /// It may run again whatever its policy.
+    /// The container may run again regardless of its restart policy.
     pub(super) excused: bool,
     pub(super) ever_started: bool,
-    /// It ran when the agent ended, and comes back before what it serves.
+    /// The sidecar was running when the agent stopped, and must restart before the containers that follow it.
     pub(super) lost: bool,
     pub(super) restarts: u32,
     pub(super) open_probes: [Option<u32>; 3],
     pub(super) hooks: [HookSeen; 2],
 }
 
-/// A hook of an instance.
+/// State of an instance's hook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum HookSeen {
     #[default]
@@ -185,7 +185,7 @@ impl PodSeen {
         seen
     }
 
-    /// Something of it is on the node.
+    /// Returns whether the node still has any state for the pod.
     pub(super) fn exists(&self) -> bool {
         self.known && !self.forgotten
     }
@@ -200,7 +200,7 @@ impl PodSeen {
     fn take(&mut self, spec: &PodSpec) {
         self.deadline = spec.active_deadline_seconds.is_some();
         for (n, (kind, container)) in spec.all_containers().enumerate() {
-            // An ephemeral container comes last, so places stay.
+            // Ephemeral containers are appended, so indices are stable.
             match self.containers.get_mut(n) {
                 None => self.containers.push(ContainerSeen::new(kind, container)),
                 Some(known) if known.hash != container.hash => {
@@ -216,12 +216,12 @@ impl PodSeen {
         self.containers.iter_mut().find(|container| &*container.name == name)
     }
 
-    /// A container and its instance that still runs or is being started.
+    /// Returns the container, if `at` is its starting or running instance.
     fn instance(&mut self, at: &InstanceRef) -> Option<&mut ContainerSeen> {
         self.container(&at.container).filter(|container| container.alive == Some(at.attempt))
     }
 
-    /// What the core is about to be told of it.
+    /// Records an input for this pod before the core receives it.
     pub(super) fn input(&mut self, input: &Input) {
         match input {
             Input::Applied { meta, spec } => {
@@ -257,7 +257,7 @@ impl PodSeen {
             }
             Input::StartFailed { instance, reason, .. } => {
                 if let Some(container) = self.instance(instance) {
-                    // One that could not even be made is tried again whatever its policy.
+                    // A container that could not be created is retried regardless of its restart policy.
                     container.excused |= reason != reasons::RUN_CONTAINER_ERROR;
                     container.end(START_ERROR_CODE);
                 }
@@ -297,7 +297,7 @@ impl PodSeen {
         }
     }
 
-    /// The agent ended: nothing of it runs any more.
+    /// Records that the agent has stopped, along with the pod's instances.
     pub(super) fn interrupted(&mut self, after: Interruption) {
         if !self.exists() {
             return;
@@ -323,7 +323,7 @@ impl PodSeen {
             }
         }
         self.sandbox = match self.sandbox {
-            // What was being removed is removed once more.
+            // An interrupted teardown is repeated.
             Sandbox::Ending => Sandbox::Ready,
             Sandbox::Ready if self.asked_to_go || self.verdict => Sandbox::Ready,
             _ => Sandbox::None,
@@ -331,16 +331,16 @@ impl PodSeen {
         (self.gone, self.ends_by) = (false, None);
         self.anew |= after == Interruption::Reboot;
         self.limit = None;
-        // Whether the order to restart all was on record isn't known here.
+        // The checker cannot know whether `RestartAllContainers` was persisted.
         self.restart_all = false;
     }
 
-    /// A container is up, on its way to it, or has a time for the next try.
+    /// Returns whether a container is running, is starting, or has a retry scheduled.
     pub(super) fn is_busy(&self, container: &ContainerSeen, node: &Node) -> bool {
         container.alive.is_some() || container.pulling.is_some() || node.retry_at(&self.uid, &container.name).is_some()
     }
 
-    /// All init containers are done, and none of them is to be done again, and all sidecars were up.
+    /// Returns whether all init containers have succeeded and will not run again, and all sidecars have started.
     pub(super) fn initialized(&self, node: &Node) -> bool {
         self.containers.iter().all(|container| match container.role {
             Role::Init => container.ended == Some(0) && !self.is_busy(container, node),
@@ -349,7 +349,7 @@ impl PodSeen {
         })
     }
 
-    /// What sidecars serve may have to wait: one of them isn't up.
+    /// Returns whether a sidecar is not started, which may hold back later containers.
     pub(super) fn misses_sidecars(&self, node: &Node) -> bool {
         let status = node.status(&self.uid);
         let mut shown = status.into_iter().flat_map(|status| &status.init_container_statuses);
@@ -359,17 +359,17 @@ impl PodSeen {
         })
     }
 
-    /// All apps are down, or about to be.
+    /// Returns whether all app containers have stopped or are about to.
     pub(super) fn no_app_stays(&self) -> bool {
         self.containers
             .iter()
             .all(|container| container.role != Role::App || container.alive.is_none() || container.cause)
     }
 
-    /// Its deletion began, or was shortened.
+    /// Records a new deletion or a shortened grace period.
     pub(super) fn mind_deletion(&mut self, now: Instant, node: &Node, slack: Duration) -> Result<(), Broken> {
         let Some(deletion) = node.deletion(&self.uid) else {
-            rule!(self.deletion.is_none(), now, "a deletion stands", "that of {} was taken back", self.uid);
+            rule!(self.deletion.is_none(), now, "deletion is irreversible", "deletion of {} was reverted", self.uid);
             return Ok(());
         };
         if self.deletion == Some(deletion) {
@@ -398,8 +398,8 @@ impl PodSeen {
             rule!(
                 now <= limit,
                 now,
-                "who is deleted is gone in time",
-                "{} is still there, its time was over at {limit:?}",
+                "deleted pods are removed in time",
+                "{} still exists after its deadline {limit:?}",
                 self.uid
             );
         }
@@ -454,11 +454,11 @@ impl ContainerSeen {
         }
     }
 
-    /// A probe answered. Its failures stop the instance only once there are enough of them.
+    /// Records a probe result. Failures justify a stop only once they reach the threshold.
     fn probed(&mut self, kind: ProbeKind, result: ProbeOutcome) {
         let place = kind as usize;
         match result {
-            // Nobody listens any more.
+            // Results are ignored after a kill.
             _ if self.killed => {}
             ProbeOutcome::Error => {}
             ProbeOutcome::Success | ProbeOutcome::Warning => self.failures[place] = 0,
@@ -470,7 +470,7 @@ impl ContainerSeen {
         }
     }
 
-    /// Does its instance have to be restarted to get what is granted to it?
+    /// Returns whether the instance must restart to get its allocated resources.
     pub(super) fn restarts_for(&self, granted: Option<&Resources>) -> bool {
         let (Some(has), Some(granted)) = (&self.has, granted) else { return false };
         let differs = |resource: &String| {
@@ -480,7 +480,7 @@ impl ContainerSeen {
         self.alive.is_some() && self.restarts_for.iter().any(differs)
     }
 
-    /// Its instance is no more.
+    /// Clears the state of the current instance.
     fn reset(&mut self) {
         (self.alive, self.started, self.signalled) = (None, false, None);
         (self.killed, self.cause) = (false, false);
@@ -490,7 +490,7 @@ impl ContainerSeen {
     }
 
     fn end(&mut self, code: i32) {
-        // One that was stopped didn't end by its own doing, nor did one that ended by itself when it was about to get its signal.
+        // An exit does not count against the restart policy if the instance was stopped, or was about to be signalled.
         self.excused |= self.killed || self.signalled.is_some() || self.cause;
         self.reset();
         self.ended = Some(code);

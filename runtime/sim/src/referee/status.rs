@@ -1,4 +1,4 @@
-//! What a pod may say of itself.
+//! Invariants on a pod's status.
 
 use husk_core::reasons;
 use husk_core::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus};
@@ -9,7 +9,7 @@ use super::seen::{PodSeen, Role};
 use crate::broken::Broken;
 
 impl PodSeen {
-    /// Its status changed.
+    /// Checks the pod's status after a change.
     pub(super) fn status_changed(&mut self, now: Instant, node: &Node) -> Result<(), Broken> {
         let uid = self.uid.clone();
         let Some(status) = node.status(&uid) else { return Ok(()) };
@@ -21,7 +21,7 @@ impl PodSeen {
         rule!(
             status.observed_generation <= self.generation + 1,
             now,
-            "only what was asked for is observed",
+            "observedGeneration does not exceed generation",
             "{uid}: {} of {}",
             status.observed_generation,
             self.generation
@@ -38,7 +38,7 @@ impl PodSeen {
         rule!(
             self.qos.is_none() || self.qos == status.qos_class,
             now,
-            "the class stays",
+            "the QoS class does not change",
             "{uid}: {:?}",
             status.qos_class
         );
@@ -48,7 +48,7 @@ impl PodSeen {
         Ok(())
     }
 
-    /// All containers restart, or did: it may be over in the same step.
+    /// Tracks `RestartAllContainers`, which may start and finish within one step.
     fn mind_restart_of_all(&mut self) {
         let restarting = self.conditions.iter().find(|(kind, ..)| kind == reasons::ALL_CONTAINERS_RESTARTING);
         let since = restarting.and_then(|(.., since)| *since);
@@ -60,7 +60,7 @@ impl PodSeen {
         }
     }
 
-    /// All containers restart: what was done counts no longer.
+    /// Discards the containers' earlier results when all of them restart.
     fn begin_anew(&mut self) {
         self.anew = true;
         for container in self.containers.iter_mut().filter(|container| container.role != Role::Ephemeral) {
@@ -89,7 +89,7 @@ impl PodSeen {
         let excused = self.anew || self.restart_all || self.restarted_all;
         rule!(!back || excused, now, "Running does not become Pending", "{uid}");
         if phase == Phase::Running {
-            rule!(self.began || self.asked_to_go, now, "who is Running has begun", "{uid}");
+            rule!(self.began || self.asked_to_go, now, "a Running pod has started a container", "{uid}");
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl PodSeen {
         self.conditions.clear();
         self.conditions.extend(seen);
         let scheduled = self.is_true(reasons::POD_SCHEDULED);
-        rule!(scheduled || !was_scheduled, now, "who has a place keeps it", "{}", self.uid);
+        rule!(scheduled || !was_scheduled, now, "a scheduled pod stays scheduled", "{}", self.uid);
         Ok(())
     }
 
@@ -168,22 +168,28 @@ impl PodSeen {
                 container.image_id
             );
             let runs = matches!(container.state, ContainerState::Running { .. });
-            rule!(!runs || seen.started, now, "only what runs is Running", "{name} of {uid}");
+            rule!(!runs || seen.started, now, "only started containers are Running", "{name} of {uid}");
             let ended = matches!(container.state, ContainerState::Terminated(_));
-            rule!(!ended || !seen.started, now, "what runs has not ended", "{name} of {uid}: {:?}", container.state);
+            rule!(
+                !ended || !seen.started,
+                now,
+                "running containers are not Terminated",
+                "{name} of {uid}: {:?}",
+                container.state
+            );
             let counts = seen.role != Role::Init;
-            rule!(!container.ready || !counts || runs, now, "what is ready runs", "{name} of {uid}");
+            rule!(!container.ready || !counts || runs, now, "ready containers are Running", "{name} of {uid}");
             rule!(
                 container.started || !container.ready || !counts,
                 now,
-                "what is ready has started",
+                "ready containers have started",
                 "{name} of {uid}"
             );
         }
         Ok(())
     }
 
-    /// The pod is ready if its containers are, and its gates.
+    /// Checks that the readiness conditions agree with the container statuses.
     fn check_ready(&self, now: Instant, status: &PodStatus) -> Result<(), Broken> {
         let (ready, containers_ready) = (has(status, reasons::READY), has(status, reasons::CONTAINERS_READY));
         let uid = &self.uid;
@@ -198,7 +204,7 @@ impl PodSeen {
         if counting.peek().is_none() || status.phase.is_terminal() {
             return Ok(());
         }
-        // A container that may run only once and ended well doesn't count.
+        // A run-once container that succeeded does not count.
         let spoils = |container: &ContainerStatus| {
             !container.ready && !matches!(&container.state, ContainerState::Terminated(end) if end.exit_code == 0)
         };

@@ -1,4 +1,4 @@
-//! What happens to pods and to the node at a given time.
+//! Timed scenario events for pods and the node: the `facts` list.
 
 use std::collections::BTreeMap;
 
@@ -14,120 +14,120 @@ use super::is_default;
 use super::script::TrapName;
 use crate::span::Span;
 
-/// Something that happens, and when. Pods are named by `metadata.name`; the second of a name is `NAME#2`.
+/// An event and its time. Pods are identified by `metadata.name`; the second pod with the same name is `NAME#2`.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fact {
-    /// When.
+    /// Time since the start of the simulation.
     pub at: Span,
-    /// What.
+    /// The event.
     pub what: What,
 }
 
-/// What happens.
+/// A scenario event.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 pub enum What {
-    /// Somebody deletes a pod.
+    /// A client deletes a pod.
     Delete {
-        /// Which.
+        /// Name of the pod.
         pod: String,
-        /// Grace asked for; the pod's own if not given.
+        /// Requested grace period. Defaults to the pod's.
         #[serde(default, skip_serializing_if = "is_default")]
         grace_period_seconds: Option<i64>,
     },
-    /// Somebody evicts a pod.
+    /// A pod is evicted.
     Evict {
-        /// Which.
+        /// Name of the pod.
         pod: String,
-        /// Who does.
+        /// Source of the eviction.
         by: Disruption,
-        /// Grace asked for; the pod's own if not given.
+        /// Requested grace period. Defaults to the pod's.
         #[serde(default, skip_serializing_if = "is_default")]
         grace_period_seconds: Option<i64>,
     },
-    /// A pod used more of something than it may.
+    /// A pod exceeds a resource limit.
     LimitExceeded {
-        /// Which.
+        /// Name of the pod.
         pod: String,
     },
     /// A client sets a condition of a pod.
     SetCondition {
-        /// Which pod.
+        /// Name of the pod.
         pod: String,
         /// `type` of the condition.
         condition: String,
-        /// Its status.
+        /// Status of the condition.
         status: bool,
     },
     /// The spec of a pod changes.
     Update {
-        /// Which.
+        /// Name of the pod.
         pod: String,
-        /// To what.
+        /// The change to apply.
         change: Change,
     },
-    /// An instance ends by itself, if it runs.
+    /// A container's instance exits by itself, if it is running.
     Exit {
-        /// Of which pod.
+        /// Name of the pod.
         pod: String,
-        /// Of which container.
+        /// Name of the container.
         container: String,
-        /// With this exit code.
+        /// Exit code.
         #[serde(default, skip_serializing_if = "is_default")]
         exit: i32,
-        /// It traps instead.
+        /// Trap that ends the instance instead of an exit code.
         #[serde(default, skip_serializing_if = "is_default")]
         trap: Option<TrapName>,
     },
-    /// What the node has and is changes.
+    /// The node's capacity, taints or schedulability change.
     Node(NodeScript),
-    /// The node is short of something.
+    /// The node comes under resource pressure.
     Pressure {
-        /// Of what.
+        /// The resource that is scarce.
         resource: Pressure,
-        /// Longest grace for who has to go.
+        /// Maximum grace period for evicted pods.
         #[serde(default, skip_serializing_if = "is_default")]
         grace_seconds: i64,
-        /// What pods use of it, in bytes.
+        /// Usage of the resource by pod name, in bytes.
         #[serde(default, skip_serializing_if = "is_default")]
         usage: BTreeMap<String, i64>,
     },
-    /// The node is no longer short of it.
+    /// Resource pressure ends.
     Relief {
-        /// Of what.
+        /// The resource that was scarce.
         resource: Pressure,
     },
     /// The node shuts down.
     ShutDown {
         /// `shutdownGracePeriod`. With zero the containers stop and the pods are kept.
         grace: Span,
-        /// The part of it that critical pods have for themselves.
+        /// The part of the grace period that is reserved for critical pods.
         critical: Span,
     },
-    /// A PodGroup is made or changes.
+    /// A `PodGroup` is created or updated.
     Group {
-        /// Its name.
+        /// Name of the group.
         name: String,
-        /// So many have to be placed together.
+        /// Minimum number of pods that must be scheduled together.
         #[serde(default, skip_serializing_if = "is_default")]
         gang: Option<usize>,
     },
     /// A PodGroup is deleted.
     NoGroup {
-        /// Its name.
+        /// Name of the group.
         name: String,
     },
-    /// The agent ends and begins again.
+    /// The agent restarts.
     Restart {
-        /// With the board, or alone.
+        /// Whether only the agent restarts or the node reboots.
         after: Cause,
-        /// How long it takes until it is back.
+        /// Duration of the outage.
         takes: Span,
     },
-    /// Nothing is done for so long: the board is suspended.
+    /// The node is suspended, so that time passes while nothing runs.
     Sleep {
-        /// How long.
+        /// Duration of the suspension.
         takes: Span,
     },
 }
@@ -136,16 +136,16 @@ pub enum What {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 pub enum Change {
-    /// Another image of a container.
+    /// Changes a container's image.
     Image {
-        /// Which container.
+        /// Name of the container.
         container: String,
-        /// What image.
+        /// The new image.
         image: String,
     },
-    /// Other resources of a container.
+    /// Changes a container's resources.
     Resources {
-        /// Which container.
+        /// Name of the container.
         container: String,
         /// `resources.requests`.
         #[serde(default, skip_serializing_if = "is_default")]
@@ -156,23 +156,23 @@ pub enum Change {
     },
     /// `activeDeadlineSeconds`.
     ActiveDeadline {
-        /// So many seconds.
+        /// The new value.
         seconds: i64,
     },
     /// All `schedulingGates` are removed.
     Ungate {},
     /// An ephemeral container is added.
     Debug {
-        /// Its name.
+        /// Name of the container.
         container: String,
     },
 }
 
-/// What a node has and is.
+/// The node's capacity, taints and schedulability.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NodeScript {
-    /// `allocatable`; without limit if not given.
+    /// `allocatable`. Unlimited if omitted.
     #[serde(skip_serializing_if = "is_default")]
     pub allocatable: Option<Amounts>,
     /// Keys of taints of effect `NoExecute`.
@@ -183,27 +183,27 @@ pub struct NodeScript {
     pub cordoned: bool,
 }
 
-/// Resource name → amount as written.
+/// Unparsed quantities by resource name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(transparent)]
 pub struct Amounts(pub BTreeMap<String, String>);
 
 impl Amounts {
-    /// As the core takes them.
+    /// Parses the quantities.
     ///
     /// # Errors
-    /// One is no quantity.
+    /// Fails if a value is not a valid quantity.
     pub fn parse(&self) -> Result<ResourceList, QuantityError> {
         self.0.iter().map(|(name, amount)| Ok((name.clone(), Quantity::parse(amount)?))).collect()
     }
 }
 
-/// What the agent ends with.
+/// Cause of an agent restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Cause {
-    /// A crash of it, or an upgrade.
+    /// The agent crashed or was upgraded.
     AgentRestart,
-    /// The board was without power.
+    /// The node lost power.
     Reboot,
 }
 
@@ -217,7 +217,7 @@ impl From<Cause> for Interruption {
 }
 
 impl What {
-    /// The pod that it is about, if it is about one.
+    /// Returns the pod that the event concerns, if any.
     pub fn pod(&self) -> Option<&str> {
         match self {
             Self::Delete { pod, .. }
@@ -237,7 +237,7 @@ impl What {
         }
     }
 
-    /// The container that it is about, if it is about one that the pod has.
+    /// Returns the existing container that the event concerns, if any.
     pub fn container(&self) -> Option<&str> {
         match self {
             Self::Exit { container, .. }
@@ -249,7 +249,7 @@ impl What {
     }
 }
 
-/// How an instance ends by itself.
+/// Returns the outcome for an exit code or a trap.
 pub(crate) fn outcome(exit: i32, trap: Option<TrapName>) -> Outcome {
     trap.map_or(Outcome::Code(exit), |trap| Outcome::Trap(trap.into()))
 }

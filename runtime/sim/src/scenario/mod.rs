@@ -1,7 +1,7 @@
-//! What happens to the pod of a simulation, and when: the scenario file.
+//! The scenario file, which describes what happens to the pods of a simulation, and when.
 //!
-//! Everything has a default, so the empty scenario is a calm life: images come, init containers succeed, apps run (or, where the pod is
-//! a job, end well), probes are content.
+//! Every field has a default. In the empty scenario nothing fails: images are pulled, init containers succeed, probes
+//! pass, and app containers keep running or, in a job, exit with code 0.
 
 mod fact;
 mod script;
@@ -21,10 +21,10 @@ use crate::span::Span;
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Scenario {
-    /// The picture ends here, whatever still runs. `--until` wins.
+    /// Time at which the simulation stops, even if pods are still running. `--until` takes precedence.
     #[serde(skip_serializing_if = "is_default")]
     pub until: Option<Span>,
-    /// Deletions of the pod; of all pods, if there are more.
+    /// Deletions, each of which applies to all pods.
     #[serde(skip_serializing_if = "is_default")]
     pub delete: Vec<Delete>,
     /// The node's `crashLoopBackOff.maxContainerRestartPeriod`.
@@ -33,61 +33,62 @@ pub struct Scenario {
     /// The node's `terminated-pod-gc-threshold`.
     #[serde(skip_serializing_if = "is_default")]
     pub terminated_pod_gc_threshold: Option<usize>,
-    /// How long a pod's address and volumes take.
+    /// Behaviour of sandbox setup (the pod's address and volumes).
     #[serde(skip_serializing_if = "is_default")]
     pub set_up: SetUp,
-    /// How long their removal takes.
+    /// Behaviour of sandbox teardown.
     #[serde(skip_serializing_if = "is_default")]
     pub tear_down: TearDown,
-    /// By name of the container; for pods that have no script of their own for it.
+    /// Scripts by container name, for pods that do not override them.
     #[serde(skip_serializing_if = "is_default")]
     pub containers: BTreeMap<String, Script>,
-    /// What the node has and is at the beginning.
+    /// Initial state of the node.
     #[serde(skip_serializing_if = "is_default")]
     pub node: NodeScript,
-    /// By name of the pod, where a manifest has several; the second of a name is `NAME#2`.
+    /// Per-pod overrides by pod name. The second pod with the same name is `NAME#2`.
     #[serde(skip_serializing_if = "is_default")]
     pub pods: BTreeMap<String, PodScript>,
-    /// What else happens.
+    /// Other timed events.
     #[serde(skip_serializing_if = "is_default")]
     pub facts: Vec<Fact>,
-    /// What is tried on the way to see whether the core keeps its promises.
+    /// Extra checks that test the core's guarantees.
     #[serde(skip_serializing_if = "is_default")]
     pub trials: Trials,
 }
 
-/// What happens to one of several pods. What isn't said here is as the scenario says for all: each field, and each container.
+/// Overrides for one pod. Omitted fields and containers take the scenario-wide values.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct PodScript {
-    /// When it is created.
+    /// Time at which the pod is created.
     #[serde(skip_serializing_if = "is_default")]
     pub applied: Span,
-    /// How long its address and volumes take.
+    /// Behaviour of sandbox setup.
     #[serde(skip_serializing_if = "is_default")]
     pub set_up: Option<SetUp>,
-    /// How long their removal takes.
+    /// Behaviour of sandbox teardown.
     #[serde(skip_serializing_if = "is_default")]
     pub tear_down: Option<TearDown>,
-    /// By name of the container; a script here stands for the whole script of that name for all pods.
+    /// Scripts by container name. Each replaces the whole scenario-wide script of that name.
     #[serde(skip_serializing_if = "is_default")]
     pub containers: BTreeMap<String, Script>,
 }
 
-/// What changes nothing if the core is right. A count of 0 is never, 1 is always.
+/// Perturbations that must not change the behaviour of a correct core. An interval of 0 means never, and 1 means
+/// always.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Trials {
-    /// After so many steps another node takes over by records; it has to order the same from then on.
+    /// Interval in steps at which a second node is restored from the records. It must then return the same actions.
     #[serde(skip_serializing_if = "is_default")]
     pub hand_over_every: u32,
-    /// Every so many-th fact is said twice.
+    /// Interval in inputs at which an input is sent twice.
     #[serde(skip_serializing_if = "is_default")]
     pub repeat_every: u32,
-    /// At every so many-th step somebody looks at a pod before anything is due.
+    /// Interval in steps at which a pod is polled before anything is due.
     #[serde(skip_serializing_if = "is_default")]
     pub look_every: u32,
-    /// Of what is due at the same time the core's timers come before facts.
+    /// Whether the core's timers fire before inputs that are due at the same time.
     #[serde(skip_serializing_if = "is_default")]
     pub timers_first: bool,
 }
@@ -102,26 +103,27 @@ impl Trials {
     }
 }
 
-/// A pod that is played.
+/// A simulated pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subject {
-    /// How a scenario names it.
+    /// Name by which a scenario refers to the pod.
     pub id: String,
-    /// Who.
+    /// The pod's metadata.
     pub meta: PodMeta,
-    /// What.
+    /// The pod's spec.
     pub spec: PodSpec,
 }
 
 impl Subject {
-    /// Pods in the order in which they are created. Their uids become their names in a scenario, so that each play of them is the same.
+    /// Creates subjects from pods in creation order. Each UID is set to the pod's scenario name, so that runs are
+    /// reproducible.
     pub fn cast(pods: impl IntoIterator<Item = (PodMeta, PodSpec)>) -> Vec<Self> {
         let mut seen = BTreeMap::<String, u32>::new();
         let subject = |(mut meta, spec): (PodMeta, PodSpec)| {
             let count = seen.entry(meta.name.clone()).and_modify(|count| *count += 1).or_insert(1);
             let id = if *count == 1 { meta.name.clone() } else { format!("{}#{count}", meta.name) };
             meta.uid.clone_from(&id);
-            // Changes are counted from here on, as an API server does for a pod that comes from a file.
+            // Start the generation at 1, as the API server does for a pod from a file.
             meta.generation = meta.generation.max(1);
             Self { id, meta, spec }
         };
@@ -133,20 +135,20 @@ impl Subject {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Delete {
-    /// When.
+    /// Time of the deletion.
     pub at: Span,
-    /// Seconds of grace asked for; the pod's own if not given.
+    /// Requested grace period in seconds. Defaults to the pod's.
     #[serde(skip_serializing_if = "is_default")]
     pub grace_period_seconds: Option<i64>,
 }
 
-/// Making the sandbox.
+/// Behaviour of sandbox setup.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct SetUp {
-    /// How long it takes.
+    /// Duration of each attempt.
     pub takes: Span,
-    /// How often it fails before it succeeds.
+    /// Number of attempts that fail before one succeeds.
     pub fails: u32,
 }
 
@@ -156,11 +158,11 @@ impl Default for SetUp {
     }
 }
 
-/// Removing the sandbox.
+/// Behaviour of sandbox teardown.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TearDown {
-    /// How long it takes.
+    /// Duration of the teardown.
     pub takes: Span,
 }
 
@@ -171,21 +173,21 @@ impl Default for TearDown {
 }
 
 impl Scenario {
-    /// Reads a scenario file for some pods.
+    /// Reads a scenario file and validates it against `pods`.
     ///
     /// # Errors
-    /// The file can't be read, or see [`parse`](Self::parse).
+    /// Fails if the file cannot be read, or as [`parse`](Self::parse) does.
     pub fn read(path: &Path, pods: &[Subject]) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("can't read scenario {}", path.display()))?;
         Self::parse(&text, pods).with_context(|| format!("scenario {}", path.display()))
     }
 
-    /// Reads what is in a scenario file.
+    /// Parses a scenario and validates it against `pods`.
     ///
     /// # Errors
-    /// It isn't YAML of that form, or says what can't be; names the place.
+    /// Fails if the YAML is malformed or the scenario is invalid. The error names the location.
     pub fn parse(text: &str, pods: &[Subject]) -> Result<Self> {
-        // A file of comments alone is the empty scenario.
+        // A file with only comments is the empty scenario.
         let parsed: Option<Self> = serde_saphyr::from_str(text)?;
         let scenario = parsed.unwrap_or_default();
         scenario.check(pods)?;
@@ -221,34 +223,34 @@ impl Scenario {
         Ok(())
     }
 
-    /// As in a scenario file, without what is as it would be anyway.
+    /// Serializes the scenario as YAML, omitting default values.
     pub fn to_yaml(&self) -> String {
-        // Fails for maps whose keys aren't scalars: there are none.
+        // Serialization fails only for maps with non-scalar keys, and there are none.
         serde_saphyr::to_string(self).unwrap_or_default()
     }
 
-    /// Does the agent end on the way?
+    /// Returns whether the scenario restarts the agent.
     pub(crate) fn has_restarts(&self) -> bool {
         self.facts.iter().any(|fact| matches!(fact.what, What::Restart { .. }))
     }
 
-    /// When somebody deletes anything for the last time.
+    /// Returns the time of the last deletion.
     pub(crate) fn last_deletion(&self) -> Option<Span> {
         let facts = self.facts.iter().filter(|fact| matches!(fact.what, What::Delete { .. })).map(|fact| fact.at);
         self.delete.iter().map(|delete| delete.at).chain(facts).max()
     }
 
-    /// How the sandbox of a pod is made.
+    /// Returns the sandbox setup behaviour for a pod.
     pub(crate) fn set_up<'s>(&'s self, of_pod: Option<&'s PodScript>) -> &'s SetUp {
         of_pod.and_then(|of_pod| of_pod.set_up.as_ref()).unwrap_or(&self.set_up)
     }
 
-    /// How it is removed.
+    /// Returns the sandbox teardown behaviour for a pod.
     pub(crate) fn tear_down<'s>(&'s self, of_pod: Option<&'s PodScript>) -> &'s TearDown {
         of_pod.and_then(|of_pod| of_pod.tear_down.as_ref()).unwrap_or(&self.tear_down)
     }
 
-    /// The script of a container, the calm default filled in.
+    /// Returns a container's script, with the default run filled in.
     pub fn script(&self, pod: &Subject, name: &str) -> Script {
         let own = self.pods.get(&pod.id).and_then(|of_pod| of_pod.containers.get(name));
         let mut script = own.or_else(|| self.containers.get(name)).cloned().unwrap_or_default();
@@ -290,7 +292,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// What a container does that nobody wrote a script for.
+/// Returns the run for a container whose script specifies none.
 fn calm_run(pod: &PodSpec, name: &str) -> Run {
     let ends_after = |secs| Run { duration: Some(Span::secs(secs)), ..Run::default() };
     match pod.container(name) {
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_scenario_is_read() {
+    fn full_scenario_is_parsed() {
         let text = "
 until: 5m
 delete: [{at: 2m, gracePeriodSeconds: 5}]
@@ -350,16 +352,16 @@ facts:
         assert_eq!(app.run(7).duration, None);
         assert_eq!(app.probes.of(ProbeKind::Readiness).fails.len(), 2);
         assert_eq!(scenario.script(&pods()[0], "prepare").run(0).duration, Some(Span::secs(2)));
-        assert_eq!(Scenario::parse(&scenario.to_yaml(), &pods()).expect("what is written is read"), scenario);
+        assert_eq!(Scenario::parse(&scenario.to_yaml(), &pods()).expect("round trip"), scenario);
     }
 
     #[test]
-    fn a_file_of_comments_is_the_calm_scenario() {
+    fn comment_only_file_is_empty_scenario() {
         assert!(Scenario::parse("# nothing happens\n", &pods()).expect("valid").containers.is_empty());
     }
 
     #[test]
-    fn what_a_pod_has_no_entry_for_is_as_for_all() {
+    fn pod_overrides_fall_back_to_scenario_defaults() {
         let text = "
 setUp: {takes: 3s}
 tearDown: {takes: 4s}
@@ -377,14 +379,14 @@ pods:
         assert_eq!(scenario.script(&pods[0], "prepare").run(0).duration, Some(Span::secs(5)));
         let app = scenario.script(&pods[0], "app");
         assert_eq!((app.run(0).duration, app.run(0).exit), (Some(Span::secs(7)), None));
-        assert_eq!(app.image, ImageScript::default(), "a container's script is taken as a whole");
+        assert_eq!(app.image, ImageScript::default(), "a pod's script replaces the whole default script");
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_their_location() {
         for (text, said) in [
             ("containers: {appp: {}}", "containers.appp: the pod has no such container (it has prepare, app)"),
-            ("containers: {app: {runs: [{exit: 1}]}}", "runs[0]: say with `for`"),
+            ("containers: {app: {runs: [{exit: 1}]}}", "runs[0]: set `for`"),
             ("containers: {app: {runs: [{for: 1s, exit: 300}]}}", "runs[0].exit: 300"),
             ("containers: {app: {onStop: {ignores: true, takes: 1s}}}", "onStop"),
             ("containers: {app: {probes: {liveness: {fails: [{from: 9s, to: 3s}]}}}}", "probes.liveness.fails"),

@@ -1,4 +1,4 @@
-//! What one container does: its image, its starts, its runs, its probes and hooks.
+//! The script of one container: its image pulls, starts, runs, probes and hooks.
 
 use anyhow::{Result, bail};
 use husk_core::io::{Outcome, ProbeOutcome, Trap};
@@ -8,44 +8,44 @@ use serde::{Deserialize, Serialize};
 use super::is_default;
 use crate::span::Span;
 
-/// What one container does.
+/// Simulated behaviour of one container.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Script {
-    /// Fetching its image.
+    /// Behaviour of image pulls.
     #[serde(skip_serializing_if = "is_default")]
     pub image: ImageScript,
-    /// How long a start takes.
+    /// Behaviour of starts.
     #[serde(skip_serializing_if = "is_default")]
     pub start: StartScript,
-    /// What its instances do, one entry per attempt; the last stands for all that follow.
+    /// Behaviour of each attempt. The last entry also applies to all later attempts.
     #[serde(skip_serializing_if = "is_default")]
     pub runs: Vec<Run>,
-    /// What it does on its stop signal.
+    /// Reaction to the stop signal.
     #[serde(skip_serializing_if = "is_default")]
     pub on_stop: StopScript,
-    /// Its probes.
+    /// Behaviour of the probes.
     #[serde(skip_serializing_if = "is_default")]
     pub probes: Probes,
-    /// Its lifecycle hooks.
+    /// Behaviour of the lifecycle hooks.
     #[serde(skip_serializing_if = "is_default")]
     pub hooks: Hooks,
-    /// Resizing it while it runs.
+    /// Behaviour of in-place resizes.
     #[serde(skip_serializing_if = "is_default")]
     pub resize: ResizeScript,
 }
 
-/// Fetching an image.
+/// Behaviour of image pulls.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ImageScript {
-    /// How long it takes.
+    /// Duration of each pull.
     pub takes: Span,
-    /// How often it fails before it succeeds.
+    /// Number of pulls that fail before one succeeds.
     pub fails: u32,
-    /// The reason of a failure, as in `InvalidImageName`.
+    /// Reason reported for a failure, such as `InvalidImageName`.
     pub reason: String,
-    /// The message of a failure.
+    /// Message reported for a failure.
     pub message: String,
 }
 
@@ -56,17 +56,17 @@ impl Default for ImageScript {
     }
 }
 
-/// Starting an instance.
+/// Behaviour of container starts.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct StartScript {
-    /// How long it takes.
+    /// Duration of each start.
     pub takes: Span,
-    /// How often it fails before it succeeds.
+    /// Number of starts that fail before one succeeds.
     pub fails: u32,
-    /// The reason of a failure, as in `CreateContainerConfigError`.
+    /// Reason reported for a failure, such as `CreateContainerConfigError`.
     pub reason: String,
-    /// The message of a failure.
+    /// Message reported for a failure.
     pub message: String,
 }
 
@@ -77,38 +77,38 @@ impl Default for StartScript {
     }
 }
 
-/// Giving a running instance other resources.
+/// Behaviour of in-place resizes.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ResizeScript {
-    /// How long it takes.
+    /// Duration of each resize.
     #[serde(skip_serializing_if = "is_default")]
     pub takes: Span,
-    /// How often it fails before it succeeds.
+    /// Number of resizes that fail before one succeeds.
     #[serde(skip_serializing_if = "is_default")]
     pub fails: u32,
 }
 
-/// What one instance does: it runs for some time, then it ends.
+/// Behaviour of one instance: how long it runs and how it exits.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Run {
-    /// How long it runs; until it is stopped if not given.
+    /// Run time. If omitted, the instance runs until it is stopped.
     #[serde(rename = "for", skip_serializing_if = "is_default")]
     pub duration: Option<Span>,
-    /// Its exit code; 0 if not given.
+    /// Exit code. Defaults to 0.
     #[serde(skip_serializing_if = "is_default")]
     pub exit: Option<i32>,
-    /// It traps instead.
+    /// Trap that ends the instance instead of an exit code.
     #[serde(skip_serializing_if = "is_default")]
     pub trap: Option<TrapName>,
-    /// Its termination message.
+    /// Termination message.
     #[serde(skip_serializing_if = "is_default")]
     pub message: String,
 }
 
 impl Run {
-    /// How it ends by itself.
+    /// Returns the outcome when the instance exits by itself.
     pub fn outcome(&self) -> Outcome {
         match self.trap {
             Some(trap) => Outcome::Trap(trap.into()),
@@ -117,7 +117,7 @@ impl Run {
     }
 }
 
-/// Why a guest traps.
+/// Cause of a trap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum TrapName {
     /// Exit code 134.
@@ -144,17 +144,18 @@ impl From<TrapName> for Trap {
     }
 }
 
-/// What a container does on its stop signal.
+/// A container's reaction to its stop signal.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct StopScript {
-    /// It doesn't listen; only KILL ends it.
+    /// Whether the signal is ignored, so that only SIGKILL ends the container.
     #[serde(skip_serializing_if = "is_default")]
     pub ignores: bool,
-    /// It handles the signal and ends after so long; without a handler it ends at once.
+    /// Time that the signal handler takes before the container exits. If omitted, there is no handler and it exits
+    /// immediately.
     #[serde(skip_serializing_if = "is_default")]
     pub takes: Option<Span>,
-    /// With this exit code; 0 if it handles the signal.
+    /// Exit code. Defaults to 0 if the signal is handled.
     #[serde(skip_serializing_if = "is_default")]
     pub exit: Option<i32>,
 }
@@ -175,7 +176,7 @@ pub struct Probes {
 }
 
 impl Probes {
-    /// The script of a kind.
+    /// Returns the script for a kind of probe.
     pub fn of(&self, kind: ProbeKind) -> &ProbeScript {
         match kind {
             ProbeKind::Liveness => &self.liveness,
@@ -185,43 +186,43 @@ impl Probes {
     }
 }
 
-/// What a probe says.
+/// Behaviour of a probe.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ProbeScript {
-    /// How long one takes; longer than its timeout is a failure.
+    /// Duration of each run. Exceeding the probe's timeout is a failure.
     #[serde(skip_serializing_if = "is_default")]
     pub takes: Option<Span>,
-    /// When it fails; it succeeds at all other times.
+    /// Time windows in which the probe fails. It succeeds at all other times.
     #[serde(skip_serializing_if = "is_default")]
     pub fails: Vec<Window>,
-    /// The message of a failure.
+    /// Message reported for a failure.
     #[serde(skip_serializing_if = "is_default")]
     pub message: Option<String>,
 }
 
-/// A stretch of time, by the clock of the simulation or of the container's own instance.
+/// A time window, relative to the start of the simulation or of the container's instance.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Window {
-    /// From here, included; the beginning if not given.
+    /// Start, inclusive. Defaults to 0.
     #[serde(skip_serializing_if = "is_default")]
     pub from: Span,
-    /// To here, excluded; for ever if not given.
+    /// End, exclusive. If omitted, the window never ends.
     #[serde(skip_serializing_if = "is_default")]
     pub to: Option<Span>,
-    /// What `from` and `to` count from.
+    /// Reference point for `from` and `to`.
     #[serde(skip_serializing_if = "is_default")]
     pub since: Clock,
-    /// Only for this attempt (0 is the first).
+    /// Restricts the window to one attempt (0 is the first).
     #[serde(skip_serializing_if = "is_default")]
     pub attempt: Option<u32>,
-    /// What the probe says then; that it failed, if not given.
+    /// Probe result within the window. Defaults to failure.
     #[serde(skip_serializing_if = "is_default")]
     pub says: Option<ProbeOutcome>,
 }
 
-/// What a window counts from.
+/// Reference point of a time window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Clock {
@@ -244,14 +245,14 @@ pub struct Hooks {
     pub pre_stop: HookScript,
 }
 
-/// What a hook does.
+/// Behaviour of a lifecycle hook.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct HookScript {
-    /// How long it takes.
+    /// Duration of the hook.
     #[serde(skip_serializing_if = "is_default")]
     pub takes: Span,
-    /// It fails, with this message.
+    /// If set, the hook fails with this message.
     #[serde(skip_serializing_if = "is_default")]
     pub fails: Option<String>,
 }
@@ -263,7 +264,7 @@ impl Script {
                 bail!("runs[{n}]: an instance ends by `exit` or by `trap`: remove one of them");
             }
             if run.duration.is_none() && (run.exit.is_some() || run.trap.is_some()) {
-                bail!("runs[{n}]: say with `for` how long it runs before it ends (for: 0s ends it at once)");
+                bail!("runs[{n}]: set `for` to how long it runs before it exits (for: 0s exits immediately)");
             }
             if let Some(code) = run.exit.filter(|code| !(0..=255).contains(code)) {
                 bail!("runs[{n}].exit: {code} is not an exit code: give one from 0 to 255");
@@ -282,7 +283,7 @@ impl Script {
         Ok(())
     }
 
-    /// What an instance does.
+    /// Returns the behaviour of the given attempt.
     pub fn run(&self, attempt: u32) -> Run {
         let n = usize::try_from(attempt).unwrap_or(usize::MAX).min(self.runs.len().saturating_sub(1));
         self.runs.get(n).cloned().unwrap_or_default()

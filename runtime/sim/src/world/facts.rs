@@ -1,4 +1,4 @@
-//! What happens by itself: from the scenario's words to what the core is told.
+//! Converts scenario events to inputs for the core.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ use husk_core::{Input, Instant};
 use super::{Container, Due, Failed, Pod, World};
 use crate::scenario::{Amounts, Cause, Change, NodeScript, What, outcome};
 
-/// What a fact comes to.
+/// The effect of a scenario event.
 pub(crate) enum Told {
-    /// The core is told of it.
+    /// An input for the core.
     Input(Input),
-    /// The agent ends and begins again after so long.
+    /// The agent restarts after this duration.
     Restart(Cause, Duration),
-    /// Nobody does anything for so long.
+    /// The node is suspended for this duration.
     Sleep(Duration),
-    /// It means nothing now.
+    /// The event has no effect in the current state.
     Nothing,
 }
 
@@ -36,12 +36,12 @@ impl World<'_> {
         }
     }
 
-    /// What the node is at the beginning; nothing if the scenario doesn't say.
+    /// Returns the input for the node's initial state, if the scenario specifies one.
     pub(crate) fn beginning(&self) -> Option<Input> {
         (*self.node != NodeScript::default()).then(|| self.node_changed())
     }
 
-    /// What the node is now.
+    /// Returns the input for the node's current state.
     pub(crate) fn now(&self) -> Option<Input> {
         Some(self.node_changed())
     }
@@ -50,19 +50,19 @@ impl World<'_> {
         Input::NodeChanged { state: Box::new(node_state(self.node)) }
     }
 
-    /// The groups that there are.
+    /// Returns an input for each existing pod group.
     pub(crate) fn groups(&self) -> impl Iterator<Item = Input> {
         self.groups.values().map(|group| Input::GroupApplied { group: group.clone() })
     }
 
-    /// A pod is created.
+    /// Creates a pod and returns the input for it.
     pub(crate) fn apply(&mut self, place: usize) -> Input {
         let pod = &mut self.pods[place];
         pod.applied = true;
         Input::Applied { meta: pod.subject.meta.clone(), spec: Box::new(pod.subject.spec.clone()) }
     }
 
-    /// A pod is deleted as all are.
+    /// Applies an entry of the scenario's `delete` list to one pod.
     pub(crate) fn delete(&self, place: usize, number: usize) -> Told {
         let pod = &self.pods[place];
         if !pod.applied {
@@ -72,7 +72,7 @@ impl World<'_> {
         Told::Input(Input::DeleteRequested { pod: uid(&pod.subject.id), grace_seconds })
     }
 
-    /// A fact of the scenario.
+    /// Applies an entry of the scenario's `facts` list.
     pub(crate) fn fact(&mut self, now: Instant, number: usize) -> Told {
         let scenario = self.scenario;
         let what = &scenario.facts[number].what;
@@ -207,12 +207,12 @@ fn container_mut<'s>(spec: &'s mut PodSpec, name: &str) -> Option<&'s mut Contai
     all.find(|container| container.name == name)
 }
 
-/// Stands for another definition.
+/// Derives a new container hash for a changed image.
 fn hash(before: u64, image: &str) -> u64 {
     image.bytes().fold(before, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
 }
 
-/// Those that can't be read were refused with the scenario.
+/// Parses quantities, which scenario validation has already checked.
 fn amounts(written: &Amounts) -> husk_core::spec::ResourceList {
     written.parse().unwrap_or_default()
 }
