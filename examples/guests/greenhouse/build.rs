@@ -1,4 +1,5 @@
-//! Memory by the byte and a small stack: with the usual page of 64 KiB one guest would take half of a board.
+//! Links with one-byte memory pages and a small stack. With the default 64 KiB page, one guest would use half of a
+//! board's memory.
 
 fn main() {
     if std::env::var("CARGO_CFG_TARGET_FAMILY").is_ok_and(|family| family == "wasm") {

@@ -1,4 +1,4 @@
-//! What a container's process gets: command, arguments, environment.
+//! The command, arguments and environment of a container's process.
 
 use std::sync::Arc;
 
@@ -13,16 +13,17 @@ use crate::volumes::Volumes;
 /// The process of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Process {
-    /// `command`, expanded; empty if the image decides.
+    /// The expanded `command`, or empty to use the image's entry point.
     pub command: Vec<String>,
-    /// `args`, expanded.
+    /// The expanded `args`.
     pub args: Vec<String>,
-    /// `env`, expanded, in order; a name stands once.
+    /// The expanded `env`, in order, with each name only once.
     pub env: Vec<(String, String)>,
 }
 
 impl Process {
-    /// Of a container of a pod whose address is in its status. The error is for a person.
+    /// Builds the process of a container. The pod's status must contain its address. The error is a message for the
+    /// user.
     pub fn of(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, String> {
         let env = container_env(pod, container, sources).map_err(|error| error.to_string())?;
         let value = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
@@ -35,13 +36,13 @@ impl Process {
     }
 }
 
-/// What a container's environment can draw on.
+/// The sources from which a container's environment is resolved.
 pub(crate) struct Sources<'a> {
-    /// Its pod.
+    /// The container's pod.
     pub(crate) pod: &'a Pod,
-    /// What the agent knows.
+    /// The node's services.
     pub(crate) ground: &'a Ground,
-    /// The pod's, once they are made.
+    /// The pod's volumes, once they are set up.
     pub(crate) volumes: Option<&'a Volumes>,
     allocatable: Arc<ResourceList>,
 }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_put_into_command_and_arguments() {
+    fn variables_expand_in_command_and_args() {
         let container = Container {
             command: Some(vec!["sh".into(), "-c".into(), "echo $(GREETING) $$(GREETING) $(MISSING)".into()]),
             args: Some(vec!["$(NAME)".into()]),
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_and_the_machine_can_be_asked() {
+    fn env_resolves_field_and_resource_refs() {
         let status = PodStatus { pod_ip: Some("127.40.0.1".into()), ..PodStatus::default() };
         let pod = Pod { status: Some(status), ..Pod::default() };
         let field_ref = ObjectFieldSelector { field_path: "status.podIP".into(), api_version: None };
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_here_is_named() {
+    fn error_names_the_missing_secret() {
         let key = SecretKeySelector { name: "token".into(), key: "value".into(), optional: None };
         let source = EnvVarSource { secret_key_ref: Some(key), ..EnvVarSource::default() };
         let container = Container { env: Some(vec![from("TOKEN", source)]), ..Container::default() };

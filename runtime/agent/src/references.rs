@@ -1,4 +1,4 @@
-//! What pods refer to beside themselves: ConfigMaps, Secrets and Services.
+//! The objects that pods refer to: ConfigMaps, Secrets and Services.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,26 +8,26 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
-/// Knows what pods refer to. It is asked on the agent's own task, so an answer must not wait for anything.
+/// A source of the objects that pods refer to. Its methods are called on the agent's main task and must not block.
 pub trait References: Send + Sync + 'static {
-    /// A ConfigMap.
+    /// Returns the named ConfigMap.
     fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>>;
-    /// A Secret.
+    /// Returns the named Secret.
     fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>>;
-    /// The Services of all namespaces.
+    /// Returns the Services of all namespaces.
     fn services(&self) -> Arc<[Service]>;
-    /// Changes whenever one of them may have changed: then the volumes of running pods are brought up to date, and what waits for
-    /// an object is tried again.
+    /// Returns a receiver that is notified whenever an object may have changed. The agent then updates the volumes of
+    /// running pods and retries the pods that are waiting for an object.
     fn changes(&self) -> watch::Receiver<u64>;
 }
 
-/// Objects in memory; none to begin with.
+/// An in-memory set of objects, initially empty.
 pub struct MemoryReferences {
     objects: RwLock<Objects>,
     changes: watch::Sender<u64>,
 }
 
-/// By namespace and name.
+/// Objects by namespace and name.
 type ByName<T> = BTreeMap<(String, String), Arc<T>>;
 
 #[derive(Default)]
@@ -38,12 +38,12 @@ struct Objects {
 }
 
 impl MemoryReferences {
-    /// Adds a ConfigMap, or puts it in the place of the one it has the name of.
+    /// Adds a ConfigMap, or replaces the one with the same name.
     pub fn put_config_map(&self, object: ConfigMap) {
         self.change(|objects| objects.config_maps.insert(key_of(&object.metadata), Arc::new(object)));
     }
 
-    /// Adds a Secret, or puts it in the place of the one it has the name of.
+    /// Adds a Secret, or replaces the one with the same name.
     pub fn put_secret(&self, object: Secret) {
         self.change(|objects| objects.secrets.insert(key_of(&object.metadata), Arc::new(object)));
     }
@@ -58,7 +58,7 @@ impl MemoryReferences {
         self.change(|objects| objects.secrets.remove(&(namespace.to_owned(), name.to_owned())));
     }
 
-    /// Puts these in the place of all Services.
+    /// Replaces all Services.
     pub fn set_services(&self, services: Vec<Service>) {
         self.change(|objects| objects.services = services.into());
     }
@@ -79,7 +79,7 @@ impl Default for MemoryReferences {
     }
 }
 
-/// Without what is in them: Secrets are nobody's business.
+/// Omits the objects, so that Secrets are never printed.
 impl fmt::Debug for MemoryReferences {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MemoryReferences").field("version", &*self.changes.borrow()).finish_non_exhaustive()
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_known_by_namespace_and_name_and_every_change_is_told() {
+    fn objects_are_namespaced_and_changes_notify() {
         let known = MemoryReferences::default();
         let mut changes = known.changes();
         let metadata = ObjectMeta { name: Some("m".into()), ..ObjectMeta::default() };

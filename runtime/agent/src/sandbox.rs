@@ -1,4 +1,4 @@
-//! What is made for a pod before its first container starts: volumes, an address, files of the node.
+//! The pod sandbox, which is created before the first container starts: volumes, an address and node-provided files.
 
 use std::io;
 use std::path::Path;
@@ -15,48 +15,48 @@ use crate::references::References;
 use crate::users::{UserRange, Users, VolumeOwner};
 use crate::volumes::{Memory, Mounted, Volumes, World};
 
-/// What names of pods end in.
+/// The DNS suffix of pod names.
 pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// A pod's address and volumes.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
-    /// The address.
+    /// The pod's address.
     pub(crate) address: Address,
-    /// The volumes.
+    /// The pod's volumes.
     pub(crate) volumes: Volumes,
-    /// Images whose files it mounts.
+    /// The images that the pod mounts as volumes.
     _images: Mounted,
-    /// Its ids of users, if it has its own.
+    /// The pod's range of user IDs, if it has its own user namespace.
     pub(crate) users: Option<UserRange>,
-    /// Hosts and the like.
+    /// The node-provided files, such as `/etc/hosts`.
     pub(crate) files: NodeFiles,
 }
 
-/// What the agent knows that pods are made from.
+/// The node-wide services that are needed to create pods.
 #[derive(Clone)]
 pub(crate) struct Ground {
-    /// ConfigMaps, Secrets, Services.
+    /// The source of ConfigMaps, Secrets and Services.
     pub(crate) references: Arc<dyn References>,
-    /// Images.
+    /// The image manager.
     pub(crate) images: Images,
-    /// What the machine has.
+    /// The machine's resources.
     pub(crate) machine: ThisMachine,
-    /// What pods can claim.
+    /// The peripherals that pods can claim.
     pub(crate) devices: Devices,
-    /// Whom files belong to.
+    /// The allocator of user IDs, which determine file ownership.
     pub(crate) users: Users,
-    /// Where volumes in memory are.
+    /// The location of memory-backed volumes.
     pub(crate) memory: Memory,
 }
 
 impl Ground {
-    /// What the volumes of a pod are made from.
+    /// Returns the inputs from which a pod's volumes are created.
     pub(crate) fn world<'a>(&'a self, pod: &'a Pod, images: &'a Mounted) -> World<'a> {
         World { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
     }
 
-    /// What the registries of a pod's images may be told, and the names of Secrets that are not there.
+    /// Returns the registry credentials from a pod's `imagePullSecrets`, and the names of the missing Secrets.
     pub(crate) fn keys(&self, pod: &Pod) -> (Keyring, Vec<String>) {
         let (mut keys, mut missing) = (Keyring::default(), Vec::new());
         let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
@@ -69,14 +69,14 @@ impl Ground {
         (keys, missing)
     }
 
-    /// Grows with what pods refer to.
+    /// Returns a counter that increases whenever a referenced object may have changed.
     pub(crate) fn version(&self) -> u64 {
         *self.references.changes().borrow()
     }
 }
 
 impl Sandbox {
-    /// Makes it, in a folder of the pod. An error is the reason and the message of an event.
+    /// Creates the sandbox in the pod's directory. An error holds the reason and the message for an event.
     pub(crate) fn make(
         pod: &Pod,
         images: Mounted,
@@ -86,13 +86,14 @@ impl Sandbox {
     ) -> Result<Self, (&'static str, String)> {
         let failed = |what: String| ("FailedCreatePodSandBox", what);
         let users = ground.users.range(pod, folder);
-        let users = users.map_err(|error| failed(format!("no ids of users for the pod: {error}")))?;
+        let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
         let (world, owner) = (ground.world(pod, &images), VolumeOwner::of(pod, users));
         let volumes = Volumes::make(world, &folder.join("volumes"), owner)
             .map_err(|error| ("FailedMount", error.event_message()))?;
-        let address = address().map_err(|error| failed(format!("no address for the pod: {error}")))?;
-        let files = NodeFiles::write(folder.join("node"), pod, address.ip(), CLUSTER_DOMAIN)
-            .map_err(|error| failed(format!("can't write the files of the node into {}: {error}", folder.display())))?;
+        let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
+        let files = NodeFiles::write(folder.join("node"), pod, address.ip(), CLUSTER_DOMAIN).map_err(|error| {
+            failed(format!("can't write the node-provided files into {}: {error}", folder.display()))
+        })?;
         Ok(Self { address, volumes, _images: images, users, files })
     }
 }

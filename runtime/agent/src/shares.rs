@@ -1,4 +1,4 @@
-//! What pods and their containers may use of processors and memory, from what is granted to them.
+//! The CPU shares and memory limits of pods and containers, derived from their allocated resources.
 
 use husk_core::admission::FUEL;
 use husk_core::cpu::CpuShare;
@@ -7,13 +7,13 @@ use husk_core::qos::qos_class;
 use husk_core::resources::{pod_limits, pod_requests};
 use husk_core::spec::{PodSpec, ResourceList, Resources};
 
-/// What a container may use of the processors (RES-02, RES-03).
+/// Returns a container's CPU request and limit (RES-02, RES-03).
 pub fn of_container(resources: &Resources) -> CpuShare {
     CpuShare { request: millis(&resources.requests), limit: Some(millis(&resources.limits)).filter(|limit| *limit > 0) }
 }
 
-/// What a pod's containers may use together of the processors (RES-12): what they request competes with other pods, and there is a limit
-/// if the pod has one or each of them has.
+/// Returns the CPU request and limit of a pod as a whole (RES-12). The request is its weight against other pods. There
+/// is a limit if the pod has one or if every container has one.
 pub fn of_pod(spec: &PodSpec) -> CpuShare {
     let limits = |resources: &Resources| millis(&resources.limits) > 0;
     let of_pod = spec.resources.as_ref().is_some_and(limits);
@@ -25,40 +25,41 @@ pub fn of_pod(spec: &PodSpec) -> CpuShare {
     }
 }
 
-/// Bytes of memory that a pod's containers may have together (RES-12), if it says so itself: where each of them has a limit, they can't
-/// have more than the sum of those anyway.
+/// Returns the pod-level memory limit in bytes, if the pod specifies one (RES-12). Without one, the containers' own
+/// limits already cap the total.
 pub(crate) fn memory_of_pod(spec: &PodSpec) -> Option<u64> {
     spec.resources.as_ref().and_then(memory_limit)
 }
 
-/// Bytes of memory that a container may have. As everywhere in Kubernetes, 0 is no limit.
+/// Returns a container's memory limit in bytes. As elsewhere in Kubernetes, 0 means no limit.
 pub fn memory_limit(resources: &Resources) -> Option<u64> {
     bytes(&resources.limits)
 }
 
-/// What is done about memory before limits are met (RES-10).
+/// Memory QoS settings: throttling and reservation below the limits (RES-10).
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct MemoryQos {
-    /// `memoryThrottlingFactor`: where between its request and its limit a container begins to grow slowly; nowhere if none.
+    /// `memoryThrottlingFactor`: the point between request and limit at which a container's growth is throttled. `None`
+    /// disables throttling.
     pub throttling_factor: Option<f64>,
     /// `memoryReservationPolicy`.
     pub reservation: ReservationPolicy,
 }
 
 impl MemoryQos {
-    /// What slows the growth of a container that was granted this, on a node that has so much for pods.
+    /// Returns the memory throttle for a container with these resources, on a node with `allocatable` bytes.
     pub(crate) fn throttle(self, pod: &PodSpec, container: &Resources, allocatable: u64) -> Option<Throttle> {
         let (request, limit) = (bytes(&container.requests).unwrap_or(0), bytes(&container.limits));
         memory::throttle(qos_class(pod), request, limit, allocatable, self.throttling_factor?, PAGE)
     }
 
-    /// What is kept for a pod.
+    /// Returns the memory that is reserved for a pod.
     pub(crate) fn reservation(self, pod: &PodSpec) -> Reservation {
         memory::reservation(self.reservation, qos_class(pod), bytes(&pod_requests(pod)).unwrap_or(0))
     }
 }
 
-/// Fuel that each instance of a container may burn in its life (RES-05).
+/// Returns the fuel that each instance of a container may consume in its lifetime (RES-05).
 pub fn fuel_budget(resources: &Resources) -> Option<u64> {
     u64::try_from(resources.limits.get(FUEL)?.value()).ok()
 }
@@ -71,7 +72,7 @@ fn millis(list: &ResourceList) -> u64 {
     list.get("cpu").and_then(|amount| u64::try_from(amount.milli_value()).ok()).unwrap_or(0)
 }
 
-/// Of WebAssembly.
+/// The WebAssembly page size.
 const PAGE: u64 = 64 << 10;
 
 #[cfg(test)]
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_is_none_or_zero() {
+    fn absent_or_zero_limit_means_unlimited() {
         let limited =
             |amount: &str| memory_limit(&Resources { limits: list("memory", amount), ..Resources::default() });
         assert_eq!(limited("64Mi"), Some(64 << 20));
@@ -114,7 +115,7 @@ mod tests {
 
     // spec: RES-12
     #[test]
-    fn a_pod_is_limited_if_it_says_so_or_all_its_containers_do() {
+    fn pod_is_limited_by_own_or_all_container_limits() {
         let share = |request, limit| CpuShare { request, limit };
         let of = |own, containers: &[_]| of_pod(&pod(own, containers));
         assert_eq!(of(None, &[("100m", "200m"), ("50m", "100m")]), share(150, Some(300)));

@@ -1,4 +1,4 @@
-//! What an instance of a container is started with.
+//! The configuration with which a container instance is started.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,45 +16,45 @@ use crate::security;
 use crate::shares;
 use crate::target_view::TargetView;
 
-/// An instance to be.
+/// The inputs for starting an instance.
 pub(crate) struct Start {
-    /// Its pod, with its address.
+    /// The pod, with its address in the status.
     pub(crate) pod: Arc<Pod>,
-    /// Its container.
+    /// The container's definition.
     pub(crate) container: Container,
-    /// Its image.
+    /// The container's image.
     pub(crate) image: Image,
-    /// What was made for the pod.
+    /// The pod's sandbox.
     pub(crate) sandbox: Arc<Sandbox>,
-    /// What the node gave it.
+    /// The resources that the node allocated to the container.
     pub(crate) allocated: Option<Resources>,
-    /// What slows its growth.
+    /// The container's memory throttle.
     pub(crate) throttle: Option<Throttle>,
-    /// What it shares with the others of its pod.
+    /// The pod-level CPU and memory account.
     pub(crate) share: Option<husk_engine::Pod>,
-    /// The container that it looks into, if it is a debugger.
+    /// The target container, if this is an ephemeral container that has one.
     pub(crate) target: Option<Target>,
 }
 
-/// All that a start needs, looked up.
+/// The resolved configuration of an instance.
 pub(crate) struct Prepared {
     pub(crate) config: ContainerConfig,
-    /// What it is shown of its target.
+    /// An ephemeral container's view of its target.
     pub(crate) view: Option<TargetView>,
-    /// Whom it acts as, as people see it.
+    /// The user that the container runs as, as shown in its status.
     pub(crate) user: LinuxContainerUser,
 }
 
-/// A container that another one looks into.
+/// The target of an ephemeral container.
 pub(crate) struct Target {
     pub(crate) container: Container,
     pub(crate) output: Output,
-    /// For what is shown of it.
+    /// Directory for the files that expose the target.
     pub(crate) folder: PathBuf,
 }
 
 impl Start {
-    /// Looks up all that it needs, on disk as well.
+    /// Resolves the configuration. This accesses the disk.
     pub(crate) fn config(self, ground: &Ground) -> Result<Prepared, StartError> {
         self.find(ground).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
     }
@@ -69,11 +69,11 @@ impl Start {
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
         mounts.extend(sandbox.files.mounts(&mounts));
         let view = target.map(|Target { container, output, folder }| {
-            // A target whose environment can't be made doesn't run, and has no process to be shown.
+            // A target whose environment cannot be resolved is not running, so it has no process to show.
             let process = Process::of(&pod, &container, &sources).unwrap_or_default();
             TargetView::make(folder, &container.name, process, output)
         });
-        let view = view.transpose().map_err(|error| format!("can't show its target: {error}"))?;
+        let view = view.transpose().map_err(|error| format!("can't expose the target container: {error}"))?;
         mounts.extend(view.iter().flat_map(|view| view.mounts(&mounts)).collect::<Vec<_>>());
         let mut config = ContainerConfig::new(image);
         config.mounts = mounts;

@@ -1,7 +1,7 @@
-//! What an ephemeral container sees of the container that it looks into, beside its volumes and its environment (EPH-04).
+//! An ephemeral container's view of its target, in addition to the target's volumes and environment (EPH-04).
 //!
-//! Files, as far as there is such a thing for a guest: `/proc/1` is the target's process, there while it runs, and
-//! `/var/log/containers/NAME.log` is its output as it is written, in the form that a node of Kubernetes has it.
+//! The view consists of files. `/proc/1` describes the target's process and exists while it runs.
+//! `/var/log/containers/NAME.log` is its live output, in the log format of a Kubernetes node.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -15,14 +15,14 @@ use jiff::Timestamp;
 use crate::logs::Output;
 use crate::process::Process;
 
-/// A longer file is begun anew, with the lines that the node still has.
+/// Size at which the log file is rewritten with only the lines that the node still holds.
 const MOST_BYTES: u64 = 8 << 20;
-/// So many lines are written at once.
+/// Maximum number of lines that are written at once.
 const BATCH: usize = 1000;
-/// A kernel keeps no more of a name.
+/// Maximum length of a process name in Linux's `comm`.
 const LONGEST_COMMAND: usize = 15;
 
-/// The files of one ephemeral container. They go when this is dropped.
+/// The files for one ephemeral container. They are removed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct TargetView {
     folder: PathBuf,
@@ -31,19 +31,19 @@ pub(crate) struct TargetView {
     output: Output,
 }
 
-/// What is to be brought up to date.
+/// A change to apply to the files.
 enum News {
-    /// These lines came.
+    /// The target wrote these lines.
     Lines(Vec<Line>),
-    /// The process has begun or ended.
+    /// The target started or exited.
     Process,
 }
 
 impl TargetView {
-    /// Makes the files in a folder of the pod.
+    /// Creates the files in a directory of the pod.
     pub(crate) fn make(folder: PathBuf, target: &str, process: Process, output: Output) -> io::Result<Self> {
         let view = Self { folder, target: target.to_owned(), process, output };
-        // What a crash of the node left is no longer so.
+        // Remove stale files that a crash of the node left behind.
         match fs::remove_dir_all(&view.folder) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -55,7 +55,7 @@ impl TargetView {
         Ok(view)
     }
 
-    /// Where the container sees them, but for places that it has something else in.
+    /// Returns the mounts for the files, except at paths that the container's other mounts cover.
     pub(crate) fn mounts(&self, others: &[Mount]) -> Vec<Mount> {
         let places = [(self.proc(), "/proc"), (self.logs(), "/var/log/containers")];
         let is_free = |place: &str| others.iter().all(|mount| !Path::new(place).starts_with(&mount.guest));
@@ -66,7 +66,7 @@ impl TargetView {
             .collect()
     }
 
-    /// Keeps them up to date for as long as it is asked to.
+    /// Keeps the files up to date until the future is dropped.
     pub(crate) async fn keep(self) {
         let mut lines = self.output.log.follow();
         let mut instances = self.output.instances.subscribe();
@@ -89,7 +89,7 @@ impl TargetView {
                     if changed.is_err() {
                         return;
                     }
-                    // The next instance opens it again.
+                    // The next instance reopens the log.
                     is_closed = false;
                     News::Process
                 }
@@ -98,7 +98,7 @@ impl TargetView {
             let done =
                 tokio::task::spawn_blocking(move || view.write(&news).map_err(|error| (error, view.folder.clone())));
             if let Ok(Err((error, folder))) = done.await {
-                tracing::debug!(folder = %folder.display(), %error, "a debugger's view of its target");
+                tracing::debug!(folder = %folder.display(), %error, "cannot update the target view");
             }
         }
     }
@@ -122,7 +122,7 @@ impl TargetView {
         self.logs().join(format!("{}.log", self.target))
     }
 
-    /// The process is there if it runs.
+    /// Creates or removes `/proc/1`, depending on whether the target is running.
     fn show_process(&self) -> io::Result<()> {
         let folder = self.proc().join("1");
         let runs = self.output.instances.borrow().running().is_some();
@@ -146,7 +146,7 @@ impl TargetView {
         fs::write(unready.join("environ"), ended(&mut env.iter().map(|(name, value)| format!("{name}={value}"))))?;
         fs::write(unready.join("comm"), format!("{name}\n"))?;
         fs::write(unready.join("status"), format!("Name:\t{name}\nState:\tR (running)\nPid:\t1\nPPid:\t0\n"))?;
-        // Who sees it sees all of it.
+        // Rename so that the directory appears atomically.
         fs::rename(unready, folder)
     }
 
@@ -167,18 +167,18 @@ impl TargetView {
 
 impl Drop for TargetView {
     fn drop(&mut self) {
-        // What is left goes with the pod.
+        // Anything that remains is removed with the pod.
         let _ = fs::remove_dir_all(&self.folder);
     }
 }
 
-/// As container runtimes write logs: time, stream, whether the line ends here, text.
+/// Formats lines in the CRI log format: time, stream, partial or full tag, and text.
 fn written(lines: &[Line]) -> String {
     let mut text = String::new();
     for line in lines {
         let time = Timestamp::try_from(line.time).unwrap_or(Timestamp::UNIX_EPOCH);
         let tag = if line.partial { 'P' } else { 'F' };
-        // A String takes everything.
+        // Writing to a string cannot fail.
         let _ = writeln!(text, "{time} {} {tag} {}", line.stream.name(), line.text);
     }
     text

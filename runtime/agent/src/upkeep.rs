@@ -1,5 +1,5 @@
-//! Keeps the volumes of running pods as they shall be: their files follow the objects they are made from, and what they may hold is
-//! held against what they do hold.
+//! Maintenance of the volumes of running pods: updates their files when the source objects change, and enforces their
+//! size limits.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -9,38 +9,38 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::sandbox::{Ground, Sandbox};
 use crate::volumes::{Limits, Mounted};
 
-/// Volumes are measured that often at most.
+/// Minimum interval between measurements of a pod's volumes.
 const PERIOD: Duration = Duration::from_secs(2);
-/// One part in so many of a processor's time goes into measuring a pod's volumes.
+/// Spend at most 1/50 of a CPU's time on measuring a pod's volumes.
 const SHARE: u32 = 50;
-/// Volumes in memory are measured after so long whatever it takes: what they hold is bounded by nothing else.
+/// Maximum interval for memory-backed volumes, whatever the cost, because nothing else limits their size.
 const MEMORY_PERIOD: Duration = Duration::from_secs(5);
 
-/// A pod whose volumes are made: the object, and what was made.
+/// A pod whose volumes exist: its object and its sandbox.
 pub(crate) type Kept = (Arc<Pod>, Arc<Sandbox>);
 
-/// Whether volumes are being brought up to date.
+/// The state of the volume update task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Updating {
-    /// They aren't.
+    /// No update is running.
     #[default]
     No,
-    /// They are.
+    /// An update is running.
     Once,
-    /// They are, and something has changed since that began.
+    /// An update is running, and another is needed because something changed after it started.
     AndAgain,
 }
 
-/// Brings the volumes of pods up to date. Takes as long as there are files to be written.
+/// Updates the volumes of pods. Blocks while the files are written.
 pub(crate) fn update(ground: &Ground, pods: &[Kept]) {
-    // What an image has never changes.
+    // Image volumes never change.
     let images = Mounted::default();
     for (pod, sandbox) in pods {
         sandbox.volumes.update(ground.world(pod, &images));
     }
 }
 
-/// Measures the volumes of a pod from time to time until one holds too much, and says so, or until the pod is gone.
+/// Measures a pod's volumes periodically. Returns a message when one exceeds its limit, or `None` when the pod is gone.
 pub(crate) async fn overflow(limits: Limits, sandbox: Weak<Sandbox>) -> Option<String> {
     let mut pause = PERIOD;
     loop {
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_small_files_keep_nobody_from_measuring_what_is_in_memory() {
+    fn pause_is_capped_for_memory_volumes() {
         for (took, on_disk, in_memory) in [(0, 2, 2), (80, 4, 4), (2000, 100, 5)] {
             let pauses = [false, true].map(|of_memory| pause_after(Duration::from_millis(took), of_memory).as_secs());
             assert_eq!(pauses, [on_disk, in_memory]);

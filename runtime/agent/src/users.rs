@@ -1,9 +1,9 @@
-//! The machine's users that pods are: who their files belong to (META-06, META-07).
+//! The mapping of pods to host users, which determines who owns their files (META-06, META-07).
 //!
-//! A pod with `hostUsers: false` has a range of ids that no other pod of the node has, and its own user 0 is the first of them. The pod's
-//! folder says which: it belongs to the first id of the range as its user and to the last one as its group. So a pod has the same range
-//! for as long as it has its folder, whatever becomes of the agent, and the range is free when the folder is gone. (A pod that shares the
-//! machine's users and runs as one of those ids by its number is that user: nothing keeps it from it.)
+//! A pod with `hostUsers: false` has a range of IDs that no other pod on the node has, and its user 0 is the first of
+//! them. The range is recorded on the pod's directory, whose owner is the first ID and whose group is the last. A pod
+//! therefore keeps its range across agent restarts for as long as the directory exists, and the range is freed with the
+//! directory. (Nothing prevents a pod that shares the host's users from running as one of those IDs.)
 
 use std::fs;
 use std::io;
@@ -17,64 +17,66 @@ use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::security::{self, Wanted};
 
-/// Ids of a pod if nothing else is said. Ranges begin at multiples of it, and none has the ids below it, which are the machine's own.
+/// Default number of IDs per pod. Ranges start at multiples of it, and the IDs below it are left to the host.
 pub(crate) const IDS_PER_POD: u32 = 65_536;
 
-/// Folders of pods, in the data folder.
+/// Name of the subdirectory of the data directory that holds the pods' directories.
 pub(crate) const PODS: &str = "pods";
 
-/// Who is nobody in particular on every machine.
+/// The conventional ID of the user `nobody`.
 const NOBODY: i64 = 65_534;
 
-/// What a node may do about users.
+/// The node's allocator of user IDs.
 #[derive(Clone, Debug)]
 pub(crate) struct Users {
-    /// Folders of pods.
+    /// The parent of the pods' directories.
     pods: PathBuf,
     ids_per_pod: u32,
-    /// It may give files away: it is root. Otherwise everything belongs to the one user that it is.
+    /// Whether the agent can change file ownership, which requires root. Otherwise all files belong to the agent's
+    /// user.
     may_give: bool,
-    /// One range is taken at a time.
+    /// Serialises the allocation of ranges.
     taking: Arc<Mutex<()>>,
 }
 
-/// The ids of one pod.
+/// The range of host IDs of one pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UserRange {
     first: u32,
     last: u32,
 }
 
-/// Who a container is.
+/// The user that a container runs as.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Whom {
-    /// Among the users of the machine; none if it is the node's own user.
+    /// The host user, or `None` for the agent's own user.
     pub(crate) owner: Option<Owner>,
-    /// As people see it, by the ids of the pod.
+    /// The user as shown in the status, in the pod's own IDs.
     pub(crate) shown: LinuxContainerUser,
 }
 
-/// Who the volumes of a pod belong to.
+/// The owner of a pod's volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VolumeOwner {
     range: Option<UserRange>,
-    /// The group that it asks for.
+    /// The pod's `fsGroup`.
     fs_group: Option<u32>,
 }
 
 impl Users {
-    /// Of a node with the folders of its pods in this data folder.
+    /// Creates the allocator for the pods in the given data directory.
     pub(crate) fn new(data_dir: &Path, ids_per_pod: u32) -> Self {
         let may_give = rustix::process::geteuid().is_root() && may_give(data_dir, ids_per_pod);
         Self { pods: data_dir.join(PODS), ids_per_pod, may_give, taking: Arc::default() }
     }
 
-    /// Whether a pod is to have ids of its own, and the node may give it some.
+    /// Returns whether a pod requests its own IDs and the node can provide them.
     pub(crate) fn gives_range(&self, pod: &Pod) -> bool {
         self.may_give && pod.spec.as_ref().and_then(|spec| spec.host_users) == Some(false)
     }
 
-    /// The range of a pod with this folder, if it is to have one.
+    /// Returns the range of the pod with this directory, allocating one if needed, or `None` if it uses the host's
+    /// users.
     pub(crate) fn range(&self, pod: &Pod, folder: &Path) -> io::Result<Option<UserRange>> {
         if self.gives_range(pod) { self.take(folder).map(Some) } else { Ok(None) }
     }
@@ -91,19 +93,20 @@ impl Users {
         }
         let ranges = (1..).map_while(|n| UserRange::new(n, self.ids_per_pod));
         let free = ranges.into_iter().find(|range| !taken.iter().any(|other| range.overlaps(*other)));
-        let free = free.ok_or_else(|| io::Error::other("all ids of users are those of other pods"))?;
+        let free = free.ok_or_else(|| io::Error::other("all user ID ranges are in use by other pods"))?;
         lchown(folder, Some(free.first), Some(free.last))?;
         Ok(free)
     }
 
-    /// Who a container is as people see it, if that can be said without its image.
+    /// Returns the user to show for a container, if it can be determined without the image.
     pub(crate) fn of_manifest(&self, pod: &Pod, container: &Container) -> Option<LinuxContainerUser> {
         let decides = !self.may_give || security::wanted_user(pod, container).user.is_some();
         decides.then(|| self.whom(pod, container, None, None).ok().map(|whom| whom.shown)).flatten()
     }
 
-    /// Who a container is. `image_user` is what its image says ([`Image::user`](husk_engine::Image::user)). An error is for a person,
-    /// in upstream's words where it has them.
+    /// Resolves the user that a container runs as. `image_user` is the image's user
+    /// ([`Image::user`](husk_engine::Image::user)). The error is a message for the user, with upstream's wording where
+    /// it exists.
     pub(crate) fn whom(
         &self,
         pod: &Pod,
@@ -132,27 +135,27 @@ impl Users {
             }
             (None, Some(Err(name))) if self.may_give => {
                 return Err(format!(
-                    "the image's user {name:?} is a name, and this node knows numbers only: set runAsUser"
+                    "the image's user {name:?} is a name, but this node supports only numeric IDs: set runAsUser"
                 ));
             }
-            // Somebody who isn't root. Upstream refuses this: it has an image's word only for who the process would be.
+            // Run as nobody. Upstream rejects this case, because it can get the user only from the image.
             (None, None) if not_root => (NOBODY, group.unwrap_or(NOBODY)),
             (None, _) => (0, group.unwrap_or(0)),
         };
         if !self.may_give {
             return Ok(Whom { owner: None, shown: node_user() });
         }
-        // As container runtimes show them: its own group is one of them.
+        // As in container runtimes, the primary group is listed among the supplementary groups.
         let more = security::more_groups(pod).map(|(_, id)| id);
         let shown = user_and_groups(user, group, more);
         if (user, group, range) == (0, 0, None) {
             return Ok(Whom { owner: None, shown });
         }
         let of_machine = |field: &str, id: i64| {
-            let id = u32::try_from(id).map_err(|_| format!("{field}: {id} is no id of a user"))?;
+            let id = u32::try_from(id).map_err(|_| format!("{field}: {id} is not a valid ID"))?;
             match range {
                 Some(range) => range.of_machine(id).ok_or_else(|| {
-                    format!("{field}: {id} is none of the {} ids that a pod with hostUsers: false has", range.length())
+                    format!("{field}: {id} is outside the {} IDs of a pod with hostUsers: false", range.length())
                 }),
                 None => Ok(id),
             }
@@ -167,7 +170,7 @@ impl Users {
     }
 }
 
-/// The user that the node is, as whom its guests use files if it can give none away.
+/// Returns the agent's own user, as which guests access files if it cannot change ownership.
 fn node_user() -> LinuxContainerUser {
     let more = rustix::process::getgroups().unwrap_or_default();
     let id = |id: u32| i64::from(id);
@@ -178,7 +181,7 @@ fn node_user() -> LinuxContainerUser {
     )
 }
 
-/// Its own group is the first of its groups, and none is there twice.
+/// Builds a user whose group list starts with the primary group and has no duplicates.
 fn user_and_groups(uid: i64, gid: i64, more: impl Iterator<Item = i64>) -> LinuxContainerUser {
     let mut groups = vec![gid];
     for group in more {
@@ -189,17 +192,18 @@ fn user_and_groups(uid: i64, gid: i64, more: impl Iterator<Item = i64>) -> Linux
     LinuxContainerUser { uid, gid, supplemental_groups: Some(groups) }
 }
 
-/// User and group that an image names; the name if it isn't a number.
+/// Parses an image's user and group. A non-numeric user name is returned as the error.
 fn of_image(written: &str) -> Result<(i64, Option<i64>), &str> {
     let (user, group) = written.split_once(':').map_or((written, None), |(user, group)| (user, Some(group)));
     let user = if user == "root" { Ok(0) } else { user.parse::<u32>().map(i64::from).map_err(|_| user) };
     Ok((user?, group.and_then(|group| group.parse::<u32>().ok()).map(i64::from)))
 }
 
-/// Whether files here can be given to a pod's users. In a container of its own, or on a file system without owners, root can't.
+/// Returns whether files here can be assigned to a pod's users. Even root cannot do so in a container, or on a file
+/// system without owners.
 fn may_give(data_dir: &Path, ids_per_pod: u32) -> bool {
     let given =
-        UserRange::new(1, ids_per_pod).ok_or_else(|| io::Error::other("so many ids there are not")).and_then(|range| {
+        UserRange::new(1, ids_per_pod).ok_or_else(|| io::Error::other("idsPerPod is too large")).and_then(|range| {
             let probe = tempfile::tempdir_in(data_dir)?;
             lchown(probe.path(), Some(range.first), Some(range.last))
         });
@@ -207,25 +211,25 @@ fn may_give(data_dir: &Path, ids_per_pod: u32) -> bool {
         .inspect_err(|error| {
             let folder = data_dir.display();
             tracing::warn!(
-                "all files of pods belong to the node's own user: files in {folder} can't be given away: {error}"
+                "all pod files will belong to the agent's user: can't change file ownership in {folder}: {error}"
             );
         })
         .is_ok()
 }
 
 impl UserRange {
-    /// The `n`th range of so many ids, if there are so many.
+    /// Returns the `n`th range of `length` IDs, or `None` if it does not fit.
     fn new(n: u32, length: u32) -> Option<Self> {
         let first = n.checked_mul(length)?;
-        // The very last id stands for none.
+        // The highest ID is reserved to mean no ID.
         let last = first.checked_add(length - 1).filter(|last| *last < u32::MAX)?;
         Some(Self { first, last })
     }
 
-    /// That of the pod with this folder, if it has one.
+    /// Returns the range of the pod with this directory, if it has one.
     fn of(folder: &Path) -> io::Result<Option<Self>> {
         let about = match fs::symlink_metadata(folder) {
-            // Another pod's, which is gone.
+            // Another pod's directory was just removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             about => about?,
         };
@@ -242,35 +246,36 @@ impl UserRange {
         self.last - self.first + 1
     }
 
-    /// The machine's id for one of the pod's.
+    /// Maps one of the pod's IDs to the host ID.
     fn of_machine(self, id: u32) -> Option<u32> {
         self.first.checked_add(id).filter(|id| *id <= self.last)
     }
 }
 
 impl VolumeOwner {
-    /// Of a pod with these ids, or with the machine's.
+    /// Returns the volume owner for a pod with the given range, or with the host's IDs.
     pub(crate) fn of(pod: &Pod, range: Option<UserRange>) -> Self {
         let fs_group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group);
         Self { range, fs_group: fs_group.and_then(|group| u32::try_from(group).ok()) }
     }
 
-    /// A group asked for them: it may read and, where anybody may, write what is in them.
+    /// Returns whether the pod has an `fsGroup`, which can read the volumes and write to the writable ones.
     pub(crate) fn has_group(self) -> bool {
         self.fs_group.is_some()
     }
 
-    /// Gives a file or folder away, to one of the pod's users if one is named.
+    /// Changes the owner of a file or directory, to one of the pod's users if `user` is set.
     pub(crate) fn give(self, path: &Path, user: Option<u32>) -> io::Result<()> {
         self.give_by(user, |user, group| lchown(path, user, group))
     }
 
-    /// The same of what is open.
+    /// Changes the owner of an open file.
     pub(crate) fn give_open(self, file: impl AsFd) -> io::Result<()> {
         self.give_by(None, |user, group| fchown(file, user, group))
     }
 
-    /// A node that isn't root can only give to its own groups, and leaves it at that.
+    /// Applies the ownership with `chown`. A non-root agent can assign only its own groups, so permission errors are
+    /// ignored.
     fn give_by(
         self,
         user: Option<u32>,
@@ -304,7 +309,7 @@ mod tests {
             (Some(196_608), Some(262_143), None)
         );
         let all = (1..).map_while(|n| UserRange::new(n, IDS_PER_POD)).count();
-        // All that 32 bits have, but those of the machine and those with the id that stands for none.
+        // All 32-bit ranges except the host's and the one with the reserved highest ID.
         assert_eq!(all, 65_534);
         assert!(
             range.overlaps(UserRange { first: 0, last: 196_608 })
@@ -313,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_names_its_user_by_number_or_is_told_so() {
+    fn image_user_must_be_numeric() {
         for (written, read) in [
             ("1000", Ok((1000, None))),
             ("1000:2000", Ok((1000, Some(2000)))),

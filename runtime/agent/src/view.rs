@@ -1,4 +1,4 @@
-//! What is to be seen of a container beyond what the core knows of it.
+//! Details about a container that the core does not track.
 
 use std::sync::Arc;
 
@@ -11,29 +11,29 @@ use k8s_openapi::api::core::v1::{
 use crate::debugging::ephemeral_containers;
 use crate::pod::containers;
 
-/// What people want to see of a container beyond its status.
+/// Details about a container in addition to its status.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ContainerView {
-    /// Its name.
+    /// The container's name.
     pub name: String,
-    /// Verdicts of its probes, those that are configured.
+    /// The current verdict of each configured probe.
     pub verdicts: Vec<(ProbeKind, Option<bool>)>,
-    /// When its back-off ends, if it waits for that.
+    /// The time at which the container's back-off ends, if it is in back-off.
     pub back_off_until: Option<Instant>,
-    /// Whom its last instance acts as, as far as this agent knows.
+    /// The user of the container's latest instance, if this agent knows it.
     pub user: Option<LinuxContainerUser>,
-    /// What it mounts.
+    /// The container's volume mounts.
     pub mounts: Vec<VolumeMountStatus>,
 }
 
 impl ContainerView {
-    /// What is to be seen of containers of which nothing is left.
+    /// Returns the views for the containers of a pod that has been torn down.
     pub(crate) fn of_ended(spec: Option<&PodSpec>) -> Arc<[Self]> {
         let all = containers(spec).cloned().chain(ephemeral_containers(spec));
         all.map(|container| Self { mounts: mounts(&container), name: container.name, ..Self::default() }).collect()
     }
 
-    /// Puts `user` and `volumeMounts` into a status (STATE-05).
+    /// Fills in `user` and `volumeMounts` in a pod's status (STATE-05).
     pub fn complete(views: &[Self], status: &mut PodStatus) {
         let lists = [
             &mut status.init_container_statuses,
@@ -43,14 +43,15 @@ impl ContainerView {
         for container in lists.into_iter().flatten().flatten() {
             let Some(view) = views.iter().find(|view| view.name == container.name) else { continue };
             container.volume_mounts = (!view.mounts.is_empty()).then(|| view.mounts.clone());
-            // One that has no instance is nobody, as upstream.
+            // As upstream, a container without an instance has no user.
             let user = view.user.clone().filter(|_| container.container_id.is_some());
             container.user = user.map(|linux| ContainerUser { linux: Some(linux) });
         }
     }
 }
 
-/// What a container mounts. As upstream, `recursiveReadOnly` says what was asked for; all read-only mounts are that all the way down.
+/// Returns a container's mount statuses. As upstream, `recursiveReadOnly` reflects the request, although every
+/// read-only mount here is recursive.
 pub(crate) fn mounts(container: &Container) -> Vec<VolumeMountStatus> {
     let mount = |mount: &VolumeMount| VolumeMountStatus {
         name: mount.name.clone(),

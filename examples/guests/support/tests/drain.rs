@@ -1,4 +1,4 @@
-//! The server on real sockets, from its first request to the end of its drain.
+//! Tests the server on real sockets, from the first request to the end of the drain.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -21,9 +21,9 @@ fn rest(mut stream: TcpStream) -> String {
     answer
 }
 
-// One test: a stop signal is for the whole process.
+// A single test, because a stop signal affects the whole process.
 #[test]
-fn requests_are_answered_and_a_stop_drains() {
+fn serves_requests_and_drains_on_stop() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let server = std::thread::spawn(move || {
@@ -47,14 +47,14 @@ fn requests_are_answered_and_a_stop_drains() {
     assert!(answer.starts_with("HTTP/1.1 405 "), "{answer}");
     let answer = rest(connect(address, "nonsense\r\n\r\n"));
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-    // Two requests in one go, on one connection.
+    // Two pipelined requests on one connection.
     let answer = rest(connect(address, "GET /a HTTP/1.1\r\n\r\nGET /b HTTP/1.1\r\nConnection: close\r\n\r\n"));
     assert_eq!(answer.matches("HTTP/1.1 200 OK").count(), 2, "{answer}");
 
     let idle = connect(address, "");
     let slow = connect(address, "GET /slow HTTP/1.1\r\n\r\n");
     let mut unfinished = connect(address, "GET /unfinished HT");
-    // The answers to these show that the server has seen what came before.
+    // The response to this request shows that the server has received the earlier ones.
     rest(connect(address, "GET /stop HTTP/1.1\r\nConnection: close\r\n\r\n"));
     assert_eq!(rest(idle), "", "an idle connection is closed");
     unfinished.write_all(b"TP/1.1\r\n\r\n").unwrap();

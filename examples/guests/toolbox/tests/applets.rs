@@ -1,4 +1,4 @@
-//! The commands beside the shell: script, output, exit code.
+//! Tests of the applets. Each case is a script, its output and its exit code.
 
 mod common;
 
@@ -148,7 +148,7 @@ fn grep() {
 }
 
 #[test]
-fn grep_by_its_other_names() {
+fn egrep_and_fgrep() {
     check(&[("echo 'a|b' | fgrep 'a|b'; echo b | egrep 'a|b'", "a|b\nb\n", 0)]);
 }
 

@@ -1,4 +1,4 @@
-//! The shell's language: script, output, exit code.
+//! Tests of the shell language. Each case is a script, its output and its exit code.
 
 mod common;
 
@@ -162,9 +162,10 @@ fn pipelines_and_redirections() {
 }
 
 #[test]
-fn stages_after_an_endless_one_see_lines_as_they_come() {
+fn endless_pipeline_streams_lines() {
     check(&[
-        // The shell is ended while the first stage still runs: what was written before has gone through.
+        // The shell is killed while the first stage still runs. The earlier output must have passed through the
+        // pipeline.
         ("while true; do echo a1; echo b2; kill $$; done | grep b", "b2\n", 143),
         ("while :; do echo a1; kill $$; done | sed 's/a/x/' | tr 1 2", "x2\n", 143),
         (
@@ -278,7 +279,7 @@ fn traps() {
         ("kill -9 $$; echo no", "", 137),
         ("trap x NOSUCH; echo $?", "1\n", 0),
         ("f() { trap 'echo f' TERM; kill $$; }; f; echo on", "f\non\n", 0),
-        // A stop signal cuts one pause short: the next one where none is under way.
+        // A stop signal interrupts one sleep: the next one, if none is in progress.
         (
             "trap 'stop=1' TERM; while [ -z \"$stop\" ]; do kill $$; sleep 1h; done; echo $?; sleep 0.01; echo $?",
             "143\n0\n",
@@ -286,13 +287,13 @@ fn traps() {
         ),
         ("trap 'sleep 0.01; echo $?' TERM; kill $$; sleep 1h; echo $?", "0\n143\n", 0),
         ("trap 'echo u' USR1; kill -USR1 $$; sleep 0.01; echo $?", "u\n0\n", 0),
-        // What comes while a trap runs waits until it has ended.
+        // A signal that arrives during a trap is handled after the trap ends.
         ("trap 'echo a; kill $$; echo b; trap - TERM' TERM; kill $$; echo no", "a\nb\n", 143),
     ]);
 }
 
 #[test]
-fn background_jobs_are_refused_but_for_sleeps() {
+fn only_sleep_runs_in_the_background() {
     check(&[
         ("sleep 0.01 & wait; echo $? \"<$!>\"", "0 <>\n", 0),
         ("sleep 1h & echo $!; kill $!; wait; echo done", "2\ndone\n", 0),
@@ -306,7 +307,7 @@ fn background_jobs_are_refused_but_for_sleeps() {
 }
 
 #[test]
-fn scripts_come_from_files_and_input_too() {
+fn scripts_run_from_files_and_stdin() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("s"), "echo $0 $1 $#\n").unwrap();
     assert_eq!(toolbox(dir.path(), &["sh", "s", "a", "b"], "").stdout, "./s a 2\n");

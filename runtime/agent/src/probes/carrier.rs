@@ -1,31 +1,31 @@
-//! The tasks that carry a connection. They are aborted with it, so that a probe that is given up leaves nothing.
+//! The background tasks that drive a connection. They are aborted with it, so that a cancelled probe leaks nothing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::task::JoinSet;
 
-/// Tasks that end when this is dropped.
+/// A set of tasks that are aborted when this value is dropped.
 #[derive(Default)]
 pub(super) struct Carrier(Arc<Mutex<JoinSet<()>>>);
 
-/// Adds to them, as HTTP/2 does while it goes on.
+/// An executor that adds tasks to the set, which HTTP/2 needs while the connection runs.
 #[derive(Clone)]
 pub(super) struct Spawner(Arc<Mutex<JoinSet<()>>>);
 
 impl Carrier {
-    /// Carries a connection.
+    /// Creates a scope that drives the given connection.
     pub(super) fn of<T>(connection: impl Future<Output = T> + Send + 'static) -> Self {
         let carrier = Self::default();
         carrier.carry(connection);
         carrier
     }
 
-    /// Carries a connection. What goes wrong with it is told to the one who waits for an answer.
+    /// Spawns a task that drives a connection. Its errors are reported to the caller that awaits the response.
     pub(super) fn carry<T>(&self, connection: impl Future<Output = T> + Send + 'static) {
         spawn(&self.0, connection);
     }
 
-    /// For what the connection has done besides.
+    /// Returns an executor for the connection's additional tasks.
     pub(super) fn spawner(&self) -> Spawner {
         Spawner(Arc::clone(&self.0))
     }
@@ -33,7 +33,7 @@ impl Carrier {
 
 impl Drop for Carrier {
     fn drop(&mut self) {
-        // The tasks may hold spawners, and these the tasks: they don't end by themselves.
+        // The tasks and the spawners can form a reference cycle, so abort the tasks explicitly.
         self.0.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
 }

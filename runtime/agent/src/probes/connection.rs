@@ -1,4 +1,4 @@
-//! A connection to a server of a pod: plain or in TLS, for HTTP/1.1 or HTTP/2. It ends when it is dropped.
+//! An HTTP/1.1 or HTTP/2 connection to a pod's server, with or without TLS. Dropping it closes it.
 
 use http_body_util::Empty;
 use hyper::body::{Bytes, Incoming};
@@ -12,7 +12,7 @@ use super::carrier::Carrier;
 use super::dial::{ConnectionError, Endpoint, Reach, dial};
 use super::tls;
 
-/// A connection that takes requests.
+/// An open connection on which requests can be sent.
 pub(crate) struct Connection {
     sender: Sender,
     _carrier: Carrier,
@@ -23,19 +23,19 @@ enum Sender {
     Http2(http2::SendRequest<Empty<Bytes>>),
 }
 
-/// How a server is spoken to.
+/// The protocol for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speech {
-    /// HTTP/1.1.
+    /// Plain HTTP/1.1.
     Http1,
-    /// HTTP/2 at once and in the clear.
+    /// Cleartext HTTP/2 with prior knowledge.
     Http2,
-    /// TLS, and in it what the server likes best.
+    /// TLS, with the HTTP version that the server selects through ALPN.
     Tls,
 }
 
 impl Connection {
-    /// Connects and agrees on how to speak.
+    /// Connects and performs the handshakes.
     pub(crate) async fn open(endpoint: &Endpoint, speech: Speech, reach: &impl Reach) -> Result<Self, ConnectionError> {
         let tcp = dial(endpoint, reach).await?;
         match speech {
@@ -66,7 +66,7 @@ impl Connection {
         Ok(Self { sender: Sender::Http2(sender), _carrier: carrier })
     }
 
-    /// Sends a request whose URI is absolute. A Host header replaces the URI's host as what the server is called.
+    /// Sends a request with an absolute URI. A `Host` header overrides the URI's authority.
     pub(crate) async fn send(
         &mut self,
         mut request: Request<Empty<Bytes>>,
@@ -82,7 +82,7 @@ impl Connection {
                 Ok(sender.send_request(request).await?)
             }
             Sender::Http2(sender) => {
-                // One connection is one request here, and HTTP/2 has no header that says so.
+                // HTTP/2 forbids the Connection header. Each connection carries only one request anyway.
                 request.headers_mut().remove(CONNECTION);
                 if let Some(authority) = name.and_then(|name| name.as_bytes().try_into().ok()) {
                     let mut parts = request.uri().clone().into_parts();

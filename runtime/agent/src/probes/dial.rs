@@ -1,4 +1,4 @@
-//! Connecting to a server of a pod, or to whatever a handler's `host` names.
+//! TCP connections to a pod's server, or to the `host` that a handler specifies.
 
 use std::fmt;
 use std::io;
@@ -8,18 +8,18 @@ use rustix::io::Errno;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-/// So many names are looked up at once: each lookup has a thread for as long as the resolver takes.
+/// Limits the number of concurrent DNS lookups, because each occupies a thread until the resolver returns.
 static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
-/// Says where the node connects to for an address, which may be another one for ports that it can't bind itself.
+/// Maps a pod's address to the one that the node connects to. They can differ for ports that the node cannot bind.
 pub(crate) trait Reach: Fn(SocketAddr) -> SocketAddr + Send + Sync {}
 
 impl<F: Fn(SocketAddr) -> SocketAddr + Send + Sync> Reach for F {}
 
-/// A host, by address or by name, and a port.
+/// A host name or address, and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
-    /// Without brackets.
+    /// The host name or IP address, without brackets.
     pub(crate) host: String,
     pub(crate) port: u16,
 }
@@ -31,41 +31,41 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Why there is no connection or no answer.
+/// An error from connecting to a server or waiting for its response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
-    /// Nobody listens, or nobody answers.
+    /// The TCP connection failed.
     #[error("dial tcp {address}: {}", in_words(.error))]
     Dial {
-        /// Where.
+        /// The address that was dialled.
         address: SocketAddr,
-        /// Why.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// The name of the host is unknown.
+    /// The host name cannot be resolved.
     #[error("dial tcp: lookup {host}: {error}")]
     Lookup {
-        /// Which.
+        /// The host name.
         host: String,
-        /// Why.
+        /// The resolver's error.
         error: io::Error,
     },
-    /// TLS was spoken to a server that speaks something else, most likely HTTP.
+    /// The server does not support TLS. It most likely serves plain HTTP.
     #[error("http: server gave HTTP response to HTTPS client")]
     NotTls,
-    /// The server speaks TLS, but not with us.
+    /// The server supports TLS, but the handshake failed.
     #[error("tls: {0}")]
     Tls(String),
-    /// A gRPC server was expected.
+    /// The server does not support HTTP/2, which gRPC requires.
     #[error("{0}")]
     NotHttp2(String),
-    /// It isn't HTTP, or broke off.
+    /// The response is not valid HTTP, or the connection was interrupted.
     #[error("{}", causes(.0))]
     Http(#[from] hyper::Error),
 }
 
 impl ConnectionError {
-    /// It is the node that couldn't ask: that says nothing about the server.
+    /// Returns whether the node lacked the resources to connect, in which case the server's health is unknown.
     pub(crate) fn is_the_nodes(&self) -> bool {
         const OURS: [Errno; 5] = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
         match self {
@@ -75,7 +75,7 @@ impl ConnectionError {
     }
 }
 
-/// Connects to the first address that takes it.
+/// Connects to the first of the endpoint's addresses that accepts.
 pub(crate) async fn dial(endpoint: &Endpoint, reach: &impl Reach) -> Result<TcpStream, ConnectionError> {
     let addresses = lookup(endpoint).await?;
     let mut last = ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
@@ -98,7 +98,7 @@ async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError>
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    // Never closed.
+    // The semaphore is never closed.
     let turn = LOOKUPS.acquire().await;
     let found = crate::task::spawn_blocking(move || {
         let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
@@ -109,7 +109,7 @@ async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError>
     found.map_err(|error| ConnectionError::Lookup { host: endpoint.host.clone(), error })
 }
 
-/// As upstream's messages have it: without the number.
+/// Formats an I/O error as upstream does, without the error number.
 pub(super) fn in_words(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused".into(),

@@ -1,4 +1,5 @@
-//! Whether a server speaks HTTP/2. It says so with its first frame, and a gRPC client has no connection before that.
+//! Detection of the HTTP/2 server preface, a `SETTINGS` frame. A gRPC client counts as connected only after receiving
+//! it.
 
 use std::io;
 use std::pin::Pin;
@@ -8,22 +9,22 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Where a frame has its type, and the type that the first one has to have.
+/// Offset of the type in a frame header. The first frame must have the type `SETTINGS`.
 const TYPE_AT: usize = 3;
 const SETTINGS: u8 = 4;
 
-/// Whether a server has greeted.
+/// Records whether the server's preface has been received.
 #[derive(Debug, Default)]
 pub(super) struct Greeting(AtomicBool);
 
 impl Greeting {
-    /// It has.
+    /// Returns whether the preface has been received.
     pub(super) fn was_heard(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A connection that is listened to.
+/// A stream wrapper that watches for the server's preface.
 pub(super) struct Greeted<S> {
     stream: S,
     read: usize,

@@ -1,4 +1,4 @@
-//! The gRPC health check, `grpc.health.v1.Health/Check`, as upstream's prober makes it.
+//! The gRPC health check, `grpc.health.v1.Health/Check`, as upstream's prober performs it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,28 +27,28 @@ use super::http::Caller;
 use super::tls;
 use super::url::parse;
 
-/// An answer is a few bytes long.
+/// Maximum size of a response. A real one is a few bytes long.
 const MOST_ANSWER: usize = 10 * 1024;
-/// Who couldn't connect tries again after this, and then after longer.
+/// Delay before the first reconnection attempt. Later delays grow exponentially.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGER: f64 = 1.6;
 
-/// What is asked for.
+/// The parameters of a health check.
 #[derive(Clone, Debug)]
 pub(super) struct Check<'a> {
-    /// Which of the server's services; all of it if empty.
+    /// The service to check. An empty name means the whole server.
     pub(super) service: &'a str,
-    /// Where it is.
+    /// The server's endpoint.
     pub(super) endpoint: Endpoint,
-    /// TLS, without a look at the certificate.
+    /// Whether to use TLS. The certificate is not verified.
     pub(super) tls: bool,
 }
 
-/// How a check ended that was not answered.
+/// The reason that a check returned no serving status.
 enum Refusal {
-    /// There is nobody who speaks HTTP/2.
+    /// No HTTP/2 connection was established.
     NotConnected(ConnectionError),
-    /// There is, and this was the answer.
+    /// The connection was established, and the call failed with this status.
     Answered(Status),
 }
 
@@ -58,7 +58,7 @@ impl From<ConnectionError> for Refusal {
     }
 }
 
-/// Asks whether a service is well. Who can't connect tries again as long as there is time.
+/// Checks whether a service is healthy. Failed connections are retried until the timeout.
 pub(super) async fn check(check: Check<'_>, reach: &impl Reach, timeout: Duration) -> Result<(), Unwell> {
     let greeting = Arc::new(Greeting::default());
     let asked = async {
@@ -98,7 +98,7 @@ pub(super) async fn check(check: Check<'_>, reach: &impl Reach, timeout: Duratio
     }))
 }
 
-/// As upstream spells it.
+/// Returns upstream's spelling of a status code.
 fn name(code: Code) -> String {
     if code == Code::Cancelled { "Canceled".into() } else { format!("{code:?}") }
 }
@@ -115,7 +115,7 @@ async fn ask(
     }
     let stream = tls::connect(tcp, &check.endpoint.host, tls::GRPC).await?;
     if tls::agreed(&stream) != Some(tls::H2) {
-        return Err(ConnectionError::Tls("the server doesn't say that it speaks HTTP/2".into()).into());
+        return Err(ConnectionError::Tls("the server did not negotiate HTTP/2".into()).into());
     }
     call(stream, check, timeout, greeting).await
 }
@@ -143,7 +143,7 @@ async fn call(
     }
 }
 
-/// A connection as gRPC takes it.
+/// Adapts an HTTP/2 connection to the service interface of the gRPC client.
 struct Sender(http2::SendRequest<Body>);
 
 impl tower_service::Service<Request<Body>> for Sender {
@@ -162,7 +162,7 @@ impl tower_service::Service<Request<Body>> for Sender {
     }
 }
 
-/// What isn't gRPC comes from a server that knows nothing of it: then its HTTP status has to do.
+/// Passes a gRPC response through. For any other response, derives a gRPC status from the HTTP status.
 fn only_grpc(answer: Response<Incoming>) -> Result<Response<Incoming>, Status> {
     let kind = answer.headers().get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes()));
     let why = match kind {

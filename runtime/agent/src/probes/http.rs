@@ -1,4 +1,5 @@
-//! HTTP GET for probes and hooks, with upstream's habits: default headers, no look at certificates, redirects on the same host.
+//! HTTP GET for probes and hooks, with upstream's behaviour: default headers, no certificate verification, and
+//! redirects only on the same host.
 
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
@@ -10,14 +11,14 @@ use super::connection::{Connection, Speech};
 use super::dial::{ConnectionError, Endpoint, Reach};
 use super::url::{join, parse};
 
-/// So much of an answer is read.
+/// Maximum number of bytes of a response body that are read.
 const MAX_BODY: usize = 10 * 1024;
-/// So many redirects are followed.
+/// Maximum number of redirects to follow.
 const MOST_REDIRECTS: usize = 10;
-/// Statuses that mean a redirect if they come with a Location.
+/// The statuses that are redirects if the response has a `Location` header.
 const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 
-/// Who asks: how we call ourselves, as upstream does.
+/// The origin of a request, which determines the `User-Agent` as it does upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
     /// A probe.
@@ -35,10 +36,10 @@ impl Caller {
     }
 }
 
-/// What came back, after the redirects that are followed.
+/// The final response, after following redirects.
 pub(crate) struct Answer {
     response: Response<Incoming>,
-    /// Lives until the body is read.
+    /// Keeps the connection open until the body has been read.
     _connection: Connection,
 }
 
@@ -54,7 +55,7 @@ impl Answer {
         }
     }
 
-    /// The beginning of its body, or why that didn't come; what follows is of no interest.
+    /// Reads the body up to the size limit and discards the rest.
     pub(crate) async fn body(self) -> Result<String, ConnectionError> {
         let mut read = Vec::new();
         let mut body = self.response.into_body();
@@ -71,23 +72,23 @@ impl Answer {
     }
 }
 
-/// Why nothing came back.
+/// The reason that a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GetError {
-    /// The action can't be sent; names its field.
+    /// The action is not a valid request. The message names the field.
     #[error("{0}")]
     Unsendable(String),
-    /// There is no answer.
+    /// The connection or the request failed.
     #[error("Get \"{url}\": {error}")]
     NoAnswer {
-        /// What was asked for.
+        /// The requested URL.
         url: String,
-        /// Why not.
+        /// The cause.
         error: ConnectionError,
     },
 }
 
-/// Gets what the action names.
+/// Performs the GET request that the action describes.
 pub(crate) async fn get(
     action: &HTTPGetAction,
     endpoint: &Endpoint,
@@ -102,7 +103,7 @@ pub(crate) async fn get(
         let answer = once(&url, in_the_clear, &headers, reach).await?;
         let followed = redirect(&answer.response, &url).filter(|_| redirects < MOST_REDIRECTS);
         let Some((next, keeps_name)) = followed else { return Ok(answer) };
-        // Who is named anew isn't called by the old name.
+        // A redirect to an absolute URL drops the custom Host header.
         if !keeps_name {
             headers.remove(HOST);
         }
@@ -111,11 +112,11 @@ pub(crate) async fn get(
     }
 }
 
-/// What an action asks for.
+/// Returns the URL that an action requests.
 pub(crate) fn url(action: &HTTPGetAction, endpoint: &Endpoint) -> Result<Uri, GetError> {
     let (scheme, path) = (if is_https(action) { "https" } else { "http" }, action.path.as_deref().unwrap_or_default());
     let url = parse(scheme, &endpoint.to_string(), path);
-    url.ok_or_else(|| GetError::Unsendable(format!("httpGet: `{path}` of `{endpoint}` can't be asked for")))
+    url.ok_or_else(|| GetError::Unsendable(format!("httpGet: `{path}` on `{endpoint}` is not a valid URL")))
 }
 
 pub(crate) fn is_https(action: &HTTPGetAction) -> bool {
@@ -137,7 +138,7 @@ async fn once(url: &Uri, in_the_clear: Speech, headers: &HeaderMap, reach: &impl
     answer.await.map_err(|error| GetError::NoAnswer { url: url.to_string(), error })
 }
 
-/// The headers to send, but for Host if nobody asked for one.
+/// Returns the headers to send. `Host` is included only if the action sets it.
 fn headers(action: &HTTPGetAction, caller: Caller) -> Result<HeaderMap, GetError> {
     let mut headers = HeaderMap::new();
     for header in action.http_headers.iter().flatten() {
@@ -146,7 +147,7 @@ fn headers(action: &HTTPGetAction, caller: Caller) -> Result<HeaderMap, GetError
         let value = HeaderValue::from_str(&header.value).map_err(|error| bad(error.to_string()))?;
         headers.append(name, value);
     }
-    // Given but empty means: don't send.
+    // An empty value suppresses the default header.
     for (name, value) in [(USER_AGENT, caller.user_agent()), (ACCEPT, "*/*")] {
         match headers.get(&name) {
             None => {
@@ -164,7 +165,7 @@ fn headers(action: &HTTPGetAction, caller: Caller) -> Result<HeaderMap, GetError
     Ok(headers)
 }
 
-/// Where an answer leads on the same host, and whether its host goes on to be called as before.
+/// Returns the target of a redirect on the same host, and whether the `Host` header is kept.
 fn redirect(response: &Response<Incoming>, from: &Uri) -> Option<(Uri, bool)> {
     if !REDIRECTS.contains(&response.status().as_u16()) {
         return None;
@@ -195,7 +196,7 @@ mod tests {
         }
     }
 
-    /// A server that gives these answers, one per connection, and then the requests it saw.
+    /// Starts a server that sends these responses, one per connection, and then returns the requests that it received.
     async fn server(answers: Vec<String>) -> (SocketAddr, tokio::task::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
@@ -221,7 +222,7 @@ mod tests {
         format!("HTTP/1.1 {status}\r\n{headers}Content-Length: 2\r\nConnection: close\r\n\r\nno")
     }
 
-    /// The status of an answer, and its body if it came.
+    /// Returns the status of the response, and its body if it could be read.
     async fn asked(action: &HTTPGetAction, address: SocketAddr) -> (u16, Option<String>) {
         let endpoint = Endpoint { host: address.ip().to_string(), port: address.port() };
         let answer = get(action, &endpoint, Caller::Probe, &|address| address).await.expect("an answer");
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_answer_is_told_and_headers_are_as_asked() {
+    async fn returns_response_and_sends_requested_headers() {
         let (address, requests) = server(vec![answer("204 x", ""), answer("503 x", ""), answer("200 x", "")]).await;
         let plain = action("healthz", &[]);
         assert_eq!(asked(&plain, address).await.0, 204);
@@ -254,7 +255,7 @@ mod tests {
         let (address, requests) = server(hops).await;
         assert_eq!(asked(&action("/a", &[("Host", "me")]), address).await.0, 200);
         assert!(requests.await.expect("served")[2].starts_with("GET /c "));
-        // Who names itself is called so; another port is the same host.
+        // An absolute URL sets the Host header. A different port still counts as the same host.
         let there = &there.await.expect("served")[0];
         assert!(there.starts_with("GET /d ") && there.contains(&format!("Host: {other_port}")), "{there}");
         let (address, _) = server(vec![to("http://elsewhere.example/")]).await;
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_read_as_far_as_it_matters() {
+    async fn body_is_read_up_to_the_limit() {
         let long = format!("HTTP/1.1 200 x\r\nContent-Length: 99999999\r\n\r\n{}", "x".repeat(20_000));
         let (address, _) = server(vec![long, "HTTP/1.1 200 x\r\nContent-Length: 9\r\n\r\nbroken".into()]).await;
         assert_eq!(asked(&action("/", &[]), address).await.1.map(|body| body.len()), Some(MAX_BODY));

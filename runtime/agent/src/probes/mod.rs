@@ -1,4 +1,4 @@
-//! Probes on the wire: exec in the container, HTTP GET, TCP connect, gRPC health check.
+//! Execution of probes: exec in the container, HTTP GET, TCP connect and gRPC health check.
 
 mod carrier;
 mod connection;
@@ -26,39 +26,39 @@ use self::http::{Caller, GetError};
 pub(crate) use self::turns::Turns;
 use crate::instance::{ExecFailure, exec};
 
-/// What a probe said, and its output.
+/// The outcome of a probe and its output.
 pub(crate) type Verdict = (ProbeOutcome, String);
 
-/// A container that is asked.
+/// The container that a probe or hook targets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target<'a> {
-    /// Its definition.
+    /// The container's definition.
     pub(crate) container: &'a Container,
-    /// Its instance.
+    /// The running instance.
     pub(crate) running: &'a Running,
-    /// Its pod's address.
+    /// The pod's address.
     pub(crate) ip: Ipv4Addr,
 }
 
 impl Target<'_> {
-    /// Where the node connects to for an address of the pod.
+    /// Returns the mapping from the pod's addresses to those that the node connects to.
     pub(crate) fn reach(&self) -> impl Reach {
         |address: SocketAddr| self.running.locate(Protocol::Tcp, address)
     }
 
-    /// Where a handler connects to.
+    /// Returns the endpoint that a handler connects to.
     pub(crate) fn endpoint(&self, host: Option<&str>, port: &IntOrString) -> Result<Endpoint, String> {
         let host = host.filter(|host| !host.is_empty()).map_or_else(|| self.ip.to_string(), str::to_owned);
         Ok(Endpoint { host, port: port_of(port, self.container)? })
     }
 }
 
-/// What a probe found that did not find its container well.
+/// The reason that a probe did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Unwell {
-    /// The container isn't.
+    /// The container is unhealthy.
     Failed(String),
-    /// It wasn't asked: that says nothing about its health.
+    /// The probe could not be run, so the container's health is unknown.
     NotAsked(String),
 }
 
@@ -79,7 +79,7 @@ impl From<GetError> for Unwell {
     }
 }
 
-/// Runs a probe once; after `limit` it has failed.
+/// Runs a probe once. It fails if it takes longer than `limit`.
 pub(crate) async fn run(probe: &Probe, target: Target<'_>, limit: Duration) -> Verdict {
     let result = match (&probe.exec, &probe.http_get, &probe.tcp_socket, &probe.grpc) {
         (Some(action), ..) => by_exec(action.command.as_deref().unwrap_or_default(), target, limit).await,
@@ -90,7 +90,7 @@ pub(crate) async fn run(probe: &Probe, target: Target<'_>, limit: Duration) -> V
     };
     match result {
         Ok(remark) if remark.is_empty() => (ProbeOutcome::Success, remark),
-        // A success that people should look at.
+        // A success with a warning.
         Ok(remark) => (ProbeOutcome::Warning, remark),
         Err(Unwell::Failed(message)) => (ProbeOutcome::Failure, message),
         Err(Unwell::NotAsked(message)) => (ProbeOutcome::Error, message),
@@ -120,7 +120,7 @@ async fn by_http(action: &HTTPGetAction, target: Target<'_>, limit: Duration) ->
     };
     let answer = answer?;
     let status = answer.status();
-    // Upstream takes an answer that breaks off for no answer, and asks again.
+    // Upstream treats a truncated response as a probe error and retries.
     let body = match timeout_at(deadline, answer.body()).await {
         Ok(body) => body.map_err(|error| Unwell::NotAsked(error.to_string()))?,
         Err(_) => return Err(Unwell::NotAsked(late("or context cancellation while reading body")?)),
@@ -150,7 +150,7 @@ async fn by_grpc(action: &GRPCAction, target: Target<'_>, limit: Duration) -> Re
     grpc::check(check, &target.reach(), limit).await.map(|()| String::new())
 }
 
-/// A port by number, or by its name in the container.
+/// Resolves a port number, or the name of one of the container's ports.
 fn port_of(port: &IntOrString, container: &Container) -> Result<u16, String> {
     let number = match port {
         IntOrString::Int(number) => *number,
@@ -162,7 +162,7 @@ fn port_of(port: &IntOrString, container: &Container) -> Result<u16, String> {
                 .flatten()
                 .find(|port| port.name.as_deref() == Some(name))
                 .map(|port| port.container_port)
-                .ok_or_else(|| format!("the container has no port of name `{name}`"))?,
+                .ok_or_else(|| format!("the container has no port named `{name}`"))?,
         },
     };
     let number = u16::try_from(number).ok().filter(|number| *number > 0);
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_numbers_or_names_of_the_container() {
+    fn resolves_port_numbers_and_names() {
         let ports = vec![ContainerPort { name: Some("web".into()), container_port: 8080, ..ContainerPort::default() }];
         let container = Container { ports: Some(ports), ..Container::default() };
         let of = |port| port_of(&port, &container);

@@ -1,4 +1,5 @@
-//! TLS for probes and hooks. As upstream's they look at no certificate: the node asks its own pod, by its address.
+//! TLS for probes and hooks. As upstream, certificates are not verified, because the node connects to its own pod by
+//! address.
 
 use std::sync::{Arc, LazyLock};
 
@@ -13,14 +14,14 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, InvalidMe
 
 use super::dial::{ConnectionError, in_words};
 
-/// HTTP/2 as ALPN calls it.
+/// The ALPN identifier of HTTP/2.
 pub(super) const H2: &[u8] = b"h2";
-/// What HTTP may be spoken in, best first.
+/// The ALPN protocols for HTTP, in order of preference.
 pub(super) const HTTP: &[&[u8]] = &[H2, b"http/1.1"];
-/// What gRPC is spoken in.
+/// The ALPN protocols for gRPC.
 pub(super) const GRPC: &[&[u8]] = &[H2];
 
-/// Speaks TLS on a connection, and in it one of `protocols` if the server chooses one.
+/// Performs a TLS handshake on a connection, offering `protocols` through ALPN.
 pub(super) async fn connect(
     tcp: TcpStream,
     host: &str,
@@ -39,7 +40,7 @@ pub(super) async fn connect(
     })
 }
 
-/// What the server chose.
+/// Returns the protocol that the server selected.
 pub(super) fn agreed(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     stream.get_ref().1.alpn_protocol()
 }
@@ -50,12 +51,12 @@ static CONFIG: LazyLock<Result<ClientConfig, String>> = LazyLock::new(|| {
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     let mut config = builder.dangerous().with_custom_certificate_verifier(any).with_no_client_auth();
-    // A probe never comes back to a session.
+    // Probes never resume a session.
     config.resumption = Resumption::disabled();
     Ok(config)
 });
 
-/// Takes every certificate, also those that can't be parsed: since nobody has to prove anything, there is nothing to check.
+/// A verifier that accepts every certificate, even one that cannot be parsed, because the server is not authenticated.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 

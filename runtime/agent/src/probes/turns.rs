@@ -1,4 +1,4 @@
-//! Probes take turns, so that many that are due at once don't disturb what else runs (PROBE-14).
+//! Limits the number of concurrent probes, so that a burst of them does not disturb other work (PROBE-14).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,13 +6,14 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-/// So many probes have their turn at once.
+/// Maximum number of probes that hold a permit at once.
 const MOST: usize = 64;
-/// A turn is over after this. A probe that takes longer waits for somebody, which costs nothing but a connection: it goes on
-/// waiting without holding up those that would be answered at once, however many wait and however long they may.
+/// Time after which a probe releases its permit. A slower probe is only waiting for a response, which costs just a
+/// connection. It keeps waiting without delaying fast probes, regardless of the number and the timeouts of the slow
+/// ones.
 const TURN: Duration = Duration::from_millis(100);
 
-/// Who may probe now.
+/// The limiter for concurrent probes.
 #[derive(Clone, Debug)]
 pub(crate) struct Turns(Arc<Semaphore>);
 
@@ -23,9 +24,10 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Does this when it is its turn, and says how long it took. It begins only then, and so does its time.
+    /// Runs a probe once a permit is available, and returns its result and duration. The wait for the permit is not
+    /// counted.
     pub(crate) async fn take<T>(&self, probe: impl Future<Output = T>) -> (T, Duration) {
-        // Never closed.
+        // The semaphore is never closed.
         let turn = self.0.acquire().await;
         let began = Instant::now();
         let mut probe = std::pin::pin!(probe);
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_for_an_answer_holds_up_nobody() {
+    async fn slow_probes_do_not_block_others() {
         let turns = Turns::default();
         let mut waiting = JoinSet::new();
         for _ in 0..10 * MOST {
@@ -59,13 +61,13 @@ mod tests {
             waiting.spawn(async move { turns.take(pending::<()>()).await });
         }
         tokio::task::yield_now().await;
-        // After those before it had theirs.
+        // It runs after the earlier probes have released their permits.
         assert!(timeout(11 * TURN, turns.take(async {})).await.is_ok());
         assert_eq!(waiting.len(), 10 * MOST);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_so_many_begin_at_once() {
+    async fn concurrent_starts_are_limited() {
         let turns = Turns::default();
         let mut waiting = JoinSet::new();
         for _ in 0..2 * MOST {
@@ -75,7 +77,7 @@ mod tests {
         sleep(TURN / 4).await;
         assert_eq!(turns.0.available_permits(), 0);
         sleep(TURN / 2).await;
-        // Half of them are done, and the others had to wait for that.
+        // The first half has finished, and the second half now holds the permits.
         assert_eq!(turns.0.available_permits(), 0);
         sleep(TURN / 2).await;
         assert_eq!(turns.0.available_permits(), MOST);

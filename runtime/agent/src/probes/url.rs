@@ -1,15 +1,17 @@
-//! URLs of probes and hooks: built from an action's fields, and from where a redirect leads.
+//! URLs for probes and hooks, built from an action's fields or from a redirect.
 
 use hyper::Uri;
 
-/// `SCHEME://AUTHORITY/PATH`. A path may have a query, and characters that have to be escaped; a fragment isn't sent.
+/// Builds `SCHEME://AUTHORITY/PATH`. The path may contain a query and characters that need escaping. A fragment is
+/// dropped.
 pub(super) fn parse(scheme: &str, authority: &str, path: &str) -> Option<Uri> {
     let path = path.split('#').next().unwrap_or_default();
     let slash = if path.starts_with('/') { "" } else { "/" };
     format!("{scheme}://{authority}{slash}{}", escape(path)).parse().ok()
 }
 
-/// Where a Location leads from a URL, and whether it names a host; none if it is no URL that can be asked for.
+/// Resolves a `Location` against a URL. Returns the result and whether the location names a host, or `None` if it is
+/// not a valid HTTP URL.
 pub(super) fn join(from: &Uri, location: &str) -> Option<(Uri, bool)> {
     let (scheme, authority) = (from.scheme_str()?, from.authority()?.as_str());
     let lower = location.to_ascii_lowercase();
@@ -23,7 +25,7 @@ pub(super) fn join(from: &Uri, location: &str) -> Option<(Uri, bool)> {
     }
     let (before, query) = location.split_once('?').map_or((location, None), |(path, query)| (path, Some(query)));
     if before.contains(':') && !before.split(':').next().unwrap_or_default().contains('/') {
-        // Another scheme.
+        // An unsupported scheme.
         return None;
     }
     let path = match before {
@@ -37,12 +39,12 @@ pub(super) fn join(from: &Uri, location: &str) -> Option<(Uri, bool)> {
 
 fn absolute(scheme: &str, rest: &str) -> Option<Uri> {
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    // Who it is for is what counts; a user's name would be a header of its own.
+    // Drop the user information, which would have to be sent as a separate header.
     let authority = authority.rsplit('@').next().unwrap_or(authority);
     parse(scheme, authority, path)
 }
 
-/// Without `.` and `..`.
+/// Removes the `.` and `..` segments from a path.
 fn plain(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     let all: Vec<&str> = path.split('/').skip(1).collect();
@@ -63,7 +65,7 @@ fn plain(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-/// Escapes what can't stand in a URL. What is escaped already stays as it is.
+/// Percent-encodes the characters that are not allowed in a URL. Existing escapes are kept.
 fn escape(path: &str) -> String {
     let mut escaped = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -82,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_made_into_a_url() {
+    fn builds_url_from_path() {
         for (path, url) in [
             ("", "http://127.0.0.1:80/"),
             ("healthz", "http://127.0.0.1:80/healthz"),
@@ -95,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_location_is_seen_from_where_it_was_found() {
+    fn resolves_location_against_request_url() {
         let from: Uri = "http://10.0.0.1:8080/a/b?c".parse().expect("a URL");
         for (location, url, is_absolute) in [
             ("/x?y", "http://10.0.0.1:8080/x?y", false),

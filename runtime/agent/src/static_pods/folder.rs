@@ -1,4 +1,4 @@
-//! What a folder of manifests holds, as far as it has come to rest.
+//! Scans the manifest directories, ignoring files until they have stopped changing.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::{OsStr, OsString};
@@ -15,38 +15,38 @@ use super::manifest::{self, Identity, StaticPod};
 use super::problem::ManifestProblem;
 use super::{Place, StaticPodsConfig};
 
-/// What names of manifests end in. Whatever editors and tools leave beside them doesn't.
+/// File name suffixes of manifests. The temporary files of editors and tools have other suffixes.
 const ENDINGS: [&str; 3] = [".yaml", ".yml", ".json"];
 
-/// So many problems of a file are remembered.
+/// Maximum number of problems that are kept per file.
 const MOST_PROBLEMS: usize = 20;
 
-/// The folders and what was last seen in them.
+/// The manifest directories and the result of the last scan.
 #[derive(Debug)]
 pub(super) struct Folder {
     places: Vec<Place>,
     node_name: String,
     settle: Duration,
     gates: Gates,
-    /// By name, with the mark of the folder that it is in.
+    /// The files, keyed by their directory's prefix and their name.
     files: BTreeMap<OsString, Known>,
     wanted: BTreeMap<Identity, StaticPod>,
-    /// Folders that can't be read as a whole, and why.
+    /// An error for each directory that cannot be listed.
     unreadable: Vec<Problem>,
 }
 
-/// A file as it was last read.
+/// The state of a file as it was last read.
 #[derive(Debug, Default)]
 struct Known {
     stamp: Option<Stamp>,
-    /// Those of its last version that could be taken.
+    /// The pods of the file's last valid version.
     pods: Vec<StaticPod>,
-    /// What is wrong with its present version.
+    /// The problems of the file's current version.
     problems: Vec<Problem>,
     gone_since: Option<Instant>,
 }
 
-/// Tells versions of a file apart without reading it.
+/// Metadata that distinguishes versions of a file without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     number: (u64, u64),
@@ -68,7 +68,8 @@ impl Known {
 }
 
 impl Folder {
-    /// A folder in which nothing was seen yet but, in an earlier life, these pods: they were in the last good versions of their files.
+    /// Creates the state before the first scan. The pods of the previous run count as the last valid versions of their
+    /// files.
     pub(super) fn new<'a>(
         config: StaticPodsConfig,
         node_name: String,
@@ -84,14 +85,14 @@ impl Folder {
         Self { places, node_name, settle, gates, files, wanted: BTreeMap::new(), unreadable: Vec::new() }
     }
 
-    /// The folder that images of a pod are relative to.
+    /// Returns the directory against which a pod's image paths are resolved.
     pub(super) fn base_of(&self, pod: &StaticPod) -> PathBuf {
         let file = pod.file().unwrap_or_default();
         self.place_of(&file).map(|place| place.path.clone()).unwrap_or_default()
     }
 
     fn place_of(&self, name: &OsStr) -> Option<&Place> {
-        // The mark of the first may be none.
+        // Search in reverse, because the first directory's prefix may be empty.
         self.places.iter().rev().find(|place| place.has(name))
     }
 
@@ -100,17 +101,18 @@ impl Folder {
         place.map_or_else(|| name.into(), |place| place.path.join(Path::new(name).file_name().unwrap_or(name)))
     }
 
-    /// The pods that are to run.
+    /// Returns the pods that should run.
     pub(super) fn wanted(&self) -> &BTreeMap<Identity, StaticPod> {
         &self.wanted
     }
 
-    /// Was it listed, and every file in it read and taken? Only then no other pod can be in it.
+    /// Returns whether all directories were listed and all files were read and valid. Only then is the set of pods
+    /// complete.
     pub(super) fn is_known(&self) -> bool {
         self.unreadable.is_empty() && self.files.values().all(|file| file.stamp.is_some() && file.problems.is_empty())
     }
 
-    /// Looks what is there. False if something hasn't come to rest and is to be looked at again.
+    /// Scans the directories. Returns `false` if a file is still changing and another scan is needed.
     pub(super) fn list(&mut self, now: Instant, clock: SystemTime) -> bool {
         let mut settled = true;
         let mut seen = HashSet::new();
@@ -123,9 +125,9 @@ impl Folder {
                 }
                 Err(error) if place.may_be_missing && error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
-                    // A disk that isn't there for a moment is no reason to end all that came from it.
+                    // Keep the pods, because a temporarily missing disk must not terminate them.
                     seen.extend(self.files.keys().filter(|name| place.has(name)).cloned());
-                    let message = format!("can't list the folder of static pods: {error}; its pods go on");
+                    let message = format!("can't list the static pod directory: {error}; its pods keep running");
                     self.unreadable.push(problem(&place.path, message));
                 }
             }
@@ -153,14 +155,14 @@ impl Folder {
         for name in names {
             let path = place.path.join(&name);
             let name = place.marked(&name);
-            // Of what a link leads to.
+            // Follows symlinks.
             let about = match fs::metadata(&path) {
                 Ok(about) => about,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => {
-                    // Whatever it is that keeps it from being looked at, its pods go on.
+                    // The file's pods keep running, whatever the error.
                     let known = self.files.entry(name.clone()).or_default();
-                    known.problems = vec![problem(&path, format!("can't be looked at: {error}"))];
+                    known.problems = vec![problem(&path, format!("can't be accessed: {error}"))];
                     (known.stamp, known.gone_since) = (None, None);
                     seen.insert(name);
                     continue;
@@ -185,7 +187,7 @@ impl Folder {
             let bytes = match read(&path) {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    // Tried again at every look: nothing of the file need change for it to be readable again.
+                    // Retry at every scan, because a file can become readable without changing.
                     known.stamp = None;
                     known.problems = vec![problem(&path, format!("can't be read: {error}"))];
                     continue;
@@ -201,8 +203,8 @@ impl Folder {
         settled
     }
 
-    /// Decides which pods are to run, and says what stands against others. Of two files with one pod the one counts whose pod runs,
-    /// so that a copy that was left there changes nothing; if none does, the first by name.
+    /// Selects the pods to run and returns the problems. If two files define the same pod, the one whose pod is running
+    /// wins, so that a stray copy changes nothing. If neither is running, the first by name wins.
     pub(super) fn choose(&mut self, running: &HashSet<PodUid>) -> Vec<ManifestProblem> {
         let unreadable = self.unreadable.iter().map(|problem| ManifestProblem::of(problem.clone(), []));
         let mut problems: Vec<ManifestProblem> =
@@ -238,7 +240,7 @@ impl Folder {
             if uids.insert(pod.uid.clone()) {
                 wanted.insert(identity, pod.clone());
             } else {
-                let message = format!("uid {} is another pod's: leave metadata.uid out", pod.uid);
+                let message = format!("uid {} belongs to another pod: remove metadata.uid", pod.uid);
                 problems.push(ManifestProblem::of(problem(&self.path_of(name.as_os_str()), message), []));
             }
         }
@@ -250,7 +252,7 @@ impl Folder {
 impl Place {
     fn has(&self, name: &OsStr) -> bool {
         let name = name.as_encoded_bytes();
-        // Only the name of a file of another folder has a slash.
+        // Only the names of files in the other directory contain a slash.
         if self.mark.is_empty() { !name.contains(&b'/') } else { name.starts_with(self.mark.as_bytes()) }
     }
 
@@ -265,10 +267,10 @@ fn is_manifest(name: &OsString) -> bool {
     name.to_str().is_some_and(|name| !name.starts_with('.') && ENDINGS.iter().any(|ending| name.ends_with(ending)))
 }
 
-/// What is in a file, or as much of it as shows that it is too long to be a manifest.
+/// Reads a file, stopping one byte past the maximum size of a manifest.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
-    // Should a pipe have taken its place, nobody waits for a writer.
+    // Do not block if the file has been replaced by a FIFO.
     let nonblocking = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).unwrap_or_default();
     let file = File::options().read(true).custom_flags(nonblocking).open(path)?;
     let mut bytes = Vec::new();
@@ -285,7 +287,7 @@ fn text(bytes: Vec<u8>, path: &Path) -> Result<String, Vec<Problem>> {
     String::from_utf8(bytes).map_err(|_| failed("is not text: save it as UTF-8".into()))
 }
 
-/// A file of any kind may be nothing but problems.
+/// Truncates the list of problems, because an arbitrary file can produce very many.
 fn few(mut problems: Vec<Problem>, path: &Path) -> Vec<Problem> {
     let more = problems.len().saturating_sub(MOST_PROBLEMS);
     if more > 0 {
@@ -309,8 +311,8 @@ mod tests {
     }
 
     #[test]
-    fn of_a_file_that_is_nothing_but_problems_few_are_remembered() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn problems_per_file_are_capped() {
+        let place = tempfile::tempdir().expect("a directory");
         let lines: String = (0..1000).map(|n| format!("field{n}: 1\n")).collect();
         let text = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: a}}\nspec: {{containers: []}}\n{lines}");
         fs::write(place.path().join("a.yaml"), text).expect("written");
@@ -322,8 +324,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_looked_at_ends_no_pod() {
-        let place = tempfile::tempdir().expect("a folder");
+    fn inaccessible_file_keeps_its_pod_running() {
+        let place = tempfile::tempdir().expect("a directory");
         let file = place.path().join("a.yaml");
         let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: a, image: x}]}";
         let mut folder = folder_of(place.path());
@@ -334,7 +336,7 @@ mod tests {
         };
         fs::write(&file, text).expect("written");
         assert_eq!(look(), (true, 1, 0));
-        // A link to itself is there, and nobody can tell what it leads to.
+        // A symlink to itself exists but cannot be resolved.
         fs::remove_file(&file).expect("removed");
         std::os::unix::fs::symlink(&file, &file).expect("linked");
         assert_eq!(look(), (true, 1, 1));

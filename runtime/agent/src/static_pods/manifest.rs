@@ -1,4 +1,4 @@
-//! From the text of a manifest to static pods.
+//! Conversion of a manifest's text to static pods.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -14,10 +14,10 @@ use super::OF_BUNDLES;
 use super::folder::problem;
 use super::problem::PodName;
 
-/// More of one file are not told: whoever wants to know asks `husk check`.
+/// Maximum number of warnings that are logged per file. `husk check` shows all of them.
 const MOST_WARNINGS: usize = 20;
 
-/// What a pod is called on its node.
+/// The namespace and name of a static pod, including the node suffix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
     namespace: String,
@@ -30,37 +30,38 @@ impl fmt::Display for Identity {
     }
 }
 
-/// A pod of a file.
+/// A static pod from a manifest.
 #[derive(Clone, Debug)]
 pub(super) struct StaticPod {
     pub(super) identity: Identity,
-    /// Its own if the manifest gives one, made from node, identity and content if not.
+    /// The UID from the manifest or, if it has none, the content digest.
     pub(super) uid: PodUid,
-    /// A digest of node, identity and content.
+    /// A digest of the node name, the identity and the content.
     pub(super) content: String,
-    /// Defaulted, valid, marked as what it is.
+    /// The defaulted and validated pod, with the static pod annotations.
     pub(super) pod: Pod,
 }
 
 impl StaticPod {
-    /// Which it is.
+    /// Returns the pod's namespace, name and UID.
     pub(super) fn name(&self) -> PodName {
         let Identity { namespace, name } = self.identity.clone();
         PodName { namespace, name, uid: self.uid.0.to_string() }
     }
 
-    /// The file that it was made from, as its object says.
+    /// Returns the pod's manifest file, from its annotation.
     pub(super) fn file(&self) -> Option<OsString> {
         Some(self.pod.metadata.annotations.as_ref()?.get(FILE)?.into())
     }
 
-    /// Whether it can go on as that one. A uid of its own doesn't tell of other images.
+    /// Returns whether this pod can keep running as `other`. The images are compared too, because an explicit UID does
+    /// not reflect them.
     pub(super) fn goes_on_as(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(IMAGES));
         self.uid == other.uid && own == others
     }
 
-    /// The same pod, as if it were from the file of another one: nothing else of it changes.
+    /// Returns the same pod with the manifest file of `to`.
     pub(super) fn moved(mut self, to: &Self) -> Self {
         let file = to.pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(FILE));
         if let Some(file) = file {
@@ -69,7 +70,7 @@ impl StaticPod {
         self
     }
 
-    /// From the object that was kept of it.
+    /// Recovers a static pod from its stored mirror pod.
     pub(super) fn of_mirror(pod: Pod) -> Option<Self> {
         let meta = &pod.metadata;
         let identity = Identity { namespace: meta.namespace.clone()?, name: meta.name.clone()? };
@@ -78,7 +79,7 @@ impl StaticPod {
     }
 }
 
-/// The pods of a manifest, or everything that is wrong with it. `file` is how the pods know it.
+/// Returns the pods of a manifest, or all its problems. `file` is the name that is recorded in the pods' annotation.
 pub(super) fn read(
     text: &str,
     path: &Path,
@@ -97,7 +98,7 @@ pub(super) fn read(
             }
             Err(errors) => {
                 for (field, message) in errors {
-                    // What was wrong before it got its name and marks was said already.
+                    // Skip the problems that decoding has already reported.
                     if !problems.iter().any(|known| (known.document, &known.path) == (document.index, &field)) {
                         let line = Some(document.line_of(&field));
                         problems.push(Problem {
@@ -118,10 +119,10 @@ pub(super) fn read(
     Ok(pods)
 }
 
-/// Field and message of what is wrong.
+/// The field path and the message of a problem.
 type FieldProblem = (String, String);
 
-/// `head` is what a bundle has written before its pods.
+/// Converts a document to a static pod. `head` is the header that a bundle writes before its pods.
 fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result<StaticPod, Vec<FieldProblem>> {
     let failed = |field: &str, message: String| vec![(field.to_owned(), message)];
     let Object::Pod(pod) = &document.object else {
@@ -131,7 +132,7 @@ fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result
     let mut pod = (**pod).clone();
     let meta = &mut pod.metadata;
     let Some(name) = meta.name.clone().filter(|name| !name.is_empty()) else {
-        return Err(failed("metadata.name", "a static pod is known by its name: give it one".into()));
+        return Err(failed("metadata.name", "a static pod must have a name".into()));
     };
     let namespace = meta.namespace.take().filter(|namespace| !namespace.is_empty());
     let namespace = namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
@@ -149,7 +150,7 @@ fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result
     pod.status = None;
     for (field, gate) in husk_api::drop_disabled_fields(&mut pod, gates) {
         let gate = gate.name();
-        tracing::warn!(pod = name, field, gate, "static pod: a field is not taken: its feature gate is off");
+        tracing::warn!(pod = name, field, gate, "static pod: ignoring a field whose feature gate is off");
     }
     husk_api::default_pod(&mut pod);
     let errors = husk_api::validate_pod_with(&pod, gates);
@@ -168,12 +169,12 @@ fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result
     Ok(StaticPod { identity: Identity { namespace, name }, uid: PodUid::from(uid.as_str()), content, pod })
 }
 
-/// A uid names folders.
+/// Returns whether a UID is safe to use as a directory name.
 fn is_uid(uid: &str) -> bool {
     !uid.is_empty() && uid.len() <= 128 && uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
-/// Of what the pod is, whatever its file is called and however it is laid out. Fields of an object are in order there.
+/// Returns a digest of the pod that is independent of its file name and formatting. The JSON has a fixed field order.
 fn digest(node_name: &str, namespace: &str, name: &str, pod: &Value) -> String {
     let mut digest = Sha256::new();
     for part in [node_name, namespace, name, &pod.to_string()] {
@@ -183,21 +184,23 @@ fn digest(node_name: &str, namespace: &str, name: &str, pod: &Value) -> String {
     digest.finalize()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The annotation with the digest.
+/// The annotation that holds the content digest.
 const CONTENT: &str = "kubernetes.io/config.hash";
 
-/// The annotation with the name of the file: an agent that begins again knows whose pod it is while the file can't be read.
+/// The annotation that holds the file name. After a restart, it identifies the pod of a file that cannot be read.
 pub(crate) const FILE: &str = "husk.dev/config.file";
 
-/// The annotation with a digest of what is in the images of a bundle's pod: with other content under the same names it is another pod.
+/// The annotation that holds a digest of a bundle pod's images. Different content under the same image names makes it a
+/// different pod.
 const IMAGES: &str = "husk.dev/config.images";
 
-/// The comment by which a bundle gives that annotation to the pod `namespace/name`, whose manifest stays as it was written.
+/// Returns the comment line with which a bundle sets that annotation on the pod `namespace/name` without changing its
+/// manifest.
 pub(crate) fn images_line(pod: &str, digest: &str) -> String {
     format!("# {IMAGES} {pod} {digest}")
 }
 
-/// Says of a pod that it comes from a file, as upstream does.
+/// Marks a pod as static with upstream's annotations.
 fn mark(pod: &mut Pod, uid: &str, content: &str) {
     let seen = jiff::Timestamp::now().to_string();
     let meta = &mut pod.metadata;
@@ -207,7 +210,7 @@ fn mark(pod: &mut Pod, uid: &str, content: &str) {
         [("config.hash", content), ("config.mirror", content), ("config.seen", &seen), ("config.source", "file")];
     let annotations = meta.annotations.get_or_insert_default();
     annotations.extend(marks.map(|(name, value)| (format!("kubernetes.io/{name}"), value.to_owned())));
-    // It stays on its node whatever becomes of that.
+    // A static pod is never evicted by node taints.
     let stays =
         Toleration { operator: Some("Exists".into()), effect: Some("NoExecute".into()), ..Toleration::default() };
     let tolerations = pod.spec.get_or_insert_default().tolerations.get_or_insert_default();
@@ -216,7 +219,7 @@ fn mark(pod: &mut Pod, uid: &str, content: &str) {
     }
 }
 
-/// Fields that name objects of an API server.
+/// The fields that refer to objects in an API server.
 const REFERENCES: [&str; 12] = [
     "configMap",
     "configMapKeyRef",
@@ -232,7 +235,8 @@ const REFERENCES: [&str; 12] = [
     "serviceAccountToken",
 ];
 
-/// Where such fields are. Names that somebody chose, as those of labels, have texts as values.
+/// Returns the paths of such fields. User-chosen keys, such as label names, have string values and are therefore not
+/// matched.
 fn references(value: &Value, path: &str) -> Vec<String> {
     match value {
         Value::Object(fields) => fields
@@ -268,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_static_pod_is_marked_as_upstream_marks_it() {
+    fn static_pod_has_upstream_annotations() {
         let pod = read_one(&pod("{containers: [{name: app, image: x}]}")).expect("valid");
         assert_eq!(pod.identity.to_string(), "default/web-edge-7");
         let meta = &pod.pod.metadata;
@@ -283,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_uid_is_made_from_what_the_pod_is() {
+    fn uid_is_derived_from_node_and_content() {
         let uid = |text: &str, node: &str| {
             read(text, Path::new("x.yaml"), "x.yaml", node, &Gates::default()).expect("valid")[0].uid.clone()
         };
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_static_pod_refers_to_nothing_that_only_an_api_server_has() {
+    fn references_to_api_objects_are_rejected() {
         for (spec, field) in [
             ("{serviceAccountName: robot, containers: [{name: app, image: x}]}", "spec.serviceAccountName"),
             ("{imagePullSecrets: [{name: key}], containers: [{name: app, image: x}]}", "spec.imagePullSecrets"),
@@ -314,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_valid_depends_on_the_gates() {
+    fn validation_depends_on_feature_gates() {
         let text = pod("{tolerations: [{key: k, operator: Lt, value: '5'}], containers: [{name: app, image: x}]}");
         let read = |gates: &Gates| read(&text, Path::new("a.yaml"), "a.yaml", "node", gates).map(|pods| pods.len());
         assert!(read(&Gates::default()).is_err());
@@ -322,14 +326,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_once() {
+    fn each_error_is_reported_once() {
         let problems =
             read_one(&pod("{restartPolicy: Often, containers: [{name: app, image: x}]}")).expect_err("wrong");
         assert_eq!(problems.iter().map(|problem| &*problem.path).collect::<Vec<_>>(), ["spec.restartPolicy"]);
     }
 
     #[test]
-    fn a_static_pod_needs_a_name() {
+    fn static_pod_requires_a_name() {
         let nameless =
             "apiVersion: v1\nkind: Pod\nmetadata: {generateName: web-}\nspec: {containers: [{name: a, image: x}]}";
         let problems = read_one(nameless).expect_err("nameless");

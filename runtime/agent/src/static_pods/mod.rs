@@ -1,12 +1,13 @@
-//! Static pods: the manifests of a folder run as long as they are there (META-12).
+//! Static pods: the manifests in a directory run for as long as they exist (META-12).
 //!
-//! What counts is what the folder holds: it is listed anew at every hint of a change, and from time to time without one. A file is
-//! read once it has come to rest, and is gone once it stayed away, so however an editor writes and renames, it makes no pod and
-//! ends none. A manifest that can't be taken is reported, and the pods of its last good version go on.
+//! The directory's content is authoritative. It is scanned on every change notification, and periodically. A file is
+//! read only after it has stopped changing, and counts as removed only after it has been absent for a while, so an
+//! editor's writes and renames neither create nor terminate pods. An invalid manifest is reported, and the pods of its
+//! last valid version keep running.
 //!
-//! A pod's uid is made from its node, namespace, name and content. So it doesn't matter what its file is called, how the manifest
-//! is laid out, or how often the agent starts; and a change is another pod, which begins once the old one has ended in its own
-//! grace period.
+//! A pod's UID is derived from its node, namespace, name and content, so it does not depend on the file name, the
+//! formatting or agent restarts. A changed manifest yields a new pod, which starts after the old one has terminated
+//! with its own grace period.
 
 mod folder;
 mod manifest;
@@ -36,28 +37,29 @@ use crate::notice::Notice;
 pub(crate) use self::manifest::{FILE, images_line};
 pub use self::problem::{ManifestProblem, PodName};
 
-/// So many problems are logged at once. All of them are in [`StaticPods::problems`].
+/// Maximum number of problems that are logged at once. [`StaticPods::problems`] has all of them.
 const MOST_LOGGED: usize = 20;
-/// However long a folder doesn't come to rest, it is looked at after so many times the time to rest.
+/// Maximum debounce time, as a multiple of the settle time. After it, a directory is scanned even if it keeps changing.
 const MOST_UNREST: u32 = 10;
 
-/// Where static pods come from.
+/// The sources of static pods.
 #[derive(Clone, Debug)]
 pub struct StaticPodsConfig {
-    /// `staticPodPath`: manifests are its files that end in `.yaml`, `.yml` or `.json` and don't begin with a dot.
+    /// `staticPodPath`: the manifest directory. Manifests are the files that end in `.yaml`, `.yml` or `.json` and do
+    /// not start with a dot.
     pub folder: Option<PathBuf>,
-    /// The folder with the pods of bundles, if there is one. It need not be there.
+    /// The directory with the pods from bundles, if any. It need not exist.
     pub bundles: Option<PathBuf>,
-    /// `fileCheckFrequency`: it is looked at so often without a hint, as where there are no hints.
+    /// `fileCheckFrequency`: the interval between scans in the absence of change notifications.
     pub check: Duration,
-    /// A file is taken when it has not changed for so long, and gone when it stayed away for so long.
+    /// Time for which a file must be unchanged before it is read, or absent before it counts as removed.
     pub settle: Duration,
-    /// Features that are on.
+    /// The enabled feature gates.
     pub gates: Gates,
 }
 
 impl StaticPodsConfig {
-    /// A folder, with upstream's frequency.
+    /// Creates a configuration for one directory, with upstream's default frequency.
     pub fn new(folder: PathBuf) -> Self {
         Self { folder: Some(folder), ..Self::default() }
     }
@@ -76,24 +78,26 @@ impl Default for StaticPodsConfig {
     }
 }
 
-/// Begins the name of a file of [`StaticPodsConfig::bundles`] where it has to be told from one of the other folder: no file is called so.
+/// The prefix that distinguishes the files in [`StaticPodsConfig::bundles`] from those in the other directory. No real
+/// file name contains a slash.
 const OF_BUNDLES: &str = "bundles/";
 
-/// A folder with manifests.
+/// A directory with manifests.
 #[derive(Clone, Debug)]
 struct Place {
-    /// Begins the names of its files.
+    /// The prefix for the names of its files.
     mark: &'static str,
     path: PathBuf,
     may_be_missing: bool,
 }
 
-/// The folder of a pod's file, which is known by its object (`husk.dev/config.file`).
+/// Returns the directory of a manifest, given the file name from a pod's `husk.dev/config.file` annotation.
 pub(crate) fn folder_of<'a>(file: &str, own: Option<&'a Path>, bundles: &'a Path) -> Option<&'a Path> {
     if file.starts_with(OF_BUNDLES) { Some(bundles) } else { own }
 }
 
-/// What the pods of a manifest are called, and a digest of each, which is the same for the same pod wherever it is written.
+/// Returns the name and the content digest of each pod in a manifest. The digest does not depend on which file holds
+/// the pod.
 pub(crate) fn identities(
     text: &str,
     path: &Path,
@@ -104,7 +108,7 @@ pub(crate) fn identities(
     Ok(pods.into_iter().map(|pod| (pod.identity.to_string(), pod.content)).collect())
 }
 
-/// Keeps the static pods of a node. They go on as they are when this is dropped.
+/// A handle to the task that reconciles a node's static pods. The pods keep running when it is dropped.
 #[derive(Debug)]
 pub struct StaticPods {
     task: JoinHandle<()>,
@@ -113,13 +117,13 @@ pub struct StaticPods {
 }
 
 impl StaticPods {
-    /// Runs what is in the folder on a node.
+    /// Starts running the directory's manifests on a node.
     pub fn start(config: StaticPodsConfig, node: Arc<LocalNode>) -> Self {
         Self::go_on(config, node, Vec::new(), Vec::new())
     }
 
-    /// The same, where the node has pods of the folder already, from before the agent started: who isn't there any more ends.
-    /// `leftovers` are folders of pods that may be pods of the folder, and go if they aren't.
+    /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
+    /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
     pub fn go_on(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
         let look = Arc::new(Notify::new());
         let (report, problems) = watch::channel(Vec::new());
@@ -141,20 +145,20 @@ impl StaticPods {
         Self { task: crate::task::spawn(keeper.keep()), look, problems }
     }
 
-    /// Looks at the folder now, as after a hint.
+    /// Triggers a scan, as a change notification does.
     pub fn look(&self) {
         self.look.notify_one();
     }
 
-    /// What is wrong with the files at present, whenever that changes.
+    /// Returns a receiver for the current problems with the manifests.
     pub fn problems(&self) -> watch::Receiver<Vec<ManifestProblem>> {
         self.problems.clone()
     }
 
-    /// Lets go of the node. Its pods go on.
+    /// Stops reconciling and releases the node. The pods keep running.
     pub async fn stop(mut self) {
         self.task.abort();
-        // It ended by this, or before.
+        // The task was aborted just now or had already ended.
         let _ = (&mut self.task).await;
     }
 }
@@ -171,21 +175,22 @@ struct Keeper {
     hints: Vec<Hints>,
     look: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,
-    /// Away while it is listed.
+    /// The scan state. It is `None` while a scan is running.
     folder: Option<Folder>,
     running: BTreeMap<Identity, StaticPod>,
-    /// The folder was looked at.
+    /// Whether the first scan has completed.
     listed: bool,
-    /// What was asked to end and is still there: its uid can't be used again before it is gone.
+    /// Pods that are terminating. Their UIDs cannot be reused until they are gone.
     leaving: HashSet<PodUid>,
-    /// Folders of pods of before that nobody has named yet.
+    /// Pod directories from the previous run that no manifest has claimed yet.
     leftovers: Vec<PathBuf>,
 }
 
 impl Keeper {
     async fn keep(mut self) {
         let mut notices = self.node.watch();
-        // At once: a device that comes back waits for no hint. Files that are still being written are waited for all the same.
+        // Scan immediately, because there is no notification after a restart. Files that are still being written are
+        // debounced as usual.
         let mut next_look = self.look_at_folder().await;
         loop {
             tokio::select! {
@@ -197,7 +202,7 @@ impl Keeper {
                 notice = notices.recv() => match notice {
                     Ok(Notice::Forgotten { pod, .. }) => self.forgotten(&pod),
                     Ok(_) => {}
-                    // Who is gone isn't known any more. To apply a pod that is there changes nothing.
+                    // Updates were lost, so it is unknown which pods are gone. Reapplying an existing pod is harmless.
                     Err(RecvError::Lagged(_)) => {
                         self.leaving.clear();
                         self.running.clear();
@@ -209,13 +214,13 @@ impl Keeper {
         }
     }
 
-    /// Waits until nothing happens for a while, but not for ever.
+    /// Waits until no notification has arrived for the settle time, up to a maximum.
     async fn rest(&self) {
         let latest = Instant::now() + self.config.settle * MOST_UNREST;
         while Instant::now() < latest && timeout(self.config.settle, self.look.notified()).await.is_ok() {}
     }
 
-    /// Returns when to look again.
+    /// Scans the directories and returns the time of the next scan.
     async fn look_at_folder(&mut self) -> Instant {
         self.hints.iter_mut().for_each(Hints::renew);
         let Some(mut folder) = self.folder.take() else { return Instant::now() + self.config.check };
@@ -225,7 +230,7 @@ impl Keeper {
             let problems = folder.choose(&running);
             (folder, settled, problems)
         });
-        // A panic there, which only a bug can cause, ends this task as well.
+        // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
         let Ok((folder, settled, problems)) = listed.await else { return Instant::now() + self.config.check };
         (self.folder, self.listed) = (Some(folder), true);
         self.tell(problems);
@@ -236,8 +241,8 @@ impl Keeper {
         Instant::now() + if settled { self.config.check } else { self.config.settle }
     }
 
-    /// Removes what is left of pods that no manifest names, once all manifests are known: a pod keeps its volumes whatever became of
-    /// the state. None of them comes meanwhile, since that is decided here.
+    /// Removes the directories of pods that no manifest names. This waits until all manifests are known, so that a pod
+    /// keeps its volumes even if the store was lost. No such pod can start meanwhile, because this task starts them.
     async fn remove_leftovers(&mut self) {
         let Some(folder) = self.folder.as_ref().filter(|folder| folder.is_known()) else { return };
         self.node.forget_unclaimed();
@@ -247,7 +252,7 @@ impl Keeper {
         }
         let named: HashSet<&OsStr> = folder.wanted().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
         leftovers.retain(|left| left.file_name().is_none_or(|name| !named.contains(name)));
-        // Should it break off, the next start does the rest.
+        // If this is interrupted, the next start removes the rest.
         let _ = crate::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
     }
 
@@ -258,7 +263,10 @@ impl Keeper {
             new.by_ref().take(MOST_LOGGED).for_each(|problem| tracing::warn!(%problem, "static pod"));
             let more = new.count();
             if more > 0 {
-                tracing::warn!(more, "more problems with static pods; move what is no manifest elsewhere");
+                tracing::warn!(
+                    more,
+                    "more problems with static pods; move files that are not manifests out of the directory"
+                );
             }
             let changed = *known != problems;
             *known = problems;
@@ -266,7 +274,7 @@ impl Keeper {
         });
     }
 
-    /// Makes what runs what is wanted.
+    /// Reconciles the running pods with the manifests.
     fn reconcile(&mut self) {
         let Some(folder) = self.folder.as_ref().filter(|_| self.listed) else { return };
         let wanted = folder.wanted();
@@ -277,7 +285,7 @@ impl Keeper {
             .map(|(identity, pod)| (identity.clone(), pod.uid.clone()))
             .collect();
         for (identity, uid) in ended {
-            // In its own grace period; one of the same name that comes waits for that.
+            // The pod gets its own grace period. A replacement with the same name waits for it.
             self.node.delete(&uid, None);
             self.leaving.insert(uid);
             self.running.remove(&identity);
@@ -285,7 +293,7 @@ impl Keeper {
         for (identity, pod) in wanted {
             let pod = match self.running.get(identity).filter(|running| running.content == pod.content) {
                 Some(running) if running.file() == pod.file() => continue,
-                // Only its file is called otherwise. The pod goes on, and is that file's from now on.
+                // Only the file was renamed. The pod keeps running and now belongs to the new file.
                 Some(running) => running.clone().moved(pod),
                 None => pod.clone(),
             };
@@ -296,7 +304,8 @@ impl Keeper {
         }
     }
 
-    /// Nothing is left of a pod: it may come again, also if somebody else asked for its end.
+    /// Handles the complete removal of a pod. It can then be created again, even if something else requested its
+    /// deletion.
     fn forgotten(&mut self, uid: &PodUid) {
         let left = self.leaving.remove(uid);
         let before = self.running.len();

@@ -1,4 +1,4 @@
-//! What is wrong with the files of static pods.
+//! Problems with the manifests of static pods.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,16 +7,17 @@ use husk_api::Problem;
 
 use super::manifest::StaticPod;
 
-/// A problem with a file, and whose it is.
+/// A problem with a manifest, and the pods that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ManifestProblem {
-    /// What, and where.
+    /// The problem and its location.
     pub problem: Problem,
-    /// Pods that run all the same, as the file wanted them before, or as another file does. None if it is no file of a known pod.
+    /// The pods that keep running, from an earlier version of the file or from another file. Empty if the file has no
+    /// known pod.
     pub pods: Arc<[PodName]>,
 }
 
-/// Which pod it is.
+/// The identity of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodName {
     /// `metadata.namespace`.
@@ -34,7 +35,7 @@ impl fmt::Display for ManifestProblem {
 }
 
 impl ManifestProblem {
-    /// Of pods that run all the same.
+    /// Creates a problem that concerns the given running pods.
     pub(super) fn of<'a>(problem: Problem, pods: impl IntoIterator<Item = &'a StaticPod>) -> Self {
         Self { problem, pods: pods.into_iter().map(StaticPod::name).collect() }
     }

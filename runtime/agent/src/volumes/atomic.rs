@@ -1,8 +1,8 @@
-//! Writes the files of a volume so that who reads them sees all of the old ones or all of the new ones.
+//! Writes the files of a volume atomically, so that a reader sees either all the old files or all the new ones.
 //!
-//! The layout is upstream's, and programs that watch for changes rely on it: the files are in a folder named for the time, `..data`
-//! is a link to that folder, and what the user sees are links through `..data`. A change makes a new folder and puts a new link in
-//! the place of `..data` by one rename.
+//! The layout is upstream's, and programs that watch for changes rely on it. The files are in a timestamped directory,
+//! `..data` is a symlink to that directory, and the visible names are symlinks through `..data`. An update creates a
+//! new directory and replaces `..data` with a single rename.
 //!
 //! ```text
 //! ..2026_11_30_05_44_45.123456789/   app.yaml, certs/ca.pem
@@ -25,7 +25,7 @@ use crate::users::VolumeOwner;
 const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";
 
-/// Makes the folder's files these, if they aren't. Only the node writes there.
+/// Updates the directory to contain exactly these files, unless it already does. Only the node writes to it.
 pub(super) fn write(folder: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     fs::set_permissions(folder, Permissions::from_mode(0o755))?;
@@ -45,12 +45,12 @@ pub(super) fn write(folder: &Path, files: &Collected, owner: VolumeOwner) -> io:
     sweep(folder, &name)
 }
 
-/// A group that may use the volume can read what is in it.
+/// Returns a file's mode, with read permission added if the pod has an `fsGroup`.
 fn mode_for(mode: u32, owner: VolumeOwner) -> u32 {
     if owner.has_group() { mode | 0o440 } else { mode }
 }
 
-/// Names the folder for the time; two changes at the same time are told apart.
+/// Creates a timestamped directory and returns its name. Retries if the name is taken.
 fn new_folder(folder: &Path) -> io::Result<String> {
     loop {
         let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%9f").to_string();
@@ -68,7 +68,7 @@ fn fill(folder: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> 
         if let Some(above) = target.parent() {
             fs::create_dir_all(above)?;
         }
-        // Nobody but the node reads it before it is what it shall be.
+        // Keep the file private to the node until its content, owner and mode are final.
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&target)?;
         file.write_all(bytes)?;
         owner.give(&target, *user)?;
@@ -77,13 +77,18 @@ fn fill(folder: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> 
     Ok(())
 }
 
-/// Validation lets no other path through; nothing is written elsewhere all the same.
+/// Rejects a path that would leave the volume or use a reserved name. Validation already does, so this is a second line
+/// of defence.
 fn checked(path: &str) -> io::Result<&Path> {
     let path = Path::new(path);
     let mut parts = path.components();
     let good = parts.clone().next().is_some() && parts.all(|part| matches!(part, Component::Normal(_)));
     let reserved = path.as_os_str().as_bytes().starts_with(b"..");
-    if good && !reserved { Ok(path) } else { Err(io::Error::other(format!("{path:?} is no path in a volume"))) }
+    if good && !reserved {
+        Ok(path)
+    } else {
+        Err(io::Error::other(format!("{path:?} is not a valid path in a volume")))
+    }
 }
 
 fn is_same(folder: &Path, files: &Collected) -> bool {
@@ -92,7 +97,7 @@ fn is_same(folder: &Path, files: &Collected) -> bool {
         && files.iter().all(|(path, file)| there.contains(path) && holds(&folder.join(path), file))
 }
 
-/// Files below a folder, by their path in it.
+/// Returns the relative paths of all files under a directory.
 fn walk(folder: &Path, rest: &Path) -> io::Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(folder.join(rest))? {
@@ -116,7 +121,7 @@ fn holds(path: &Path, file: &File) -> bool {
     same_size && open.read_to_end(&mut bytes).is_ok() && bytes == file.bytes
 }
 
-/// Makes what the user sees: a link for each name at the top, and no other.
+/// Creates the visible symlinks, one for each top-level name, and removes all others.
 fn link(folder: &Path, files: &Collected) -> io::Result<()> {
     let top = |path: &String| Path::new(path).components().next().map(|part| part.as_os_str().to_owned());
     let names: BTreeSet<OsString> = files.keys().filter_map(top).collect();
@@ -135,7 +140,7 @@ fn link(folder: &Path, files: &Collected) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes folders of earlier times, also those that a power cut left half made.
+/// Removes old timestamped directories, including incomplete ones that a power cut left behind.
 fn sweep(folder: &Path, current: &str) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -146,7 +151,7 @@ fn sweep(folder: &Path, current: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Made by this writer for itself.
+/// Returns whether a name is one of this writer's internal entries.
 fn is_own(name: &OsStr) -> bool {
     name.as_bytes().starts_with(b"..")
 }
@@ -174,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_upstream_s() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn layout_matches_upstream() {
+        let folder = tempfile::tempdir().expect("a directory");
         let volume = folder.path().join("v");
         write(&volume, &files(&[("a", "1"), ("d/e/f", "2")]), VolumeOwner::default()).expect("written");
         assert_eq!(names(&volume), ["..data", "a", "d"]);
@@ -187,7 +192,7 @@ mod tests {
         write(&volume, &files(&[("a", "1"), ("d/e/f", "2")]), VolumeOwner::default()).expect("written");
         assert_eq!(fs::read_link(volume.join(DATA)).expect("a link"), data, "nothing has changed");
 
-        // What a power cut left behind.
+        // Simulate the leftovers of a power cut.
         fs::create_dir(volume.join("..2020_01_01_00_00_00.000000000")).expect("made");
         symlink("..2020_01_01_00_00_00.000000000", volume.join(NEW_DATA)).expect("linked");
         write(&volume, &files(&[("a", "3"), ("g", "4")]), VolumeOwner::default()).expect("written");
@@ -200,8 +205,8 @@ mod tests {
     }
 
     #[test]
-    fn readers_see_all_of_the_old_or_all_of_the_new() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn readers_never_see_a_partial_update() {
+        let folder = tempfile::tempdir().expect("a directory");
         let volume = folder.path();
         let version = |n: usize| (0..20).map(|file| (format!("f{file}"), n.to_string())).collect::<Vec<_>>();
         let write_version = |n: usize| {
@@ -215,7 +220,8 @@ mod tests {
             let reader = scope.spawn(|| {
                 let mut seen = BTreeSet::new();
                 while !done.load(Ordering::Relaxed) {
-                    // Whoever follows the link once sees one state of things, and at the visible names there is always a file.
+                    // A reader that resolves the symlink once sees a consistent version, and the visible names always
+                    // exist.
                     let data = volume.join(fs::read_link(volume.join(DATA)).expect("always there"));
                     let texts: Result<BTreeSet<String>, _> =
                         (0..20).map(|file| fs::read_to_string(data.join(format!("f{file}")))).collect();

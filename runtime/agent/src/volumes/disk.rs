@@ -1,4 +1,4 @@
-//! The disk under a volume, as it was when the volume was made (PHASE-10).
+//! The disk that held a volume when the volume was created (PHASE-10).
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use rustix::fs::StatVfsMountFlags;
 use crate::debugging::ephemeral_containers;
 use crate::pod::containers;
 
-/// The number of a disk, by which the machine knows it for as long as it is mounted.
+/// The device number of a disk, which is stable for as long as it is mounted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct DiskNumber(pub(crate) u64);
 
@@ -19,13 +19,15 @@ pub(crate) struct DiskNumber(pub(crate) u64);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Disk {
     pub(super) number: DiskNumber,
-    /// It is another one than the node's own, and somebody is to write to it, and could.
+    /// Whether the disk must stay writable: it is not the node's own disk, a container mounts it read-write, and it was
+    /// writable at first.
     is_written: bool,
 }
 
 impl Disk {
-    /// The one under a volume that was just made. `folder` is for the pod's own volumes, on the node's disk: that this can't be written
-    /// is the node's trouble, as it is while it is mounted anew, and ends no pod.
+    /// Identifies the disk of a newly created volume. The last argument is the directory for the pod's own volumes, on
+    /// the node's disk. If that disk becomes read-only, as during a remount, it is the node's problem and terminates no
+    /// pod.
     pub(super) fn under(path: &Path, volume: &Volume, pod: &Pod, folder: &Path) -> io::Result<Self> {
         let number = DiskNumber(fs::metadata(path)?.dev());
         let above = folder.ancestors().find_map(|folder| fs::metadata(folder).ok());
@@ -36,8 +38,8 @@ impl Disk {
         Ok(Self { number, is_written: is_wanted && !is_of_node && !is_read_only(path)? })
     }
 
-    /// Looks whether it is there and does what it did: a folder can be listed, a file is there. What the node may not see may be
-    /// there all the same.
+    /// Checks that the volume is still usable: a directory can be listed and a file exists. Permission errors are
+    /// ignored, because they do not show that the disk has failed.
     pub(super) fn look_into(self, path: &Path) -> io::Result<()> {
         match self.look(path) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -48,20 +50,20 @@ impl Disk {
     fn look(self, path: &Path) -> io::Result<()> {
         let about = fs::metadata(path)?;
         if about.is_dir() {
-            // (Files of an overlay change their number when they are first written to.)
+            // Check only directories, because an overlayfs file changes its device number when it is first written.
             if about.dev() != self.number.0 {
-                return Err(io::Error::other("it is not mounted any more, or another one is in its place"));
+                return Err(io::Error::other("the disk is not mounted any more, or was replaced"));
             }
             fs::read_dir(path)?.next().transpose()?;
         }
         if self.is_written && is_read_only(path)? {
-            return Err(io::Error::other("it can't be written any more"));
+            return Err(io::Error::other("the disk has become read-only"));
         }
         Ok(())
     }
 }
 
-/// Can nothing be written there, whoever asks?
+/// Returns whether the path is on a read-only file system.
 pub(crate) fn is_read_only(path: &Path) -> io::Result<bool> {
     Ok(rustix::fs::statvfs(path)?.f_flag.contains(StatVfsMountFlags::RDONLY))
 }

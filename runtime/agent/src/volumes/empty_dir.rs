@@ -1,4 +1,4 @@
-//! `emptyDir`: a folder that lives and dies with its pod.
+//! `emptyDir` volumes: directories that have the lifetime of their pod.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -13,7 +13,8 @@ use super::usage::usage;
 use super::{Volumes, World, volumes};
 use crate::users::VolumeOwner;
 
-/// The place of a volume that is to be in memory. Where there is none it is on the disk, as one is that was there already.
+/// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable
+/// or the volume already exists on disk.
 pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, world: World<'_>) -> Option<PathBuf> {
     let medium = source.medium.as_deref().filter(|medium| !medium.is_empty())?;
     if on_disk.exists() {
@@ -31,22 +32,22 @@ pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, world: Wo
     Some(folder.inspect_err(refused).ok()?.join(on_disk.file_name()?))
 }
 
-/// Makes the folder. What is there from before the node came back stays.
+/// Creates the directory, keeping any content from the agent's previous run.
 pub(super) fn make(folder: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwner) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(0o777) & 0o7777;
     owner.give(folder, None)?;
-    // What is made in it belongs to the group as well.
+    // Set the setgid bit so that new files belong to the group too.
     let mode = if owner.has_group() { mode | 0o2070 } else { mode };
     fs::set_permissions(folder, Permissions::from_mode(mode))
 }
 
-/// How much may be in volumes of a pod (RES-06).
+/// The size limits of a pod's volumes (RES-06).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Each by its name, with what is its own.
+    /// The name and the own limit of each volume.
     volumes: Vec<(String, Option<Limit>)>,
-    /// Of all of them together.
+    /// The limit for all the volumes together.
     together: Option<Limit>,
     is_of_memory: bool,
 }
@@ -54,35 +55,35 @@ pub(crate) struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Limit {
     bytes: u64,
-    /// For people.
+    /// The limit as shown in messages.
     text: String,
 }
 
 impl Limits {
-    /// Of volumes on the disk.
+    /// Returns the limits of the disk-backed volumes.
     pub(crate) fn on_disk(spec: Option<&PodSpec>) -> Self {
         let volumes = own_limits(spec, false).filter(|(_, limit)| limit.is_some()).collect();
         Self { volumes, ..Self::default() }
     }
 
-    /// Of volumes in memory, in a pod that may have so much of it.
+    /// Returns the limits of the memory-backed volumes, for a pod with the given memory limit.
     pub(crate) fn in_memory(spec: Option<&PodSpec>, memory: Option<&Quantity>) -> Self {
         let volumes = own_limits(spec, true).collect();
         Self { volumes, together: memory.and_then(Limit::of), is_of_memory: true }
     }
 
-    /// There is none.
+    /// Returns whether there is no limit to enforce.
     pub(crate) fn is_empty(&self) -> bool {
         self.volumes.is_empty() || self.together.is_none() && self.volumes.iter().all(|(_, limit)| limit.is_none())
     }
 
-    /// What they bound is memory.
+    /// Returns whether these are the limits of memory-backed volumes.
     pub(crate) fn are_of_memory(&self) -> bool {
         self.is_of_memory
     }
 
-    /// Measures the volumes, which takes as long as there are files in them. The answer is a message if they hold too much: upstream's, if
-    /// it is one of them.
+    /// Measures the volumes and returns a message if they exceed a limit. For a single volume the message is
+    /// upstream's. The time it takes is proportional to the number of files.
     pub(crate) fn exceeded(&self, volumes: &Volumes) -> Option<String> {
         let (mut all, mut in_memory) = (0_u64, 0_u64);
         for (name, own) in &self.volumes {
@@ -94,7 +95,7 @@ impl Limits {
                 return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", limit.text));
             }
             all = all.saturating_add(bytes);
-            // What has no disk that can fail: one that could not be had in memory is on the node's.
+            // Count only volumes that are really in memory. One that fell back to the node's disk has a `disk`.
             in_memory = in_memory.saturating_add(if made.disk.is_none() { bytes } else { 0 });
             if let Some(limit) = self.together.as_ref().filter(|limit| all > limit.bytes) {
                 return Some(format!("Usage of EmptyDir volumes in memory exceeds the pod's limit {:?}. ", limit.text));
@@ -108,7 +109,7 @@ impl Limits {
 }
 
 impl Limit {
-    /// As everywhere in Kubernetes, 0 is no limit.
+    /// Converts a quantity to a limit. As elsewhere in Kubernetes, 0 means no limit.
     fn of(quantity: &Quantity) -> Option<Self> {
         let bytes = u64::try_from(quantity.value()).unwrap_or(u64::MAX);
         (*quantity > Quantity::ZERO).then(|| Self { bytes, text: quantity.to_string() })
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_bounded_is_measured() {
+    fn only_limited_volumes_are_measured() {
         let pod = pod();
         let names = |limits: &Limits| limits.volumes.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
         let on_disk = Limits::on_disk(pod.spec.as_ref());
@@ -164,8 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn volumes_in_memory_count_together_against_the_memory_of_their_pod() {
-        let (pod, place) = (pod(), tempfile::tempdir().expect("a folder"));
+    fn memory_volumes_share_the_pod_memory_limit() {
+        let (pod, place) = (pod(), tempfile::tempdir().expect("a directory"));
         let made = |name: &str, bytes: usize| {
             let path = place.path().join(name);
             fs::create_dir(&path).expect("made");
@@ -175,7 +176,7 @@ mod tests {
         let made = BTreeMap::from([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
         let volumes = Volumes { made, ..Volumes::default() };
         assert_eq!(in_memory(&pod, None).exceeded(&volumes), None);
-        assert_eq!(volumes.memory() >> 10, 1600, "what the pod holds of memory beside its guests");
+        assert_eq!(volumes.memory() >> 10, 1600, "the pod's memory usage apart from its guests");
         assert_eq!(in_memory(&pod, Some("2Mi")).exceeded(&volumes), None);
         let message = "Usage of EmptyDir volumes in memory exceeds the pod's limit \"1Mi\". ";
         assert_eq!(in_memory(&pod, Some("1Mi")).exceeded(&volumes).as_deref(), Some(message));

@@ -1,4 +1,4 @@
-//! Files made from objects: `configMap`, `secret`, `downwardAPI`, and `projected`, which is any of them together.
+//! Volumes whose files come from objects: `configMap`, `secret`, `downwardAPI`, and `projected`, which combines them.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use k8s_openapi::api::core::v1::{
 
 use super::World;
 
-/// Mode of files for which none is given.
+/// Default mode of the files.
 const DEFAULT_MODE: i32 = 0o644;
 
-/// What the files of a volume are made from.
+/// The sources of a volume's files.
 pub(super) struct Files {
     default_mode: i32,
     default_user: Option<i64>,
@@ -27,12 +27,12 @@ pub(super) type Collected = BTreeMap<String, File>;
 pub(super) struct File {
     pub(super) bytes: Vec<u8>,
     pub(super) mode: u32,
-    /// Who shall own it.
+    /// The user who should own the file.
     pub(super) user: Option<u32>,
 }
 
 impl Files {
-    /// Of a volume, if it is of such a kind.
+    /// Returns the sources of a volume, or `None` if it is of another kind.
     pub(super) fn of(volume: &Volume) -> Option<Self> {
         let (default_mode, default_user, sources) = if let Some(source) = &volume.config_map {
             let config_map = ConfigMapProjection {
@@ -70,7 +70,7 @@ impl Files {
         Some(Self { default_mode: default_mode.unwrap_or(DEFAULT_MODE), default_user, sources })
     }
 
-    /// The files as they are now; otherwise what is missing, in upstream's words.
+    /// Returns the current content of the files, or upstream's message for a missing object or key.
     pub(super) fn collect(&self, world: World<'_>) -> Result<Collected, String> {
         let mut files = Collected::new();
         for source in &self.sources {
@@ -84,7 +84,7 @@ impl Files {
                 let bytes = downward(item, world)?.into_bytes();
                 files.insert(item.path.clone(), self.file(bytes, item.mode, item.user));
             }
-            // Tokens, trust bundles and certificates come from a cluster: on a node of its own there are none.
+            // Tokens, trust bundles and certificates come from a cluster, so a standalone node has none.
         }
         Ok(files)
     }
@@ -108,7 +108,7 @@ impl Files {
         self.add("secret", &data.collect(), source.items.as_deref(), optional, files)
     }
 
-    /// Adds all keys of an object, or those that are asked for.
+    /// Adds the keys of an object that `items` selects, or all of them.
     fn add(
         &self,
         kind: &str,
@@ -148,11 +148,11 @@ fn absent(kind: &str, name: &str, optional: bool) -> Result<(), String> {
     if optional { Ok(()) } else { Err(format!("{kind} {name:?} not found")) }
 }
 
-/// What the downward API says.
+/// Returns the value of a downward API item.
 fn downward(item: &DownwardAPIVolumeFile, world: World<'_>) -> Result<String, String> {
     let value = match (&item.field_ref, &item.resource_field_ref) {
         (Some(field), _) => husk_api::field_value(&field.field_path, world.pod),
-        // The container that is meant is named in the reference.
+        // The reference itself names the container.
         (None, Some(field)) => {
             husk_api::resource_value(field, world.pod, &Container::default(), &world.machine.allocatable())
         }

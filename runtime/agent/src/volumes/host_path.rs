@@ -1,4 +1,4 @@
-//! `hostPath`: a folder or file of the machine.
+//! `hostPath` volumes: a directory or file on the host.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
 use super::Wrong;
 
-/// The path, after what `type` asks for is made.
+/// Creates the path if its `type` requires that, then checks and returns it.
 pub(super) fn make(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
     let path = PathBuf::from(&source.path);
     let made = match kind(source) {
@@ -24,7 +24,7 @@ pub(super) fn make(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
     check(source)
 }
 
-/// The path, if what is there is what `type` asks for, or can be made.
+/// Returns the path if it matches its `type` or can be created.
 pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
     let path = PathBuf::from(&source.path);
     let about = fs::metadata(&path);
@@ -35,16 +35,16 @@ pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
         ("" | "File" | "FileOrCreate", Ok(about)) if about.is_file() => Ok(path),
         ("Directory" | "DirectoryOrCreate", Ok(_)) => failed("is not a directory"),
         ("File" | "FileOrCreate", Ok(_)) => failed("is not a file"),
-        ("", Ok(_)) => failed("is neither a folder nor a file: WASI mounts nothing else"),
+        ("", Ok(_)) => failed("is neither a directory nor a file: WASI can mount nothing else"),
         ("" | "Directory", Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-            failed("does not exist on this machine: make it, or say type: DirectoryOrCreate")
+            failed("does not exist on this machine: create it, or set type: DirectoryOrCreate")
         }
         ("File", Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-            failed("does not exist on this machine: make it, or say type: FileOrCreate")
+            failed("does not exist on this machine: create it, or set type: FileOrCreate")
         }
         ("" | "Directory" | "DirectoryOrCreate" | "File" | "FileOrCreate", Err(error)) => failed(&error.to_string()),
         (other, _) => {
-            let message = format!("{other} is not supported: WASI mounts folders and files only");
+            let message = format!("{other} is not supported: WASI can mount only directories and files");
             Err(("hostPath.type", message))
         }
     }

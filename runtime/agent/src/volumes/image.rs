@@ -1,4 +1,4 @@
-//! `image`: the files of an image.
+//! `image` volumes: the files of an image.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,20 +9,20 @@ use k8s_openapi::api::core::v1::{PodSpec, Volume};
 use super::{Wrong, volumes};
 use crate::images::{Asker, Found, Images};
 
-/// The images that a pod mounts, by volume. As long as this lives they stay on the node.
+/// The images that a pod mounts, by volume name. They are not garbage-collected while this value exists.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mounted(BTreeMap<String, Result<Files, String>>);
 
 #[derive(Clone, Debug)]
 enum Files {
-    /// Of an image of the node.
+    /// The files of an image in the node's store.
     Image(Found),
-    /// Of a folder beside the manifest, which needs no module to be mounted.
+    /// A directory relative to the manifest. It can be mounted without containing a module.
     Folder(PathBuf),
 }
 
 impl Mounted {
-    /// Finds them, and fetches those that aren't there. `base` is the folder of the manifest.
+    /// Resolves the images, pulling those that are not present. `base` is the directory of the manifest.
     pub(crate) async fn find(spec: &PodSpec, base: &Path, images: &Images, asker: &Asker) -> Self {
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {
@@ -44,17 +44,17 @@ impl Mounted {
         Self(found)
     }
 
-    /// The files of a volume's image.
+    /// Returns the directory with the files of a volume's image.
     pub(super) fn folder(&self, volume: &Volume) -> Result<PathBuf, Wrong> {
         let wrong = |why: String| ("image.reference", why);
         match self.0.get(&volume.name) {
             Some(Ok(Files::Folder(folder))) => Ok(folder.clone()),
             Some(Ok(Files::Image(found))) => match found.image.root() {
                 Some(root) => Ok(root.to_owned()),
-                None => Err(wrong("the image is a module and has no files; name one that is a folder".into())),
+                None => Err(wrong("the image is a module and has no files; use an image that is a directory".into())),
             },
             Some(Err(why)) => Err(wrong(why.clone())),
-            None => Err(wrong("the image was not looked for".into())),
+            None => Err(wrong("the image has not been resolved".into())),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Ways into a volume. Guests write to volumes while the node looks, so every step stays inside, whatever links and `..` they put in
-//! its way: links are followed as long as they lead to something in the same volume, and an attempt to leave it is an error.
+//! Confined path resolution inside a volume. Guests can write to a volume while the node accesses it, so every step
+//! stays inside, whatever symlinks and `..` they insert. Symlinks are followed only within the same volume, and an
+//! attempt to leave it is an error.
 
 use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
@@ -11,14 +12,14 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::users::VolumeOwner;
 
-/// Bytes of a file that is read as text.
+/// Maximum size of a file that is read as text.
 const MAX_TEXT: u64 = 1 << 20;
 
-/// A folder that is there, and no link that a guest put in its place.
+/// Flags that open a directory but not a symlink that a guest put in its place.
 const MADE: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// A folder or file inside a volume, held open. A folder is made if nothing is there and `maker` says whose it is to be: it is as open
-/// as the volume itself.
+/// Opens a directory or file inside a volume. If nothing exists there and `maker` is set, creates a directory with that
+/// owner and the volume's own mode.
 pub(super) fn open(volume: &Path, path: &str, maker: Option<VolumeOwner>) -> io::Result<OwnedFd> {
     let path = Path::new(path);
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
@@ -39,7 +40,7 @@ pub(super) fn open(volume: &Path, path: &str, maker: Option<VolumeOwner>) -> io:
     }
 }
 
-/// Makes a folder and those above it.
+/// Creates a directory and its parents.
 fn make(root: &Dir, path: &Path, owner: VolumeOwner) -> io::Result<()> {
     let mode = root.dir_metadata()?.permissions().mode() & 0o7777;
     let mut below = PathBuf::new();
@@ -60,10 +61,10 @@ fn make(root: &Dir, path: &Path, owner: VolumeOwner) -> io::Result<()> {
     Ok(())
 }
 
-/// Text of a file inside a volume.
+/// Reads a text file inside a volume.
 pub(super) fn read_text(volume: &Path, path: &str) -> Option<String> {
     let root = Dir::open_ambient_dir(volume, ambient_authority()).ok()?;
-    // Opening what isn't a file must not wait for anything.
+    // Opening a FIFO or another special file must not block.
     let no_wait = i32::try_from(OFlags::NONBLOCK.bits()).ok()?;
     let file = root.open_with(path, OpenOptions::new().read(true).custom_flags(no_wait)).ok()?;
     let about = file.metadata().ok()?;
@@ -89,8 +90,8 @@ mod tests {
     }
 
     #[test]
-    fn links_are_followed_inside_and_nowhere_else() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn symlinks_are_followed_only_inside_the_volume() {
+        let folder = tempfile::tempdir().expect("a directory");
         let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
         fs::create_dir_all(volume.join("real/deep")).expect("made");
         fs::create_dir(&outside).expect("made");
@@ -117,12 +118,12 @@ mod tests {
         assert_eq!(read_text(&volume, "out/secret"), None);
         assert_eq!(read_text(&volume, "../outside/secret"), None);
         fs::hard_link(outside.join("secret"), volume.join("hard")).expect("by the host");
-        assert_eq!(read_text(&volume, "hard").as_deref(), Some("s"), "it is a file of the volume as well");
+        assert_eq!(read_text(&volume, "hard").as_deref(), Some("s"), "a hard link is a file of the volume");
     }
 
     #[test]
-    fn a_guest_that_swaps_folders_and_links_leads_nobody_out() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn racing_renames_cannot_escape_the_volume() {
+        let folder = tempfile::tempdir().expect("a directory");
         let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
         fs::create_dir_all(volume.join("real/b")).expect("made");
         fs::create_dir_all(outside.join("b")).expect("made");
@@ -132,7 +133,7 @@ mod tests {
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                // As a guest can: by renames inside the volume.
+                // Rename within the volume, as a guest can.
                 let path = |name: &str| volume.join(name);
                 while !done.load(Ordering::Relaxed) {
                     for (from, to) in [("real", "a"), ("a", "real"), ("trap", "a"), ("a", "trap")] {

@@ -1,8 +1,10 @@
-//! Volumes in memory (`emptyDir` with `medium: Memory`): folders of a file system that is in memory already, so that they need no root
-//! and wear no flash. What is in them goes on with the agent, however that ended, and is gone after a reboot, as upstream.
+//! Memory-backed volumes (`emptyDir` with `medium: Memory`). They are directories on an existing tmpfs, so they need no
+//! root privileges and do not wear the flash. As upstream, their content survives any restart of the agent and is lost
+//! at a reboot.
 //!
-//! They lie where nobody else can write, or on the disk: who can put a link where a folder of ours is expected chooses what is removed.
-//! What is made, swept and removed is so by folders that are open and were looked at.
+//! They are placed where no other user can write, or else on the disk, because a user who can plant a symlink in place
+//! of one of these directories could choose what gets removed. All creation, sweeping and removal goes through open,
+//! verified directory descriptors.
 
 use std::collections::HashSet;
 use std::env;
@@ -20,42 +22,43 @@ use rustix::fs::{CWD, Dir, Mode, OFlags};
 use rustix::io::Errno;
 use uuid::Uuid;
 
-/// What `statfs` says of a file system in memory.
+/// The `statfs` magic number of tmpfs.
 const TMPFS: u32 = 0x0102_1994;
-/// The folder of the system's own that has the folders of agents.
+/// Name of the directory, in the runtime directory, that holds the directories of all agents.
 const AGENTS: &str = "husk-memory";
-/// A file of the data folder: the name of this agent's.
+/// Name of the file, in the data directory, that holds the name of this agent's directory.
 const ID: &str = "memory-id";
 
-/// A folder, and no link in its place.
+/// Flags that open a directory but not a symlink in its place.
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Where the volumes in memory of an agent are, or why there is no such place.
+/// The location of an agent's memory-backed volumes, or the reason that there is none.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory(Result<Arc<Own>, Arc<str>>);
 
-/// The agent's folder, with one for each pod.
+/// The agent's directory, with one subdirectory per pod.
 #[derive(Debug)]
 struct Own {
     path: PathBuf,
-    /// Locked as long as the agent lives: one with a copy of its data folder keeps off.
+    /// The open directory. It stays locked while the agent runs, to exclude an agent that has a copy of the data
+    /// directory.
     folder: File,
 }
 
-/// Where a user has files in memory.
+/// A user's runtime directory.
 struct Place {
     path: PathBuf,
-    /// What nobody else may do there.
+    /// The permission bits that it must not have.
     closed: Mode,
 }
 
 impl Memory {
-    /// Of an agent that nobody comes back to: what it left there when it is killed would stay.
+    /// Returns no location, for an agent without persistent state. If it were killed, its files would never be removed.
     pub(crate) fn none() -> Self {
-        Self(Err("only an agent with a data folder of its own has volumes in memory".into()))
+        Self(Err("memory-backed volumes need an agent with its own data directory".into()))
     }
 
-    /// That of the agent with this data folder.
+    /// Opens the location for the agent with this data directory.
     pub(crate) fn of(data_dir: &Path) -> Self {
         Self::at(Place::of_this_user(), data_dir)
     }
@@ -66,21 +69,21 @@ impl Memory {
         Self(own.map(Arc::new).map_err(|error| error.to_string().into()))
     }
 
-    /// The folder of a pod's volumes, made.
+    /// Creates and returns the directory for a pod's volumes.
     pub(super) fn make(&self, pod: &str) -> io::Result<PathBuf> {
         let own = self.0.as_ref().map_err(|why| io::Error::other(&**why))?;
         private(&own.folder, pod)?;
         Ok(own.path.join(pod))
     }
 
-    /// Removes what is there of a pod.
+    /// Removes a pod's directory.
     pub(crate) fn remove(&self, pod: &PodUid) {
         if let Ok(own) = &self.0 {
             own.remove(OsStr::new(&*pod.0));
         }
     }
 
-    /// Folders of pods but these.
+    /// Returns the directories of all pods except the given ones.
     pub(crate) fn leftovers(&self, used: &HashSet<&OsStr>) -> Vec<PathBuf> {
         let Ok(own) = &self.0 else { return Vec::new() };
         let mut left = Vec::new();
@@ -102,7 +105,7 @@ impl Own {
         };
         let runtime = open(CWD, &place.path, place.closed).map_err(failed(&place.path))?;
         let mut path = place.path.join(AGENTS);
-        // An administrator may have mounted one there that is smaller, or the only one.
+        // An administrator may have mounted a tmpfs there, either to limit the size or because there is no other.
         let is_there = rustix::fs::statat(&runtime, AGENTS, rustix::fs::AtFlags::SYMLINK_NOFOLLOW).is_ok();
         if !is_there && !is_in_memory(&runtime)? {
             return Err(failed(&place.path)(io::Error::other("not a file system in memory")));
@@ -133,7 +136,8 @@ impl Own {
 }
 
 impl Place {
-    /// Both are made by the system when it starts. `/dev/shm` is everybody's.
+    /// Returns `/run` for root and `XDG_RUNTIME_DIR` otherwise. The system creates both. `/dev/shm` is not used because
+    /// it is world-writable.
     fn of_this_user() -> Option<Self> {
         if rustix::process::geteuid().is_root() {
             return Some(Self { path: "/run".into(), closed: Mode::WGRP | Mode::WOTH });
@@ -143,10 +147,11 @@ impl Place {
     }
 }
 
-/// The name of the agent's folder there. It is random: a data folder that is made anew doesn't come upon what another one had.
+/// Returns the name of the agent's directory. It is random, so that a new data directory never inherits the files of an
+/// old one.
 fn id(data_dir: &Path) -> io::Result<String> {
     let file = data_dir.join(ID);
-    // What else may be in it names no folder.
+    // Accept only a UUID, so that the file's content cannot name another path.
     let known = fs::read_to_string(&file).ok().and_then(|text| Uuid::parse_str(text.trim()).ok());
     if let Some(known) = known {
         return Ok(known.to_string());
@@ -156,18 +161,18 @@ fn id(data_dir: &Path) -> io::Result<String> {
     Ok(new)
 }
 
-/// Opens a folder that is this user's and closed to others that far.
+/// Opens a directory that the current user owns and that has none of the forbidden permission bits.
 fn open(above: impl AsFd, name: impl rustix::path::Arg, closed: Mode) -> io::Result<OwnedFd> {
     let folder = rustix::fs::openat(above, name, FOLDER, Mode::empty())?;
     let about = rustix::fs::fstat(&folder)?;
     let is_own = about.st_uid == rustix::process::geteuid().as_raw();
     match is_own && !Mode::from_raw_mode(about.st_mode).intersects(closed) {
         true => Ok(folder),
-        false => Err(io::Error::other("somebody else's, or open to others")),
+        false => Err(io::Error::other("owned by another user, or open to others")),
     }
 }
 
-/// The same of one that nobody else may look into, made if it isn't there.
+/// Opens a directory that only the current user can access, creating it if needed.
 fn private(above: impl AsFd, name: &str) -> io::Result<OwnedFd> {
     match rustix::fs::mkdirat(&above, name, Mode::RWXU) {
         Err(error) if error != Errno::EXIST => return Err(error.into()),
@@ -176,7 +181,7 @@ fn private(above: impl AsFd, name: &str) -> io::Result<OwnedFd> {
     open(above, name, Mode::RWXG | Mode::RWXO)
 }
 
-/// Is what is open on a file system in memory?
+/// Returns whether an open file is on a tmpfs.
 pub(super) fn is_in_memory(file: impl AsFd) -> io::Result<bool> {
     Ok(u32::try_from(rustix::fs::fstatfs(file)?.f_type) == Ok(TMPFS))
 }
@@ -194,11 +199,11 @@ mod tests {
         tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(folder)
     }
 
-    /// A place in memory, if there is one, and a data folder.
+    /// Returns a directory on a tmpfs and a data directory, or `None` if there is no tmpfs.
     fn places() -> Option<(TempDir, TempDir)> {
         let place = private_in(Path::new("/dev/shm")).ok();
         let place = place.filter(|place| is_in_memory(File::open(place.path()).expect("open")).expect("statfs"));
-        Some((husk_prerequisites::SHARED_MEMORY.check_some(place)?, tempfile::tempdir().expect("a folder")))
+        Some((husk_prerequisites::SHARED_MEMORY.check_some(place)?, tempfile::tempdir().expect("a directory")))
     }
 
     fn memory(place: &TempDir, data: &TempDir) -> Memory {
@@ -211,30 +216,30 @@ mod tests {
     }
 
     #[test]
-    fn a_data_folder_has_its_own_that_no_other_agent_uses_meanwhile() {
+    fn each_data_dir_has_an_exclusive_directory() {
         let Some((place, data)) = places() else { return };
         let first = memory(&place, &data);
         let own = first.make("u-1").expect("made");
         assert!(own.starts_with(place.path().join(AGENTS)), "{own:?}");
         fs::write(own.join("kept"), "k").expect("written");
         assert!(refused(&memory(&place, &data)).contains("another agent uses it"));
-        let other = tempfile::tempdir().expect("a folder");
+        let other = tempfile::tempdir().expect("a directory");
         assert_ne!(memory(&place, &other).make("u-1").expect("made"), own);
         drop(first);
         let again = memory(&place, &data).make("u-1").expect("it is free again");
         assert_eq!(fs::read(again.join("kept")).expect("kept"), b"k");
-        // What is in the file is no way out.
+        // The ID file cannot be used to escape.
         fs::write(data.path().join(ID), "../../outside").expect("written");
         let new = memory(&place, &data).make("u-1").expect("made");
         assert!(new != own && new.starts_with(place.path().join(AGENTS)) && !new.join("kept").exists(), "{new:?}");
     }
 
     #[test]
-    fn only_pods_that_are_no_more_go_and_no_link_is_followed() {
+    fn removes_only_stale_pods_without_following_symlinks() {
         let Some((place, data)) = places() else { return };
         let memory = memory(&place, &data);
         let [used, left, removed] = ["u-1", "u-2", "u-3"].map(|pod| memory.make(pod).expect("made"));
-        let outside = tempfile::tempdir().expect("a folder");
+        let outside = tempfile::tempdir().expect("a directory");
         fs::write(outside.path().join("kept"), "k").expect("written");
         symlink(outside.path(), left.with_file_name("link")).expect("linked");
         symlink(outside.path(), left.join("link")).expect("linked");
@@ -245,19 +250,19 @@ mod tests {
             .iter()
             .for_each(|folder| drop(husk_engine::remove_tree(folder)));
         assert!(used.exists() && !left.exists());
-        assert!(fs::symlink_metadata(left.with_file_name("link")).is_ok(), "it is no folder of a pod");
+        assert!(fs::symlink_metadata(left.with_file_name("link")).is_ok(), "a symlink is not a pod directory");
         assert!(outside.path().join("kept").exists());
     }
 
     #[test]
-    fn where_others_can_write_or_have_made_something_before_nothing_is_made_or_removed() {
+    fn rejects_insecure_or_planted_directories() {
         let Some((place, data)) = places() else { return };
         let set = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).expect("set");
         set(place.path(), 0o1777);
         assert!(refused(&memory(&place, &data)).contains("open to others"));
         set(place.path(), 0o700);
-        // Another one of theirs has what the sweep would remove.
-        let victim = tempfile::tempdir_in(place.path()).expect("a folder");
+        // The target of the planted symlink holds files that the sweep would remove.
+        let victim = tempfile::tempdir_in(place.path()).expect("a directory");
         let agents = place.path().join(AGENTS);
         symlink(victim.path(), &agents).expect("linked");
         refused(&memory(&place, &data));
@@ -267,7 +272,7 @@ mod tests {
         assert!(refused(&memory(&place, &data)).contains("open to others"));
         set(&agents, 0o700);
         if husk_prerequisites::ROOT.check(chown(&agents, Some(12345), None).is_ok()) {
-            assert!(refused(&memory(&place, &data)).contains("somebody else's"));
+            assert!(refused(&memory(&place, &data)).contains("owned by another user"));
             chown(&agents, Some(0), None).expect("given back");
         }
         let id = id(data.path()).expect("written");
@@ -280,12 +285,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_a_disk_is_no_memory() {
+    fn rejects_a_directory_on_disk() {
         // Many distributions keep /tmp in memory, but /var/tmp on a disk.
         let places = [env::temp_dir(), "/var/tmp".into()].into_iter().filter_map(|dir| private_in(&dir).ok());
         let mut on_disk = places.filter(|dir| !is_in_memory(File::open(dir.path()).expect("open")).expect("statfs"));
         let Some(place) = husk_prerequisites::TEMP_DIR_ON_DISK.check_some(on_disk.next()) else { return };
-        let data = tempfile::tempdir().expect("a folder");
+        let data = tempfile::tempdir().expect("a directory");
         assert!(refused(&memory(&place, &data)).contains("not a file system in memory"));
         assert!(!place.path().join(AGENTS).exists() && !data.path().join(ID).exists());
         assert!(refused(&Memory::at(None, data.path())).contains("XDG_RUNTIME_DIR"));

@@ -1,11 +1,11 @@
-//! The volumes of a pod: one folder each, as its containers mount them.
+//! The volumes of a pod. Each is a directory or file that its containers mount.
 //!
-//! | kind | what it is | who may write |
+//! | kind | content | writable by guests |
 //! |---|---|---|
-//! | `emptyDir` | a folder that lives and dies with the pod; on disk, or in memory | guests |
-//! | `hostPath` | a folder or file of the machine | guests |
-//! | `configMap`, `secret`, `downwardAPI`, `projected` | files made from objects, kept up to date | nobody |
-//! | `image` | the files of an image | nobody |
+//! | `emptyDir` | a directory with the lifetime of the pod, on disk or in memory | yes |
+//! | `hostPath` | a directory or file on the host | yes |
+//! | `configMap`, `secret`, `downwardAPI`, `projected` | files from objects, kept up to date | no |
+//! | `image` | the files of an image | no |
 
 mod atomic;
 mod disk;
@@ -43,13 +43,14 @@ pub(crate) use self::image::Mounted;
 pub(crate) use self::memory::Memory;
 pub(crate) use self::usage::DiskUse;
 
-/// The volumes of one pod, made.
+/// The volumes that were created for one pod.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
     made: BTreeMap<String, Made>,
-    /// One update at a time, so that a later one sees what is newer; none once they are closed.
+    /// Whether the volumes are closed to updates. The lock also serialises updates, so that a later one sees newer
+    /// objects.
     closed: Mutex<bool>,
-    /// Bytes of those in memory, as they were measured last.
+    /// Size of the memory-backed volumes at the last measurement, in bytes.
     memory: AtomicU64,
     owner: VolumeOwner,
 }
@@ -57,41 +58,41 @@ pub(crate) struct Volumes {
 #[derive(Debug)]
 struct Made {
     path: PathBuf,
-    /// Where it is, if it is on a disk that can fail: one of its own, or the node's.
+    /// The disk that holds the volume, if it is on one that can fail: a separate disk or the node's.
     disk: Option<Disk>,
-    /// No container may write to it.
+    /// Whether the volume is read-only for all containers.
     read_only: bool,
-    /// Its files are made from objects.
+    /// Whether its files come from objects and are kept up to date.
     follows: bool,
 }
 
-/// What volumes are made from.
+/// The inputs from which volumes are created.
 #[derive(Clone, Copy)]
 pub(crate) struct World<'a> {
     /// The pod.
     pub(crate) pod: &'a Pod,
-    /// ConfigMaps and Secrets.
+    /// The source of ConfigMaps and Secrets.
     pub(crate) references: &'a dyn References,
-    /// Images that it mounts.
+    /// The images that the pod mounts.
     pub(crate) images: &'a Mounted,
-    /// What the node has.
+    /// The machine's resources.
     pub(crate) machine: &'a ThisMachine,
-    /// Where volumes in memory are.
+    /// The location of memory-backed volumes.
     pub(crate) memory: &'a Memory,
 }
 
-/// What is wrong with a volume: field and remedy.
+/// An error in a volume, with its field and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VolumeError {
-    /// As in `spec.volumes[0].hostPath.path`.
+    /// Path of the field, such as `spec.volumes[0].hostPath.path`.
     pub(crate) field: String,
-    /// The volume.
+    /// The volume's name.
     pub(crate) volume: String,
-    /// What, and what to do.
+    /// Message that describes the problem and the remedy.
     pub(crate) message: String,
 }
 
-/// Field below the volume, and what is wrong with it.
+/// A field path relative to the volume, and an error message.
 type Wrong = (&'static str, String);
 
 enum Kind<'a> {
@@ -102,7 +103,8 @@ enum Kind<'a> {
 }
 
 impl Volumes {
-    /// Makes the volumes of a pod; those that are its own under `folder`, which is nobody else's business.
+    /// Creates the volumes of a pod. Those that the pod owns are placed in the given directory, which is private to the
+    /// agent.
     pub(crate) fn make(world: World<'_>, folder: &Path, owner: VolumeOwner) -> Result<Self, VolumeError> {
         let mut made = BTreeMap::new();
         for (n, volume) in volumes(world.pod.spec.as_ref()).enumerate() {
@@ -112,13 +114,13 @@ impl Volumes {
         Ok(Self { made, closed: Mutex::default(), memory: AtomicU64::new(0), owner })
     }
 
-    /// What `make` would refuse, all of it, without making anything.
+    /// Returns all the errors that `make` would report, without creating anything.
     pub(crate) fn check(world: World<'_>) -> Vec<VolumeError> {
         let check = |(n, volume)| check(volume, world).err().map(|wrong| VolumeError::new(n, volume, wrong));
         volumes(world.pod.spec.as_ref()).enumerate().filter_map(check).collect()
     }
 
-    /// Brings files that are made from objects up to date. What can't be made any more stays as it is.
+    /// Updates the files that come from objects. A volume whose sources are unavailable keeps its content.
     pub(crate) fn update(&self, world: World<'_>) {
         let closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
         if *closed {
@@ -134,17 +136,17 @@ impl Volumes {
         }
     }
 
-    /// Whether something of them is to be kept up to date.
+    /// Returns whether any of the volumes must be kept up to date.
     pub(crate) fn follow_objects(&self) -> bool {
         self.made.values().any(|made| made.follows)
     }
 
-    /// Disks under them that can fail.
+    /// Returns the disks that hold the volumes and can fail.
     pub(crate) fn disks(&self) -> BTreeSet<DiskNumber> {
         self.made.values().filter_map(|made| Some(made.disk?.number)).collect()
     }
 
-    /// What is wrong with one of them that is on this disk, if there is (PHASE-10).
+    /// Returns a message if one of the volumes on this disk has failed (PHASE-10).
     pub(crate) fn failed_on(&self, disk: DiskNumber) -> Option<String> {
         self.made.iter().find_map(|(name, made)| {
             let disk = made.disk.filter(|made| made.number == disk)?;
@@ -153,22 +155,22 @@ impl Volumes {
         })
     }
 
-    /// Bytes of memory that they hold, as it was seen last when they were held against their limits.
+    /// Returns the size of the memory-backed volumes at the last limit check, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         self.memory.load(Ordering::Relaxed)
     }
 
-    /// Nothing is written to them any more once this returns.
+    /// Closes the volumes. No update writes to them after this returns.
     pub(crate) fn close(&self) {
         *self.closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
-    /// Text of a file in a volume; none if there is no such file, or it is no text, or longer than a manifest may be.
+    /// Reads a text file in a volume. Returns `None` if it is missing, not UTF-8, or larger than a manifest may be.
     pub(crate) fn text(&self, volume: &str, path: &str) -> Option<String> {
         inside::read_text(&self.made.get(volume)?.path, path)
     }
 
-    /// What a new instance of a container mounts. `env` is its environment.
+    /// Returns the mounts for a new instance of a container whose environment is `env`.
     pub(crate) fn mounts(&self, container: &Container, env: &[(String, String)]) -> Result<Vec<Mount>, String> {
         let mounts = container.volume_mounts.iter().flatten().enumerate();
         mounts
@@ -201,7 +203,7 @@ impl VolumeError {
         Self { field, volume: volume.name.clone(), message }
     }
 
-    /// Of the event, as upstream has it.
+    /// Returns upstream's message for the `FailedMount` event.
     pub(crate) fn event_message(&self) -> String {
         format!("MountVolume.SetUp failed for volume {:?} : {}", self.volume, self.message)
     }
@@ -222,7 +224,7 @@ fn kind(volume: &Volume) -> Result<Kind<'_>, Wrong> {
         return Ok(Kind::Image);
     }
     Files::of(volume).map(Kind::Files).ok_or_else(|| {
-        let message = "volumes of this kind can't be had on this node; use emptyDir, hostPath, configMap, secret, \
+        let message = "volumes of this kind are not supported here; use emptyDir, hostPath, configMap, secret, \
                        downwardAPI, projected or image";
         ("", message.to_owned())
     })
@@ -236,7 +238,7 @@ fn make(volume: &Volume, world: World<'_>, folder: &Path, owner: VolumeOwner) ->
     let own = folder.join(&volume.name);
     let under = |path: &Path| {
         let disk = Disk::under(path, volume, world.pod, folder);
-        disk.map_err(|error| format!("can't look at {}: {error}", path.display()))
+        disk.map_err(|error| format!("can't access {}: {error}", path.display()))
     };
     match kind {
         Kind::EmptyDir(source) => {
@@ -274,7 +276,7 @@ fn write(folder: &Path, files: &files::Collected, owner: VolumeOwner) -> Result<
     atomic::write(folder, files, owner).map_err(|error| format!("can't write {}: {error}", folder.display()))
 }
 
-/// A folder that only the node's own user can look into.
+/// Creates a directory that only the agent's user can access.
 fn private(folder: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -286,7 +288,7 @@ fn private(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// `subPathExpr` with its variables put in.
+/// Expands the variables in a `subPathExpr`.
 fn expanded(written: &str, env: &[(String, String)]) -> Result<String, String> {
     let missing = std::cell::RefCell::new(None);
     let value = |name: &str| {

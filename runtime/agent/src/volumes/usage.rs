@@ -1,6 +1,6 @@
-//! How much a volume takes of its disk (RES-06). Guests write to it meanwhile, choose how wide and how deep it is, and move its folders
-//! about: what the walk holds open is bounded whatever they do, and of folders above each other it holds only the names in memory, which
-//! is less than each takes itself.
+//! Measures the disk usage of a volume (RES-06). Guests can write to it during the walk, control its width and depth,
+//! and move its directories. The number of open directories is limited whatever they do. For the remaining ancestors
+//! the walk keeps only their names in memory, which is less than each directory occupies itself.
 
 use std::collections::{HashSet, VecDeque};
 use std::ffi::{CStr, CString};
@@ -12,30 +12,32 @@ use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Statx, StatxFlags};
 
 use super::memory::is_in_memory;
 
-/// Folders that are held open at once. Those above are let go, and found again from below, or else from the top.
+/// Maximum number of directories that are open at once. Higher ones are closed and later reopened through `..`, or else
+/// from the root.
 const MOST_OPEN: usize = 32;
-/// Files with several names that are remembered; beyond them each name counts.
+/// Maximum number of hard-linked inodes that are remembered. Beyond it, each link is counted separately.
 const MOST_LINKED: usize = 1 << 18;
-/// Folders that are opened in one walk to find again where it was: seconds.
+/// Maximum number of directories that one walk reopens to recover its position. Reaching it takes seconds.
 const MOST_AGAIN: u32 = 1 << 21;
 
-/// What a file in memory takes at least, and each more name of it: a tmpfs counts no bytes for either.
+/// Minimum size that is counted for each directory entry on a tmpfs, which reports no blocks for empty files or extra
+/// links.
 const IN_MEMORY: u64 = 1 << 10;
 
-/// A folder, and no link that a guest put in its place.
+/// Flags that open a directory but not a symlink that a guest put in its place.
 const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// What a folder takes of its disk.
+/// The disk usage of a directory tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DiskUse {
-    /// Bytes.
+    /// Number of bytes.
     pub(crate) bytes: u64,
-    /// Files, folders and the like.
+    /// Number of inodes.
     pub(crate) inodes: u64,
 }
 
 impl DiskUse {
-    /// Of a folder with all that is in it, as far as it is there. Takes as long as there are files.
+    /// Measures a directory tree, ignoring missing parts. The time it takes is proportional to the number of files.
     pub(crate) fn of(folder: &Path) -> Self {
         let Ok(mut walk) = Walk::new(folder) else { return Self::default() };
         while walk.step().is_some() {}
@@ -50,50 +52,50 @@ impl std::ops::AddAssign for DiskUse {
     }
 }
 
-/// Bytes that a volume takes. Links are not followed, and a file with several names counts once. It isn't looked further once they are
-/// more than `most`.
+/// Returns the size of a volume in bytes. Symlinks are not followed, and a hard-linked file counts once. The walk stops
+/// as soon as the size exceeds the given maximum.
 pub(super) fn usage(volume: &Path, most: u64) -> io::Result<u64> {
     let mut walk = Walk::new(volume)?;
     while walk.bytes <= most && walk.step().is_some() {}
     Ok(walk.bytes)
 }
 
-/// A walk from folder to folder, the deepest first.
+/// A depth-first walk of a directory tree.
 struct Walk {
     top: OwnedFd,
-    /// The folder where the walk is, and some of those above it.
+    /// The current directory and its nearest ancestors, which are open.
     open: VecDeque<Folder>,
-    /// Those above them.
+    /// The remaining ancestors, which are closed.
     left: Vec<Left>,
-    /// Files with several names that were counted.
+    /// The hard-linked inodes that have been counted.
     linked: HashSet<u64>,
-    /// What each name counts at least.
+    /// Minimum size that is counted for each entry.
     least: u64,
-    /// Folders that may be opened to find again where it was.
+    /// Number of directories that may still be reopened to recover the position.
     again: u32,
     bytes: u64,
     inodes: u64,
 }
 
-/// A folder that is being read.
+/// A directory that is being read.
 struct Folder {
     name: CString,
     entries: Dir,
-    /// Where the next entry is.
+    /// Offset of the next entry.
     at: i64,
 }
 
-/// A folder to come back to.
+/// A closed ancestor to which the walk will return.
 struct Left {
-    /// In the one above it.
+    /// The directory's name in its parent.
     name: CString,
-    /// Which it was.
+    /// The directory's identity.
     number: Number,
-    /// Where its next entry is.
+    /// Offset of the next entry.
     at: i64,
 }
 
-/// Device and inode.
+/// Major device number, minor device number and inode number.
 type Number = (u32, u32, u64);
 
 impl Walk {
@@ -104,7 +106,7 @@ impl Walk {
         Ok(Self { top, open, left: Vec::new(), linked: HashSet::new(), least, again: MOST_AGAIN, bytes: 0, inodes: 0 })
     }
 
-    /// Looks at one entry. None at the end.
+    /// Processes one entry. Returns `None` at the end of the walk.
     fn step(&mut self) -> Option<()> {
         let folder = self.open.back_mut()?;
         match folder.entries.read() {
@@ -114,19 +116,19 @@ impl Walk {
                     self.descend(below);
                 }
             }
-            // What can't be read is not what the rest is to be spared for.
+            // A read error skips only this directory, not the rest of the walk.
             Some(Err(_)) | None => self.ascend(),
         }
         Some(())
     }
 
-    /// Counts an entry of the folder where the walk is. A folder is returned, to be looked into.
+    /// Counts an entry of the current directory. If it is a directory, returns it for the walk to descend into.
     fn count(&mut self, name: &CStr) -> Option<Folder> {
         if [c".", c".."].contains(&name) {
             return None;
         }
         let folder = self.open.back()?.entries.fd().ok()?;
-        // Otherwise it is gone meanwhile.
+        // An error means that the entry was removed meanwhile.
         let about = about(folder, name).ok()?;
         let is_folder = FileType::from_raw_mode(about.stx_mode.into()) == FileType::Directory;
         let is_known =
@@ -158,19 +160,20 @@ impl Walk {
         let (Some(done), Some(above)) = (done, self.left.last()) else { return };
         match above.open_above(&done) {
             Some(folder) => self.open.extend(self.left.pop().and_then(|above| above.read_on(folder))),
-            // It was moved away, or removed.
+            // The directory was moved or removed.
             None => self.descend_again(),
         }
     }
 
-    /// Goes from the top to where the walk was, or as far as all is still in its place: only what is below a folder that was moved is
-    /// overlooked, as by everybody who counts.
+    /// Descends from the root to the previous position, or as far as the path is unchanged. As with any disk usage
+    /// tool, only the content of a moved directory is missed.
     fn descend_again(&mut self) {
         let mut found = VecDeque::new();
         let mut depth = 0;
         for left in &self.left {
             let Some(again) = self.again.checked_sub(1) else {
-                // Nobody but who wants to keep it from being measured moves so much: it counts as too much.
+                // Only a guest that is evading the measurement moves this many directories, so treat the volume as over
+                // its limit.
                 self.bytes = u64::MAX;
                 return self.left.clear();
             };
@@ -201,24 +204,24 @@ impl Folder {
 }
 
 impl Left {
-    /// The same folder again, found from one that is in it.
+    /// Reopens this directory from one of its children.
     fn open_above(&self, below: &Folder) -> Option<OwnedFd> {
         self.open(below.entries.fd().ok()?, c"..")
     }
 
-    /// The same, found in the one above it.
+    /// Reopens this directory from its parent.
     fn open_in(&self, above: impl AsFd) -> Option<OwnedFd> {
         self.open(above, &self.name)
     }
 
-    /// None if another one is there.
+    /// Opens a directory, or returns `None` if it is not this one.
     fn open(&self, from: impl AsFd, name: &CStr) -> Option<OwnedFd> {
         let folder = rustix::fs::openat(from, name, FOLDER, Mode::empty()).ok()?;
         number(&folder).is_ok_and(|number| number == self.number).then_some(folder)
     }
 
     fn read_on(self, folder: OwnedFd) -> Option<Folder> {
-        // `Dir` can seek on 64-bit machines only.
+        // `Dir` can seek only on 64-bit targets.
         rustix::fs::seek(&folder, rustix::fs::SeekFrom::Start(self.at.cast_unsigned())).ok()?;
         let entries = Dir::new(folder).ok()?;
         Some(Folder { name: self.name, entries, at: self.at })
@@ -244,8 +247,8 @@ mod tests {
     const FILE: u64 = 64 << 10;
 
     #[test]
-    fn what_a_volume_takes_is_counted_once_and_links_are_not_followed() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn hard_links_count_once_and_symlinks_are_not_followed() {
+        let folder = tempfile::tempdir().expect("a directory");
         let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
         fs::create_dir_all(volume.join("a/b")).expect("made");
         fs::create_dir(&outside).expect("made");
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn files_in_memory_that_are_empty_count_as_well() {
+    fn empty_tmpfs_files_are_counted() {
         let volume = tempfile::tempdir_in("/dev/shm").ok();
         let volume = volume.filter(|dir| is_in_memory(fs::File::open(dir.path()).expect("open")).expect("statfs"));
         let Some(volume) = husk_prerequisites::SHARED_MEMORY.check_some(volume) else { return };
@@ -271,8 +274,8 @@ mod tests {
     }
 
     #[test]
-    fn it_is_enough_to_know_that_it_is_too_much() {
-        let volume = tempfile::tempdir().expect("a folder");
+    fn walk_stops_once_over_the_limit() {
+        let volume = tempfile::tempdir().expect("a directory");
         for n in 0..100 {
             fs::write(volume.path().join(format!("{n}")), vec![7; 4 << 10]).expect("written");
         }
@@ -280,8 +283,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_overlooked_in_many_folders_beside_each_other() {
-        let volume = tempfile::tempdir().expect("a folder");
+    fn wide_tree_is_fully_counted() {
+        let volume = tempfile::tempdir().expect("a directory");
         for n in 0..300 {
             let folder = volume.path().join(format!("{n}/below"));
             fs::create_dir_all(&folder).expect("made");
@@ -291,14 +294,14 @@ mod tests {
         assert!(measured >= 300 * (4 << 10), "{measured}");
     }
 
-    /// Deeper than files may be open, and than a path may be long.
+    /// The tree is deeper than both the open file limit and the maximum path length allow.
     #[test]
-    fn nothing_is_overlooked_in_a_deep_chain_nor_beside_it() {
-        let volume = tempfile::tempdir().expect("a folder");
+    fn deep_tree_is_fully_counted() {
+        let volume = tempfile::tempdir().expect("a directory");
         let mut folder = rustix::fs::openat(CWD, volume.path(), FOLDER, Mode::empty()).expect("open");
         let mut written = 0;
         for level in 0..1500 {
-            // What is beside the way is read before or after it, as the disk has it.
+            // The sibling files are read before or after the subdirectory, depending on the file system's order.
             if level % 100 == 0 {
                 for name in [c"a", c"z"] {
                     let flags = OFlags::CREATE | OFlags::WRONLY;
@@ -315,11 +318,11 @@ mod tests {
         husk_engine::remove_tree(volume.path()).expect("removed");
         assert!((written..written + 1501 * 4096 + FILE).contains(&measured), "{written} {measured}");
     }
-    /// A chain of folders with two files beside each of them, in which the walk is at the deepest.
+    /// Creates a chain of directories with two files at each level, and returns a walk that has reached the deepest.
     fn at_the_deepest(volume: &Path) -> Walk {
         let mut folder = volume.to_owned();
         for n in 0..DEEP {
-            // Some are read before the folder and some after it, as the disk has it.
+            // Some files are read before the subdirectory and some after it, depending on the file system's order.
             let write = |name: String| fs::write(folder.join(name), vec![7; 64 << 10]).expect("written");
             write(format!("a{n}"));
             fs::create_dir(folder.join("d")).expect("made");
@@ -335,18 +338,18 @@ mod tests {
 
     const DEEP: usize = 100;
 
-    /// The folder that is so deep in the chain.
+    /// Returns the directory at the given depth in the chain.
     fn chain(volume: &Path, depth: usize) -> std::path::PathBuf {
         volume.join("d/".repeat(depth))
     }
 
     #[test]
-    fn a_folder_that_is_moved_meanwhile_hides_nothing_but_what_is_in_it() {
-        // Of the deepest that are held open the highest is moved, from which those above are found; and one far above it as well.
+    fn moved_directory_hides_only_its_own_content() {
+        // Move the highest open directory, through which the closed ones are reopened, and then also one far above it.
         for (moved, hidden) in
             [(&[DEEP + 1 - MOST_OPEN][..], 0), (&[DEEP + 1 - MOST_OPEN, 40], DEEP + 1 - MOST_OPEN - 40)]
         {
-            let place = tempfile::tempdir().expect("a folder");
+            let place = tempfile::tempdir().expect("a directory");
             let volume = place.path().join("v");
             fs::create_dir(&volume).expect("made");
             let mut walk = at_the_deepest(&volume);
@@ -360,8 +363,8 @@ mod tests {
     }
 
     #[test]
-    fn who_moves_folders_about_without_end_has_too_much() {
-        let volume = tempfile::tempdir().expect("a folder");
+    fn endless_moves_count_as_over_the_limit() {
+        let volume = tempfile::tempdir().expect("a directory");
         let mut walk = at_the_deepest(volume.path());
         walk.again = 10;
         fs::rename(chain(volume.path(), DEEP + 1 - MOST_OPEN), volume.path().join("moved")).expect("moved");

@@ -7,7 +7,7 @@ use regex_lite::Regex;
 use super::{Context, Failure, Status, pattern, plain};
 use crate::cmdline;
 
-/// `grep [-EFivnclqowxhHs] [-m COUNT] [-e PATTERN…] [PATTERN] [FILE…]`. Matching lines are written as they are read.
+/// `grep [-EFivnclqowxhHs] [-m COUNT] [-e PATTERN…] [PATTERN] [FILE…]`. Streams its output.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
     let usage = |message: String| Failure::Message(2, message);
     let options = cmdline::parse(context.operands(), "EFGivnclqowxhHse:m:", &[("quiet", 'q')]).map_err(usage)?;

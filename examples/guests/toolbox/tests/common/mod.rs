@@ -1,10 +1,10 @@
-//! Runs the toolbox natively: scripts in, output and exit code out.
+//! Runs the toolbox natively and captures its output and exit code.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// What a run of the toolbox left.
+/// The result of one run of the toolbox.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) stdout: String,
@@ -26,8 +26,8 @@ pub(crate) fn toolbox(dir: &Path, args: &[&str], input: &str) -> Run {
         .spawn()
         .expect("the toolbox is built with the test");
     // A script that reads nothing closes its input early.
-    let _ = child.stdin.take().expect("was asked for").write_all(input.as_bytes());
-    let output = child.wait_with_output().expect("was started");
+    let _ = child.stdin.take().expect("stdin is piped").write_all(input.as_bytes());
+    let output = child.wait_with_output().expect("the process was started");
     Run {
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -35,7 +35,7 @@ pub(crate) fn toolbox(dir: &Path, args: &[&str], input: &str) -> Run {
     }
 }
 
-/// Checks a table of scripts: each with its output and its exit code. All that differ are shown at once.
+/// Runs each script and checks its output and exit code. All mismatches are reported together.
 pub(crate) fn check(cases: &[(&str, &str, i32)]) {
     let mut wrong = String::new();
     for (script, stdout, code) in cases {
