@@ -1,6 +1,8 @@
-//! Measures how late probes are against their schedule: so many pods, each probed over HTTP every second.
+//! Measures how late probes run relative to their schedule, with `PODS` pods that are each probed over HTTP every
+//! second.
 //!
-//! `cargo run --release --workspace --example probes [PODS] [SECONDS] [BUSY]`, beside so many pods that compute all the time
+//! Usage: `cargo run --release --workspace --example probes [PODS] [SECONDS] [BUSY]`. `BUSY` is the number of
+//! additional CPU-bound pods.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use husk_agent::{AgentConfig, Devices, ImageTable, ImagesConfig, LocalNode, MemoryReferences, NodeLimits};
 
-/// Sleeps for a year.
+/// A guest that sleeps for a year.
 const IDLE: &str = r#"(module
     (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
     (memory (export "memory") 1)
@@ -18,12 +20,12 @@ const IDLE: &str = r#"(module
         (i64.store (i32.const 24) (i64.const 31536000000000000))
         (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 1) (i32.const 128)))))"#;
 
-/// Computes for ever.
+/// A guest that loops forever.
 const BUSY: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop $l (br $l))))"#;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// When each pod was asked, by its number.
+/// Arrival times of the probes, by pod number.
 type Arrivals = Arc<Mutex<Vec<Vec<Instant>>>>;
 
 #[tokio::main]
@@ -53,7 +55,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
              containers:\n  - {{name: app, {container}}}\n"
         );
         let decoded = husk_api::check(&manifest, "pod.yaml");
-        let document = decoded.documents.first().ok_or("the pod is wrong")?;
+        let document = decoded.documents.first().ok_or("invalid pod")?;
         let mut pod = husk_api::pod_of(&document.object).ok_or("no pod")?;
         husk_api::default_pod(&mut pod);
         node.apply(pod, folder.path().to_owned());
@@ -65,10 +67,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for number in 0..pods {
         let probe = format!("{{periodSeconds: 1, httpGet: {{host: 127.0.0.1, port: {port}, path: /{number}}}}}");
         apply(format!("p{number}"), format!("image: idle.wat, livenessProbe: {probe}"))?;
-        // As they would come, and not all at once.
+        // Spread the pods over one period instead of creating them all at once.
         tokio::time::sleep(PERIOD / u32::try_from(pods)?).await;
     }
-    // What they take to start is not what is measured.
+    // Exclude startup from the measurement.
     let of = |arrivals: &Arrivals| arrivals.lock().unwrap_or_else(PoisonError::into_inner).clone();
     while of(&arrivals).iter().any(|all| all.len() < 2) {
         tokio::time::sleep(PERIOD / 10).await;
@@ -82,7 +84,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let Some(first) = all.first() else { continue };
         missed += seconds.saturating_sub(all.len() as u64);
         for (number, at) in (0..).zip(&all) {
-            // The schedule is that of the first: who drifts is later and later.
+            // The schedule is anchored at the first probe, so drift shows up as growing lateness.
             late.push(at.duration_since(*first).as_secs_f64() - f64::from(number));
         }
     }
@@ -101,7 +103,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Answers everybody, in a thread that has nothing to do with the agent's; the path is the number of the pod.
+/// Serves the probes on a thread that is independent of the agent's. The request path is the pod number.
 fn serve(arrivals: Arrivals) -> std::io::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();

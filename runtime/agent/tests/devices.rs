@@ -1,7 +1,7 @@
-//! The examples with devices, on a board that is made of registers: a bus with a sensor, a relay, a light.
+//! Runs the peripheral examples on a simulated board with a sensor on a bus, a relay and an LED.
 
 #[path = "../../engine/tests/it/fakes.rs"]
-#[expect(dead_code, reason = "not everything there is needed here")]
+#[expect(dead_code, reason = "this test uses only some of the fakes")]
 mod fakes;
 
 use std::io::{Read as _, Write as _};
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::fakes::{Line, Sensor};
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The sensor's register.
+/// The sensor's temperature register.
 const TEMPERATURE: u8 = 0;
 
 struct Board {
@@ -32,9 +32,9 @@ struct Board {
 }
 
 impl Board {
-    /// All of it is in its safe state.
+    /// Creates the board with all peripherals in their safe state.
     async fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temp dir");
         let (sensor, relay, light) = (Sensor::default(), Line::default(), Line::default());
         let devices = Devices::new([
             sensor.bus("bus0", None),
@@ -61,7 +61,7 @@ impl Board {
         self.node.apply(pod, self.folder.path().to_owned())
     }
 
-    /// Half degrees, as the sensor has them.
+    /// Sets the temperature, at the sensor's resolution of half a degree.
     fn warm(&self, celsius: f32) {
         self.sensor.set(TEMPERATURE, (((celsius * 2.0) as i16) << 7).cast_unsigned());
     }
@@ -71,7 +71,7 @@ impl Board {
     }
 
     async fn ready(&self, pod: &PodUid) -> bool {
-        let pods = self.node.pods().await.expect("it lives");
+        let pods = self.node.pods().await.expect("the agent is running");
         let status = pods.into_iter().find(|known| known.uid == *pod).and_then(|known| known.status);
         status.is_some_and(|status| {
             status
@@ -82,12 +82,12 @@ impl Board {
     }
 
     async fn ip(&self, pod: &PodUid) -> String {
-        let pods = self.node.pods().await.expect("it lives");
+        let pods = self.node.pods().await.expect("the agent is running");
         let status = pods.into_iter().find(|known| known.uid == *pod).and_then(|known| known.status);
         status.and_then(|status| status.pod_ips.first().map(ToString::to_string)).expect("an address")
     }
 
-    /// All that the pod has shipped so far, the newest file.
+    /// Returns the contents of the pod's current readings file.
     fn shipped(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("data/pods/u-1/volumes/data/readings.log")).unwrap_or_default()
     }
@@ -104,7 +104,7 @@ fn pod(example: &str) -> Pod {
     pod
 }
 
-/// One of the example guests, which `cargo xtask guests` compiles next to this test's own target directory.
+/// Returns the path of an example guest, which `cargo xtask guests` compiles next to this test's target directory.
 fn guest(name: &str) -> PathBuf {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
     assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
@@ -117,7 +117,7 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
 fn get(ip: &str, path: &str) -> String {
@@ -132,7 +132,7 @@ fn get(ip: &str, path: &str) -> String {
 // spec: RES-14
 // spec: INIT-08
 #[tokio::test(flavor = "multi_thread")]
-async fn the_gateway_switches_its_relay_by_the_temperature() {
+async fn gateway_switches_relay_by_temperature() {
     let board = Board::new().await;
     board.warm(20.5);
     let pod = board.apply("edge-gateway.yaml").uid;
@@ -157,34 +157,34 @@ async fn the_gateway_switches_its_relay_by_the_temperature() {
     );
     assert!(board.is_on());
     board.node.delete(&pod, None);
-    until("it is gone", async || board.node.pods().await.expect("it lives").is_empty()).await;
-    assert!(!board.is_on(), "nobody is there to say otherwise");
-    board.node.shutdown().await.expect("in order");
+    until("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
+    assert!(!board.is_on(), "the relay returns to its safe state");
+    board.node.shutdown().await.expect("clean shutdown");
 }
 
 // spec: RES-14
 #[tokio::test(flavor = "multi_thread")]
-async fn a_light_blinks_and_is_off_in_the_end() {
+async fn led_blinks_and_is_off_after_deletion() {
     let board = Board::new().await;
     let pod = board.apply("blinky.yaml").uid;
     for is_on in [true, false, true] {
         until("it changes", async || board.light.is_high() == is_on).await;
     }
     board.node.delete(&pod, Some(0));
-    until("it is gone", async || board.node.pods().await.expect("it lives").is_empty()).await;
+    until("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
     until("it is off", async || !board.light.is_high()).await;
-    board.node.shutdown().await.expect("in order");
+    board.node.shutdown().await.expect("clean shutdown");
     assert!(!board.light.is_high());
 }
 
 // spec: RES-14
 #[tokio::test(flavor = "multi_thread")]
-async fn the_agent_lets_go_of_devices_when_it_ends() {
+async fn shutdown_releases_peripherals() {
     let board = Board::new().await;
     board.warm(30.0);
     board.apply("edge-gateway.yaml");
     until("it is on", async || board.is_on()).await;
     let Board { node, relay, .. } = board;
-    node.shutdown().await.expect("in order");
-    assert!(relay.is_high(), "it is off, which is a high line here");
+    node.shutdown().await.expect("clean shutdown");
+    assert!(relay.is_high(), "the active-low relay is off");
 }

@@ -1,4 +1,4 @@
-//! An agent through its front, with a guest that never ends by itself.
+//! Tests of the agent's public API, with a guest that never exits by itself.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,9 +45,9 @@ fn pod() -> Pod {
     pod
 }
 
-/// A test that waits longer is stuck.
+/// Waits for a matching notice, and panics on timeout.
 async fn until(notices: &mut Receiver<Notice>, wanted: impl Fn(&Notice) -> bool) {
-    let wait = async { while !wanted(&notices.recv().await.expect("the agent lives")) {} };
+    let wait = async { while !wanted(&notices.recv().await.expect("the agent is running")) {} };
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time");
 }
 
@@ -56,8 +56,8 @@ async fn until_running(notices: &mut Receiver<Notice>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_left_of_a_pod_that_was_forced_to_go() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn force_deleted_pod_leaves_no_files() {
+    let folder = tempfile::tempdir().expect("temp dir");
     let node = node(folder.path());
     let mut notices = node.watch();
     let handle = node.apply(pod(), folder.path().to_owned());
@@ -65,25 +65,25 @@ async fn nothing_is_left_of_a_pod_that_was_forced_to_go() {
     assert!(folder.path().join("data/pods/u-1/volumes/data/a/b").is_dir());
     node.delete(&handle.uid, Some(0));
     until(&mut notices, |notice| matches!(notice, Notice::Gone { .. })).await;
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
     assert!(!folder.path().join("data/pods/u-1").exists());
     while notices.try_recv().is_ok() {}
     assert!(matches!(notices.recv().await, Err(RecvError::Closed)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_that_was_just_applied_leaves_nothing_either() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn immediately_deleted_pod_leaves_no_files() {
+    let folder = tempfile::tempdir().expect("temp dir");
     let node = node(folder.path());
     let handle = node.apply(pod(), folder.path().to_owned());
     node.delete(&handle.uid, Some(0));
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
     assert!(!folder.path().join("data/pods/u-1").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_update_keeps_what_was_made_for_a_pod() {
-    let folder = tempfile::tempdir().expect("a folder");
+async fn image_update_keeps_the_sandbox() {
+    let folder = tempfile::tempdir().expect("temp dir");
     let node = node(folder.path());
     let mut notices = node.watch();
     node.apply(pod(), folder.path().to_owned());
@@ -91,12 +91,12 @@ async fn an_update_keeps_what_was_made_for_a_pod() {
     let mut changed = pod();
     changed.spec.as_mut().expect("a spec").containers[0].image = Some("./endless.wat".into());
     node.apply(changed, folder.path().to_owned());
-    // Its container is stopped and starts with the other image, in the sandbox that is there.
+    // The container is stopped and restarted with the new image, in the existing sandbox.
     until(&mut notices, |notice| match notice {
         Notice::Event { event, .. } => &*event.reason == "Started" && event.count == 2,
         _ => false,
     })
     .await;
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
     assert!(!folder.path().join("data/pods/u-1").exists());
 }

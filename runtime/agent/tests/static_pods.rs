@@ -1,4 +1,4 @@
-//! Static pods: a real folder, a real node, and what editors and tools do to files.
+//! Tests for static pods, with a real directory, a real node, and the file operations that editors and tools perform.
 
 use std::collections::HashSet;
 use std::fs;
@@ -16,10 +16,10 @@ use tokio::sync::broadcast::Receiver;
 
 const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
 
-/// A test that waits longer is stuck.
+/// Timeout after which a test is considered stuck.
 const STUCK: Duration = Duration::from_secs(60);
 
-/// A node with a folder of manifests, and what is seen of it.
+/// A node with a manifest directory, and the notices received from it.
 struct World {
     folder: PathBuf,
     node: Arc<LocalNode>,
@@ -32,7 +32,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let place = tempfile::tempdir().expect("a folder");
+        let place = tempfile::tempdir().expect("temp dir");
         let folder = place.path().join("manifests");
         fs::create_dir(&folder).expect("made");
         let guest = folder.join("endless.wat");
@@ -69,7 +69,7 @@ impl World {
     async fn until(&mut self, wanted: impl Fn(&Notice) -> bool) -> Notice {
         let wait = async {
             loop {
-                let notice = self.notices.recv().await.expect("the agent lives");
+                let notice = self.notices.recv().await.expect("the agent is running");
                 self.seen.push(notice.clone());
                 if wanted(&notice) {
                     return notice;
@@ -79,17 +79,17 @@ impl World {
         tokio::time::timeout(STUCK, wait).await.expect("in time")
     }
 
-    /// Waits until another pod runs. Returns its uid.
+    /// Waits until a new pod is running, and returns its UID.
     async fn until_another_runs(&mut self) -> PodUid {
         let before = self.uids();
         let notice = self
             .until(|notice| matches!(notice, Notice::Status { status, pod, .. } if status.phase == Phase::Running && !before.contains(pod)))
             .await;
-        let Notice::Status { pod, .. } = notice else { unreachable!("that was waited for") };
+        let Notice::Status { pod, .. } = notice else { unreachable!("the filter matches only statuses") };
         pod
     }
 
-    /// Waits until the folder was looked at as it is now: a pod that was added to it runs.
+    /// Waits until the current directory contents have been scanned, by adding a marker pod and waiting for it to run.
     async fn until_looked_at(&mut self) {
         self.markers += 1;
         let name = format!("marker-{}", self.markers);
@@ -101,10 +101,10 @@ impl World {
         let mut problems = self.pods.problems();
         let told = problems.wait_for(|problems| problems.iter().any(|problem| problem.to_string().contains(text)));
         let told = tokio::time::timeout(STUCK, told).await.expect("in time");
-        told.expect("it lives");
+        told.expect("the sender is alive");
     }
 
-    /// Pods that ever had a status of Running.
+    /// Returns the pods that have ever been Running.
     fn uids(&self) -> HashSet<PodUid> {
         let running = |notice: &Notice| match notice {
             Notice::Status { pod, status, .. } if status.phase == Phase::Running => Some(pod.clone()),
@@ -113,13 +113,13 @@ impl World {
         self.seen.iter().filter_map(running).collect()
     }
 
-    /// So many instances were started of a pod.
+    /// Returns the number of container starts of a pod.
     fn starts(&self, uid: &PodUid) -> usize {
         let started = |notice: &&Notice| matches!(notice, Notice::Event { event, .. } if event.pod == *uid && &*event.reason == "Started");
         self.seen.iter().filter(started).count()
     }
 
-    /// Nothing but the first instance of a pod and the markers was ever started.
+    /// Asserts that only the pod's first instance and the markers were started, and that nothing was stopped.
     fn assert_undisturbed(&self, uid: &PodUid) {
         assert_eq!(self.starts(uid), 1);
         assert_eq!(self.uids().len(), 1 + self.markers, "other pods ran");
@@ -127,13 +127,13 @@ impl World {
             matches!(notice, Notice::Gone { .. })
                 || matches!(notice, Notice::Event { event, .. } if &*event.reason == "Killing")
         };
-        assert_eq!(self.seen.iter().filter(ends).count(), 0, "something was ended");
+        assert_eq!(self.seen.iter().filter(ends).count(), 0, "a pod was stopped");
     }
 
     async fn end(self) {
         self.pods.stop().await;
-        let node = Arc::into_inner(self.node).expect("nobody else has it");
-        node.shutdown().await.expect("in order");
+        let node = Arc::into_inner(self.node).expect("no other reference");
+        node.shutdown().await.expect("clean shutdown");
     }
 }
 
@@ -150,14 +150,14 @@ fn is_gone(notice: &Notice, uid: &PodUid) -> bool {
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn edge_31_a_pod_is_the_same_whatever_its_file_is_called_and_laid_out() {
+async fn edge_31_pod_identity_ignores_file_name_and_format() {
     let mut world = World::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
     fs::rename(world.path("web.yaml"), world.path("site.yml")).expect("renamed");
     world.until_looked_at().await;
     world.assert_undisturbed(&uid);
-    // The same pod, written in another way, and over the old one by a rename as good editors do.
+    // The same pod in another format, renamed over the old file as editors do.
     let json = r#"{"kind": "Pod", "apiVersion": "v1", "spec": {"containers": [{"image": "endless.wat", "name": "app"}]},
         "metadata": {"namespace": "default", "name": "web"}}"#;
     world.write("site.yml.new", json);
@@ -173,7 +173,7 @@ async fn edge_31_a_pod_is_the_same_whatever_its_file_is_called_and_laid_out() {
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn edge_31_what_editors_leave_makes_no_pods() {
+async fn edge_31_editor_temp_files_create_no_pods() {
     let mut world = World::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
@@ -194,12 +194,12 @@ async fn edge_31_what_editors_leave_makes_no_pods() {
     ] {
         world.write(name, &other);
     }
-    // vim: the file goes away under another name, and comes back as a new one.
+    // vim renames the file and then writes a new one.
     fs::rename(world.path("web.yaml"), world.path("web.yaml~")).expect("renamed");
     world.write("web.yaml", manifest("web", ""));
     world.until_looked_at().await;
     world.assert_undisturbed(&uid);
-    // A copy that has the right ending: who runs goes on, and the copy is named.
+    // A copy with a manifest extension: the running pod is kept, and the copy is reported.
     world.write("a-copy-of-web.yaml", &other);
     world.until_problem("a-copy-of-web.yaml").await;
     world.until_looked_at().await;
@@ -210,7 +210,7 @@ async fn edge_31_what_editors_leave_makes_no_pods() {
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn edge_31_an_edit_is_another_pod_that_waits_for_the_end_of_the_old_one() {
+async fn edge_31_edited_pod_starts_after_old_one_ends() {
     let mut world = World::new();
     let hook = "    lifecycle: {preStop: {sleep: {seconds: 1}}}\n";
     world.write("web.yaml", manifest("web", hook));
@@ -220,7 +220,7 @@ async fn edge_31_an_edit_is_another_pod_that_waits_for_the_end_of_the_old_one() 
     assert_ne!(old, new);
     let place = |wanted: &dyn Fn(&Notice) -> bool| world.seen.iter().position(wanted).expect("it happened");
     let event = |notice: &Notice, uid: &PodUid, reason: &str| matches!(notice, Notice::Event { event, .. } if event.pod == *uid && &*event.reason == reason);
-    // TERM after its hook, not KILL.
+    // The container gets TERM after its hook, not KILL.
     let ended = place(&|notice| match notice {
         Notice::Status { pod, status, .. } if *pod == old => {
             matches!(&status.container_statuses[0].state, ContainerState::Terminated(end) if end.exit_code == 143)
@@ -229,7 +229,7 @@ async fn edge_31_an_edit_is_another_pod_that_waits_for_the_end_of_the_old_one() 
     });
     assert!(place(&|notice| event(notice, &old, "Killing")) < ended);
     assert!(ended < place(&|notice| event(notice, &new, "Started")));
-    // And back: the uid that is made from the content was there before.
+    // Revert the edit. The UID is derived from the content, so the old UID is reused.
     world.write("web.yaml", manifest("web", hook));
     world.until(|notice| is_gone(notice, &new)).await;
     world.until(|notice| matches!(notice, Notice::Status { pod, status, .. } if *pod == old && status.phase == Phase::Running)).await;
@@ -239,7 +239,7 @@ async fn edge_31_an_edit_is_another_pod_that_waits_for_the_end_of_the_old_one() 
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn edge_31_a_broken_file_keeps_its_pod_and_a_deleted_one_ends_it() {
+async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
     let mut world = World::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
@@ -272,7 +272,7 @@ async fn edge_31_a_broken_file_keeps_its_pod_and_a_deleted_one_ends_it() {
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn junk_harms_nobody() {
+async fn junk_files_do_not_affect_pods() {
     let mut world = World::new();
     for n in 0..2000 {
         world.write(&format!("junk-{n}"), "junk");
@@ -295,7 +295,7 @@ async fn junk_harms_nobody() {
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_static_pod_that_somebody_deletes_comes_back() {
+async fn deleted_static_pod_is_recreated() {
     let mut world = World::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
@@ -307,7 +307,7 @@ async fn a_static_pod_that_somebody_deletes_comes_back() {
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_may_go_and_come_and_be_another_one() {
+async fn pods_survive_directory_replacement() {
     let mut world = World::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;

@@ -1,4 +1,4 @@
-//! Volumes and environments of running pods, whose objects come, change and go.
+//! Tests for the volumes and environments of running pods while their source objects are created, changed and deleted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use husk_engine::Log;
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 
-/// A test that waits longer is stuck.
+/// Timeout after which a test is considered stuck.
 const STUCK: Duration = Duration::from_secs(120);
 
 struct World {
@@ -21,13 +21,13 @@ struct World {
     node: LocalNode,
     references: Arc<MemoryReferences>,
     notices: Receiver<Notice>,
-    /// The last status that was seen.
+    /// The most recent status.
     last: Option<Arc<PodStatus>>,
 }
 
 impl World {
     fn new() -> Self {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
         let references = Arc::new(MemoryReferences::default());
         let config = AgentConfig {
             data_dir: folder.path().join("data"),
@@ -48,7 +48,7 @@ impl World {
         self.node.apply(pod, self.folder.path().to_owned())
     }
 
-    /// Waits for a status, unless it is so already.
+    /// Waits for a matching status, unless the most recent one already matches.
     async fn status(&mut self, wanted: impl Fn(&PodStatus) -> bool) -> Arc<PodStatus> {
         if let Some(status) = self.last.clone().filter(|status| wanted(status)) {
             return status;
@@ -71,7 +71,7 @@ impl World {
     async fn notice<T>(&mut self, wanted: impl Fn(Notice) -> Option<T>) -> T {
         let wait = async {
             loop {
-                let notice = self.notices.recv().await.expect("the agent lives");
+                let notice = self.notices.recv().await.expect("the agent is running");
                 if let Notice::Status { status, .. } = &notice {
                     self.last = Some(status.clone());
                 }
@@ -84,12 +84,12 @@ impl World {
     }
 
     async fn end(self) {
-        self.node.shutdown().await.expect("in order");
+        self.node.shutdown().await.expect("clean shutdown");
         assert!(!self.folder.path().join("data/pods/u-1").exists(), "nothing is left of the pod");
     }
 }
 
-/// A pod of one container with a script.
+/// Returns a pod with one container that runs a script.
 fn pod(script: &str, container: &str, spec: &str) -> Pod {
     let script = serde_json::to_string(script).expect("text");
     let text = format!(
@@ -118,7 +118,7 @@ fn secret(name: &str, data: &[(&str, &str)]) -> Secret {
     object
 }
 
-/// Waits for a line of a log.
+/// Waits for a line to appear in a log.
 async fn line(log: &Log, wanted: &str) {
     let mut follower = log.follow();
     let wait = async { while &*follower.next().await.expect("a line").text != wanted {} };
@@ -135,7 +135,7 @@ fn reason(status: &PodStatus) -> Option<&str> {
 // spec: META-05
 // spec: META-02
 #[tokio::test(flavor = "multi_thread")]
-async fn files_of_running_pods_follow_what_they_are_made_from() {
+async fn volume_files_follow_their_sources() {
     let world = World::new();
     world.references.put_config_map(config_map("conf", &[("a", "1"), ("gone", "x")]));
     world.references.put_secret(secret("key", &[("key", "k1")]));
@@ -159,7 +159,7 @@ async fn files_of_running_pods_follow_what_they_are_made_from() {
     line(log, "conf a gone 1 once 1").await;
     line(log, "all key notes k1note=\"first\"").await;
     world.references.put_config_map(config_map("conf", &[("a", "2"), ("new", "y")]));
-    // What a subPath mounts stays as it is.
+    // A `subPath` mount is not updated.
     line(log, "conf a new 2 once 1").await;
     world.references.put_secret(secret("key", &[("key", "k2")]));
     line(log, "all key notes k2note=\"first\"").await;
@@ -169,7 +169,7 @@ async fn files_of_running_pods_follow_what_they_are_made_from() {
     changed.metadata.annotations = Some([("note".to_owned(), "second".to_owned())].into());
     world.apply(changed);
     line(log, "all key notes then k2note=\"second\"t").await;
-    // What is gone can't be made any more: files stay as they were.
+    // A volume whose source was deleted cannot be updated, so its files stay unchanged.
     world.references.remove_secret("default", "key");
     world.references.put_config_map(config_map("conf", &[("a", "3")]));
     line(log, "conf a 3 once 1").await;
@@ -179,7 +179,7 @@ async fn files_of_running_pods_follow_what_they_are_made_from() {
 
 // spec: META-05
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_waits_for_what_its_volumes_are_made_from_and_goes_on_when_it_is_there() {
+async fn pod_waits_for_missing_volume_sources() {
     let mut world = World::new();
     let spec = "  volumes: [{name: v, projected: {sources: [{configMap: {name: conf, items: [{key: k, path: p}]}}, {secret: {name: key}}]}}]\n";
     let handle = world.apply(pod("cat /v/p /v/key", "    volumeMounts: [{name: v, mountPath: /v}]\n", spec));
@@ -201,7 +201,7 @@ async fn a_pod_waits_for_what_its_volumes_are_made_from_and_goes_on_when_it_is_t
 // spec: META-04
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_waits_for_what_its_environment_is_made_from_and_goes_on_when_it_is_there() {
+async fn container_waits_for_missing_env_sources() {
     let mut world = World::new();
     let container = "    env:
     - {name: A, valueFrom: {configMapKeyRef: {name: conf, key: a}}}
@@ -228,7 +228,7 @@ async fn a_container_waits_for_what_its_environment_is_made_from_and_goes_on_whe
 // spec: RES-06
 // spec: META-05
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_whose_volume_holds_too_much_is_evicted() {
+async fn pod_exceeding_empty_dir_limit_is_evicted() {
     let mut world = World::new();
     let spec = "  volumes: [{name: data, emptyDir: {sizeLimit: 1Mi}}, {name: more, emptyDir: {}}]\n";
     let container = "    volumeMounts: [{name: data, mountPath: /data}, {name: more, mountPath: /more}]\n";
@@ -245,7 +245,7 @@ async fn a_pod_whose_volume_holds_too_much_is_evicted() {
 
 // spec: META-04
 #[tokio::test(flavor = "multi_thread")]
-async fn a_variable_is_read_from_a_file_that_an_init_container_wrote() {
+async fn env_var_is_read_from_init_container_file() {
     let mut world = World::new();
     let spec = "  volumes: [{name: data, emptyDir: {}}]
   initContainers:
@@ -265,7 +265,7 @@ async fn a_variable_is_read_from_a_file_that_an_init_container_wrote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_in_volumes_is_the_nodes_own_user_s_business() {
+async fn volumes_are_private_to_the_agent_user() {
     use std::os::unix::fs::PermissionsExt as _;
     let mut world = World::new();
     world.references.put_secret(secret("key", &[("key", "k1")]));

@@ -1,4 +1,4 @@
-//! What must hold for any pods, items and bytes.
+//! Property tests for admission, ring buffers and framing.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -41,7 +41,7 @@ fn container() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-/// Who has a place; those of one name take turns.
+/// Owner of a memory range. Owners that never run at the same time may share a range.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Owner {
     Alone,
@@ -52,7 +52,7 @@ enum Owner {
 
 proptest! {
     #[test]
-    fn what_is_used_at_a_time_never_overlaps_and_is_within_the_pool(pods in vec(vec(container(), 1..5), 1..6)) {
+    fn concurrent_regions_are_disjoint_and_within_the_pool(pods in vec(vec(container(), 1..5), 1..6)) {
         let mut admission = Admission::new(&BOARD, 999);
         let room = |memory, start: usize| {
             let room = Room::new(&BOARD, &command(memory), start);
@@ -85,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn a_ring_has_the_newest_items_that_fit(items in vec(vec(any::<u8>(), 0..100), 0..30)) {
+    fn ring_keeps_the_newest_items_that_fit(items in vec(vec(any::<u8>(), 0..100), 0..30)) {
         let (mut room, mut newest) = ([0; 200], VecDeque::new());
         let mut ring = Ring::new(&mut room);
         for item in &items {
@@ -104,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn the_longest_request_fits_and_does_not_arrive_with_a_wrong_bit(bytes in vec(any::<u8>(), MAX_PART), bit in 8..8 * MAX_PART) {
+    fn longest_request_fits_and_bit_flips_are_detected(bytes in vec(any::<u8>(), MAX_PART), bit in 8..8 * MAX_PART) {
         let request = Request::Write { offset: u32::MAX, bytes: &bytes };
         let mut sent = frame::write(7, &request, &mut [0; MAX_FRAME]).expect("it fits").to_vec();
         let mut reader = Reader::default();

@@ -1,4 +1,5 @@
-//! What the store costs: bytes on flash, latency, size, time to open. `cargo run --release -p husk-store --example figures [DIR]`
+//! Measures the store's flash writes, latency, file size and time to open. Usage: `cargo run --release -p husk-store
+//! --example figures [DIR]`
 
 use std::path::Path;
 use std::time::{Duration, Instant as Clock};
@@ -61,7 +62,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     })?;
     println!("after that the file has {} bytes", fs::metadata(&path)?.len());
 
-    // As after a power cut: a copy of the file while it is open.
+    // Simulate a power loss by copying the file while it is open.
     let cut = dir.join("cut.redb");
     fs::copy(&path, &cut)?;
     println!("to open after a cut:      {}", reopen(&cut)?);
@@ -75,7 +76,7 @@ fn open(path: &Path, limits: Limits) -> Result<Opened, Box<dyn std::error::Error
     Ok(Store::open(path, Options { limits, ..Options::new(boot) })?)
 }
 
-/// What so many pods cost in the second hour of their life.
+/// Returns the writes that `pods` pods cause in their second hour.
 fn hour(dir: &Path, pods: usize, life: Option<u64>) -> Result<String, Box<dyn std::error::Error>> {
     let path = dir.join(format!("hour-{pods}-{}.redb", life.unwrap_or(0)));
     let opened = open(&path, Limits::default())?;
@@ -120,7 +121,7 @@ fn reopen(path: &Path) -> Result<String, Box<dyn std::error::Error>> {
     let opened = open(path, Limits::default())?;
     let time = start.elapsed();
     let there = opened.records.len();
-    let none = io::Error::other("not all is there");
+    let none = io::Error::other("records are missing");
     let opened = if there == PODS && opened.set_aside.is_none() { opened } else { return Err(none.into()) };
     Ok(format!("{:.1} ms, {}", time.as_secs_f64() * 1e3, diff(Written::default(), opened.store.written())))
 }

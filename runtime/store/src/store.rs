@@ -1,4 +1,4 @@
-//! The store itself.
+//! The `Store` type and its transactions.
 
 use std::fmt;
 use std::ops::Bound;
@@ -19,73 +19,73 @@ use crate::opening::{self, Opened, Options};
 use crate::pending::{Due, Pending};
 use crate::state::{Plan, RESERVE, State, reserve_row};
 
-/// The agent's state: in memory, and on the disk whatever has to be.
+/// The agent's state: all of it in memory, and the durable part also on disk.
 ///
-/// All methods take `&self`. What reads, posts or persists never waits for the disk; [`commit`](Self::commit),
-/// [`advance`](Self::advance) and [`flush`](Self::flush) do and belong on a thread that may block.
+/// All methods take `&self`. Reads, `post` and `persist` never wait for the disk. [`commit`](Self::commit),
+/// [`advance`](Self::advance) and [`flush`](Self::flush) do, and must be called on a thread that may block.
 pub struct Store {
-    /// Held for a whole transaction. Taken before `state`, never after.
+    /// Held for a whole transaction. Lock order: `disk` before `state`.
     disk: Mutex<Disk>,
-    /// Held for moments.
+    /// Held only briefly.
     state: RwLock<State>,
     meter: Arc<Meter>,
     on_change: Box<dyn Fn(u64) + Send + Sync>,
 }
 
-/// Objects as they are at one version.
+/// A snapshot of objects at one version.
 #[derive(Clone, Debug)]
 pub struct List {
-    /// The store's version: a watch goes on from here.
+    /// The store's version at the snapshot, from which a watch can continue.
     pub version: u64,
-    /// In the order of namespaces and names.
+    /// The objects, sorted by namespace and name.
     pub objects: Vec<Arc<Object>>,
 }
 
-/// What a watch has missed.
+/// Changes that a watch has not yet seen.
 #[derive(Clone, Debug)]
 pub struct Changes {
-    /// Ask again from here.
+    /// Version to pass to the next call.
     pub version: u64,
-    /// Oldest first.
+    /// The changes, oldest first.
     pub changes: Vec<Arc<Change>>,
 }
 
-/// What a batch made.
+/// Result of a committed batch.
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// The store's version afterwards.
+    /// The store's version after the batch.
     pub version: u64,
-    /// One for each write of an object that did something, in order: as it is now, a deleted one as it was.
+    /// One entry per effective object write, in order: the resulting object, or its last state if it was deleted.
     pub objects: Vec<Arc<Object>>,
 }
 
-/// Which changes a watch wants.
+/// Filter for lists and watches.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'a> {
-    /// Of this resource.
+    /// The resource to select.
     pub resource: &'a str,
-    /// Of this namespace only.
+    /// The namespace to select, or `None` for all.
     pub namespace: Option<&'a str>,
 }
 
 impl Store {
-    /// Opens the store in this file, or begins one. What can't be used is set aside beside it, as `NAME.corrupt-N`.
+    /// Opens the store in this file, or creates it. An unusable file is quarantined next to it as `NAME.corrupt-N`.
     ///
     /// # Errors
-    /// Another agent has it, or the directory can't be used.
+    /// Fails if another agent has the store open, or if the directory is unusable.
     pub fn open(path: &Path, options: Options) -> Result<Opened, OpenError> {
         Self::open_on(Box::new(FileMedium::new(path)?), options)
     }
 
-    /// Whether another agent has the store in this file just now. False if that can't be found out.
+    /// Returns whether another agent currently has this store open. Returns `false` if that cannot be determined.
     pub fn is_in_use(path: &Path) -> bool {
         FileMedium::is_locked(path)
     }
 
-    /// As [`Store::open`], on anything that stores bytes.
+    /// Like [`Store::open`], but on any storage backend.
     ///
     /// # Errors
-    /// The medium can't be read or written.
+    /// Fails if the medium cannot be read or written.
     pub fn open_on(medium: Box<dyn Medium>, options: Options) -> Result<Opened, OpenError> {
         opening::open(medium, options)
     }
@@ -94,17 +94,17 @@ impl Store {
         Self { disk: Mutex::new(disk), state: RwLock::new(state), meter, on_change }
     }
 
-    /// The version of the last change: `metadata.resourceVersion` of a list.
+    /// Returns the version of the last change, which is the `metadata.resourceVersion` of a list.
     pub fn version(&self) -> u64 {
         self.read().version
     }
 
-    /// One object.
+    /// Returns the object with the given key.
     pub fn object(&self, key: &ObjectKey) -> Option<Arc<Object>> {
         self.read().objects.get(key).cloned()
     }
 
-    /// All objects of a scope.
+    /// Returns all objects in a scope.
     pub fn list(&self, scope: Scope<'_>) -> List {
         let state = self.read();
         let first = ObjectKey::new(scope.resource, scope.namespace.unwrap_or_default(), "");
@@ -112,11 +112,11 @@ impl Store {
         List { version: state.version, objects: range.map(|(_, object)| object.clone()).collect() }
     }
 
-    /// Changes of a scope after version `since`, of at most `limit` of all changes. There may be more if the answer's version is
-    /// not [`Store::version`].
+    /// Returns the changes in a scope after version `since`, examining at most `limit` changes of all scopes. More may
+    /// remain if the returned version is not [`Store::version`].
     ///
     /// # Errors
-    /// They aren't remembered any more, or `since` is not a version of this store's.
+    /// Fails if the changes have left the history, or if `since` is not a version of this store.
     pub fn changes(&self, scope: Scope<'_>, since: u64, limit: usize) -> Result<Changes, WatchError> {
         let state = self.read();
         if since > state.version {
@@ -137,12 +137,12 @@ impl Store {
         Ok(Changes { version, changes })
     }
 
-    /// A fact of the node.
+    /// Returns a node metadata entry.
     pub fn fact(&self, name: &str) -> Option<Arc<[u8]>> {
         self.read().facts.get(name).cloned()
     }
 
-    /// All facts of the node whose names begin like this.
+    /// Returns all node metadata entries whose names begin with `prefix`.
     pub fn facts(&self, prefix: &str) -> Vec<(Arc<str>, Arc<[u8]>)> {
         let state = self.read();
         let range = state
@@ -152,12 +152,12 @@ impl Store {
         range.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    /// Writes a batch, and with it what was about to be written. When this returns, it is durable: now it may be acknowledged.
-    /// [`Batch::essential`] describes the one exception.
+    /// Writes a batch, together with any records that are about to be due. The batch is durable when this returns, and
+    /// may then be acknowledged. [`Batch::essential`] describes the one exception.
     ///
     /// # Errors
-    /// Nothing of the batch happened: an object isn't as expected, or the disk refused. In the latter case it may all the same be
-    /// there, wholly, if the agent ends before the disk could be written again.
+    /// Fails if a precondition is not met or the disk write fails, and the batch is then not applied. After a disk
+    /// error, the whole batch may still appear after a restart if the agent exits before the next successful write.
     pub fn commit(&self, now: Instant, batch: Batch) -> Result<Committed, CommitError> {
         let mut disk = self.disk();
         // Checked before redb writes anything: after a failed write the file has to be rebuilt, which a full disk does not allow.
@@ -179,11 +179,11 @@ impl Store {
         Ok(self.run(&mut disk, now, plan, transaction)?)
     }
 
-    /// Writes in memory only: statuses and objects of volatile resources. Never waits. What isn't as expected is not written, and
-    /// nobody is told.
+    /// Applies a batch in memory only: statuses and objects of volatile resources. Never waits for the disk. If a
+    /// precondition fails, the batch is silently dropped.
     ///
     /// # Errors
-    /// It has to be committed. Nothing of it happened.
+    /// Fails if the batch needs the disk and must be committed. Nothing is applied in that case.
     pub fn post(&self, batch: Batch) -> Result<(), InvalidWrite> {
         let mut state = self.write();
         state.check_volatile(&batch)?;
@@ -201,7 +201,8 @@ impl Store {
         Ok(())
     }
 
-    /// Keeps a pod's record. It is written with others, by [`advance`](Self::advance) or [`commit`](Self::commit).
+    /// Stores a pod's record. It is written later in a batch, by [`advance`](Self::advance) or
+    /// [`commit`](Self::commit).
     pub fn persist(&self, now: Instant, uid: &str, record: Vec<u8>, urgency: Urgency) {
         let uid: Arc<str> = uid.into();
         let mut state = self.write();
@@ -209,7 +210,7 @@ impl Store {
         state.pending.mark(now, uid, urgency);
     }
 
-    /// Drops a pod's record, in the same way.
+    /// Deletes a pod's record. The write is deferred as for `persist`.
     pub fn forget(&self, now: Instant, uid: &str) {
         let mut state = self.write();
         if state.records.remove(uid).is_some() || state.committing {
@@ -217,19 +218,19 @@ impl Store {
         }
     }
 
-    /// Is there something [urgent](Urgency::Soon) of a pod that isn't on the disk yet? Who shows nothing of a pod as long as there is has shown nothing
-    /// that a power cut takes back.
+    /// Returns whether a pod has an [urgent](Urgency::Soon) change that is not yet on disk. A caller that publishes
+    /// nothing about the pod meanwhile never publishes state that a power loss could revert.
     pub fn is_pending(&self, uid: &str) -> bool {
         let state = self.read();
         state.pending.is_urgent(uid) || state.writing.iter().any(|written| **written == *uid)
     }
 
-    /// Did the disk refuse the last transaction? What waits then waits for an unknown time.
+    /// Returns whether the last transaction failed. Pending writes are then delayed indefinitely.
     pub fn is_refused(&self) -> bool {
         self.read().pending.retry_at().is_some()
     }
 
-    /// When [`advance`](Self::advance) has something to write; ask again after each call of anything else.
+    /// Returns when [`advance`](Self::advance) next has something to write. Call it again after any other method.
     pub fn next_wake(&self) -> Option<Instant> {
         let state = self.read();
         let reserve = state.needs_transaction().then(|| state.pending.retry_at().unwrap_or(Instant::ZERO));
@@ -239,7 +240,8 @@ impl Store {
     /// Writes the records that are due, if any.
     ///
     /// # Errors
-    /// The disk refused. They stay pending; [`next_wake`](Self::next_wake) says when to try again.
+    /// Fails if the disk write fails. The records stay pending, and [`next_wake`](Self::next_wake) returns when to
+    /// retry.
     pub fn advance(&self, now: Instant) -> Result<(), DiskError> {
         if self.next_wake().is_none_or(|due| due > now) {
             return Ok(());
@@ -247,25 +249,25 @@ impl Store {
         self.write_records(now, |pending| pending.take(now))
     }
 
-    /// Writes all records that wait, whenever they are due: before the agent ends.
+    /// Writes all pending records, regardless of their deadlines. Call this before the agent exits.
     ///
     /// # Errors
-    /// The disk refused. They stay pending.
+    /// Fails if the disk write fails. The records stay pending.
     pub fn flush(&self, now: Instant) -> Result<(), DiskError> {
         self.write_records(now, |pending| pending.take_all())
     }
 
-    /// Ends it in good order, so that the next start has nothing to put right. It need not be called: a store that is just
-    /// dropped loses only what [`flush`](Self::flush) would have written.
+    /// Flushes and closes the store cleanly, so that the next start needs no recovery. This is optional: dropping a
+    /// store loses only what [`flush`](Self::flush) would have written.
     ///
     /// # Errors
-    /// The disk refused.
+    /// Fails if the disk write fails.
     pub fn close(self, now: Instant) -> Result<(), DiskError> {
         self.flush(now)?;
         self.disk().close()
     }
 
-    /// What was written since the store was opened.
+    /// Returns the write statistics since the store was opened.
     pub fn written(&self) -> Written {
         self.meter.read()
     }
@@ -283,13 +285,13 @@ impl Store {
         self.run(&mut disk, now, Plan::default(), transaction).map(drop)
     }
 
-    /// Writes a transaction and applies what was planned with it; `state.committing` is set.
+    /// Writes a transaction and applies its plan. `state.committing` must be set.
     fn run(&self, disk: &mut Disk, now: Instant, plan: Plan, transaction: Transaction) -> Result<Committed, DiskError> {
         let before = self.meter.read().flash_bytes;
         let written = match disk.is_open() {
             true => disk.write(&transaction.rows),
             false => {
-                // Of two rows the later one counts.
+                // If two rows have the same key, the later one wins.
                 let mut rows = self.read().all_rows();
                 rows.extend(transaction.rows.iter().cloned());
                 disk.rebuild(&rows)
@@ -367,17 +369,18 @@ impl fmt::Debug for Store {
     }
 }
 
-/// What goes to the disk at once.
+/// The rows that are written to disk atomically.
 struct Transaction {
     rows: Vec<Row>,
-    /// Pending records that are in it, to be put back if it fails.
+    /// Pending records in the transaction, which are rescheduled if it fails.
     taken: Vec<(Arc<str>, Due)>,
-    /// Versions that are reserved once it is written.
+    /// Highest version that is reserved once the transaction is written.
     reserved: u64,
 }
 
 impl Transaction {
-    /// With the rows of a plan, the records that are due, and a reservation if one is needed.
+    /// Builds a transaction from the rows of a plan, the records that are due, and a version reservation if one is
+    /// needed.
     fn begin(
         state: &mut State,
         planned: &[Row],

@@ -1,4 +1,4 @@
-//! What becomes of manifests and images.
+//! Tests for building bundles from manifests and images.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use husk_engine::{Metering, Target};
 use crate::support::{World, file, key, no_code, pod};
 
 #[test]
-fn the_same_input_is_the_same_bytes_in_a_tar_and_in_a_folder() {
+fn build_is_reproducible_as_tar_and_directory() {
     let world = World::new();
     let first = world.build_for("a.tar", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
     let again = world.build_for("b.tar", &["two", "one"], &[Target::Aarch64, Target::Pulley32]);
@@ -17,7 +17,7 @@ fn the_same_input_is_the_same_bytes_in_a_tar_and_in_a_folder() {
     let folder = world.build_for("c", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
     let digest = |path| Bundle::open(path).expect("a bundle").digest();
     assert_eq!(digest(&first), digest(&folder));
-    // And the other way round.
+    // Signing is reproducible too, and idempotent.
     let (key, _) = key();
     sign(&first, &key).expect("signed");
     sign(&again, &key).expect("signed");
@@ -26,7 +26,7 @@ fn the_same_input_is_the_same_bytes_in_a_tar_and_in_a_folder() {
 }
 
 #[test]
-fn a_bundle_says_what_is_in_it() {
+fn summary_lists_pods_images_and_signatures() {
     let world = World::new();
     let path = world.build_for("edge.tar", &["one", "two"], &[Target::Riscv64]);
     let (key, trust) = key();
@@ -45,14 +45,14 @@ fn a_bundle_says_what_is_in_it() {
 }
 
 #[test]
-fn images_are_what_they_are_for_a_run() {
+fn directory_text_and_layout_images_are_bundled() {
     let world = World::new();
     fs::create_dir(world.path("tools")).expect("made");
     fs::rename(world.module("tool"), world.path("tools/tool.wasm")).expect("moved");
     fs::write(world.path("tools/data"), "of its own").expect("written");
     let text = r#"(module (func (export "_start")))"#;
     fs::write(world.path("text.wat"), text).expect("written");
-    // An image of another bundle, with code that is left behind.
+    // An image from another bundle, whose precompiled code is dropped.
     let other = world.build_for("other.tar", &["inner"], &[Target::X86_64]);
     let table = ImageTable::new([
         ("tools".to_owned(), world.path("tools")),
@@ -71,13 +71,13 @@ fn images_are_what_they_are_for_a_run() {
         assert_eq!(code, [("aarch64", "epochs")], "{}", image.name);
     }
     world.take(&world.path("all.tar"), &Trust::default()).expect("taken");
-    // The text of a module was turned into the module.
+    // The text module was converted to binary.
     let held = world.store().documents(summary.images[1].digest).expect("there").0;
     assert!(summary.images[1].name.contains("text") && held.contains("text.wasm"), "{held}");
 }
 
 #[test]
-fn what_is_wrong_is_said_at_once_and_nothing_is_written() {
+fn invalid_input_is_reported_and_nothing_is_written() {
     let world = World::new();
     let table =
         ImageTable::new([("app".to_owned(), world.module("app")), ("gone".to_owned(), world.path("gone.wasm"))]);
@@ -87,24 +87,24 @@ fn what_is_wrong_is_said_at_once_and_nothing_is_written() {
         (
             "edge",
             &[("a.yaml", pod("a", "app")), ("b.yaml", pod("b", "ap"))],
-            "b.yaml, document 1, line 6: spec.containers[0].image: no image `ap`: say what it is, with --image ap=PATH",
+            "b.yaml, document 1, line 6: spec.containers[0].image: no image `ap`: map it to a file with --image ap=PATH",
         ),
-        ("edge", &[("a.yaml", pod("a", "./app.wasm"))], "a path means nothing on the device"),
-        ("edge", &[("a.yaml", pod("a", "gone"))], "there is no "),
+        ("edge", &[("a.yaml", pod("a", "./app.wasm"))], "a path cannot be resolved on the node"),
+        ("edge", &[("a.yaml", pod("a", "gone"))], "gone.wasm does not exist"),
         ("edge", &[("a.yaml", pod("a", "App"))], "couldn't parse image name"),
         ("edge", &[("a.yaml", pod("a", &pinned))], "has the digest sha256:"),
         ("edge", &[("a.yaml", "kind: Pod".into())], "apiVersion"),
-        ("edge", &[("a.yaml", pod("a", "app")), ("a.yaml", pod("b", "app"))], "two files are called so"),
-        ("Edge 1", &[("a.yaml", pod("a", "app"))], "`Edge 1` can't be the name of a bundle"),
+        ("edge", &[("a.yaml", pod("a", "app")), ("a.yaml", pod("b", "app"))], "two files have this name"),
+        ("Edge 1", &[("a.yaml", pod("a", "app"))], "`Edge 1` is not a valid bundle name"),
     ];
     for (name, files, wanted) in cases {
         let pods = files.iter().map(|(name, text)| (file(name, text), world.path("manifests"))).collect();
         let plan = Plan { name, pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &no_code };
         let said = match bundle::build(plan, &world.path("edge.tar")) {
-            Ok(_) => panic!("made: {wanted}"),
+            Ok(_) => panic!("build succeeded, expected: {wanted}"),
             Err(error) => error.to_string(),
         };
-        assert!(said.contains(wanted), "{said}\nis not: {wanted}");
+        assert!(said.contains(wanted), "{said}\ndoes not contain: {wanted}");
         assert!(!world.path("edge.tar").exists());
     }
     let compile = |_, _, _: &[u8]| Err("not that one".to_owned());
@@ -113,11 +113,11 @@ fn what_is_wrong_is_said_at_once_and_nothing_is_written() {
     let plan =
         Plan { name: "edge", pods, images: &table, targets: &targets, metering: Metering::Fuel, compile: &compile };
     let error = bundle::build(plan, &world.path("edge.tar")).err().expect("refused").to_string();
-    assert!(error.contains("app.wasm: can't be compiled for riscv64: not that one"), "{error}");
+    assert!(error.contains("app.wasm: cannot be compiled for riscv64: not that one"), "{error}");
 }
 
 #[test]
-fn nothing_but_a_bundle_is_written_over() {
+fn build_overwrites_only_layouts() {
     let world = World::new();
     world.build("edge", &["one"]);
     world.build("edge", &["two"]);
@@ -126,7 +126,7 @@ fn nothing_but_a_bundle_is_written_over() {
     fs::write(world.path("photos/cat.png"), "purr").expect("written");
     let table = ImageTable::new([("app".to_owned(), world.module("app"))]);
     for (to, wanted) in
-        [("photos", "is there already and is no layout"), ("gone/edge.tar", "gone/edge.tar: No such file")]
+        [("photos", "already exists and is not an OCI layout"), ("gone/edge.tar", "gone/edge.tar: No such file")]
     {
         let pods = vec![(file("a.yaml", &pod("a", "app")), world.path("."))];
         let plan =

@@ -1,4 +1,4 @@
-//! Bundles that somebody damaged, or made to harm.
+//! Tests with corrupt and malicious bundles.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -11,15 +11,15 @@ use tar::{EntryType, Header};
 
 use crate::support::{Folder, World, blob_path, key, refused};
 
-/// Members of a tar: name, kind, size that it says, content.
+/// A tar member: name, type, declared size and content.
 type Member<'a> = (&'a str, EntryType, u64, &'a [u8]);
 
-/// A tar of a good bundle with something before it.
+/// Writes `bad.tar`: the given members followed by a valid bundle.
 fn tar_with(world: &World, good: &Path, first: &[Member<'_>]) {
     let mut file = File::create(world.path("bad.tar")).expect("made");
     for (name, kind, size, content) in first {
         let mut header = Header::new_gnu();
-        // As it is: the library would refuse such names.
+        // Write the name raw, because the library would reject it.
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_size(*size);
         header.set_mode(0o644);
@@ -36,11 +36,11 @@ fn tar_with(world: &World, good: &Path, first: &[Member<'_>]) {
 }
 
 #[test]
-fn a_tar_has_files_of_its_own_and_nothing_else() {
+fn unsafe_tar_members_are_rejected() {
     let world = World::new();
     let good = world.build("edge.tar", &["one"]);
     let cases: &[(&[Member<'_>], &str)] = &[
-        (&[("blobs/x", EntryType::Symlink, 0, b"")], "`blobs/x` is a link: a bundle has files only"),
+        (&[("blobs/x", EntryType::Symlink, 0, b"")], "`blobs/x` is a link: bundles allow only files"),
         (&[("blobs/x", EntryType::Link, 0, b"")], "`blobs/x` is a link"),
         (&[("sda", EntryType::Block, 0, b"")], "`sda` is a device"),
         (&[("null", EntryType::Char, 0, b"")], "`null` is a device"),
@@ -51,18 +51,18 @@ fn a_tar_has_files_of_its_own_and_nothing_else() {
         (&[("blobs/../../evil", EntryType::Regular, 4, b"evil")], "leads out of the bundle"),
         (&[("/etc/cron.d/evil", EntryType::Regular, 4, b"evil")], "leads out of the bundle"),
         (&[("..", EntryType::Directory, 0, b"")], "leads out of the bundle"),
-        (&[("index.json", EntryType::Regular, 2, b"{}")], "`index.json` is in it twice"),
-        // What says that it is a terabyte.
-        (&[("blobs/bomb", EntryType::Regular, 1 << 40, b"")], "the tar is cut off within blobs/bomb"),
-        (&[("blobs/bomb", EntryType::Regular, u64::MAX >> 1, b"")], "cut off"),
-        (&[("pax", EntryType::XHeader, 1 << 40, b"")], "cut off"),
+        (&[("index.json", EntryType::Regular, 2, b"{}")], "`index.json` occurs twice"),
+        // Members that declare a size of a terabyte or more.
+        (&[("blobs/bomb", EntryType::Regular, 1 << 40, b"")], "the tar file is truncated within blobs/bomb"),
+        (&[("blobs/bomb", EntryType::Regular, u64::MAX >> 1, b"")], "truncated"),
+        (&[("pax", EntryType::XHeader, 1 << 40, b"")], "truncated"),
     ];
     for (first, wanted) in cases {
         tar_with(&world, &good, first);
         let said = refused(&world.path("bad.tar"));
-        assert!(said.contains(wanted) && said.contains("bad.tar"), "{said}\nis not: {wanted}");
+        assert!(said.contains(wanted) && said.contains("bad.tar"), "{said}\ndoes not contain: {wanted}");
     }
-    // What archivers add by themselves harms nobody.
+    // Entries that archivers add on their own are harmless.
     let harmless: &[Member<'_>] = &[
         ("./", EntryType::Directory, 0, b""),
         ("blobs/", EntryType::Directory, 0, b""),
@@ -73,24 +73,24 @@ fn a_tar_has_files_of_its_own_and_nothing_else() {
 }
 
 #[test]
-fn a_tar_that_is_cut_off_anywhere_is_refused() {
+fn truncated_tar_is_rejected_at_any_length() {
     let world = World::new();
     let (key, trust) = key();
     let path = world.build("edge.tar", &["one"]);
     sign(&path, &key).expect("signed");
     let whole = fs::read(&path).expect("read");
-    // The end of a tar is a kilobyte of nothing, without which it is still whole.
+    // A tar file ends with 1 KiB of zeros, and is still complete without them.
     let end = whole.iter().rposition(|byte| *byte != 0).expect("something");
     for length in (0..end).step_by(97).chain([end]) {
         fs::write(&path, &whole[..length]).expect("written");
         let opened = Bundle::open_trusted(&path, &trust.clone().signed_only(true));
-        let error = opened.map(drop).expect_err("cut off").to_string();
+        let error = opened.map(drop).expect_err("truncated").to_string();
         assert!(error.contains("edge.tar"), "{length}: {error}");
     }
 }
 
 #[test]
-fn whatever_is_flipped_in_a_signed_bundle_it_is_refused() {
+fn bit_flip_in_signed_bundle_is_rejected() {
     let world = World::new();
     let (key, trust) = key();
     let path = world.build("edge.tar", &["one"]);
@@ -115,7 +115,7 @@ fn whatever_is_flipped_in_a_signed_bundle_it_is_refused() {
 }
 
 #[test]
-fn a_folder_that_leads_elsewhere_is_refused() {
+fn directory_with_symlinks_is_rejected() {
     let world = World::new();
     let path = world.build("edge", &["one"]);
     let index = Folder(path.clone()).json("index.json");
@@ -123,7 +123,7 @@ fn a_folder_that_leads_elsewhere_is_refused() {
     fs::rename(&blob, world.path("elsewhere")).expect("moved");
     symlink(world.path("elsewhere"), &blob).expect("linked");
     let said = refused(&path);
-    assert!(said.contains("a link; copy the files themselves"), "{said}");
+    assert!(said.contains("is a symlink; copy the files themselves"), "{said}");
     fs::remove_file(&blob).expect("removed");
     assert!(refused(&path).contains("is missing; copy"), "{}", refused(&path));
     fs::create_dir(&blob).expect("made");
@@ -132,30 +132,30 @@ fn a_folder_that_leads_elsewhere_is_refused() {
     fs::rename(world.path("elsewhere"), &blob).expect("moved");
     fs::rename(path.join("blobs"), world.path("blobs")).expect("moved");
     symlink(world.path("blobs"), path.join("blobs")).expect("linked");
-    assert!(refused(&path).contains("a link; copy"), "{}", refused(&path));
+    assert!(refused(&path).contains("is a symlink; copy"), "{}", refused(&path));
 }
 
-/// What is changed in a folder, and what is said of it.
+/// A modification of a bundle directory, and the expected error.
 type Change = (fn(&Folder), &'static str);
 
 #[test]
-fn what_a_bundle_says_of_itself_has_to_be_so() {
+fn invalid_bundle_metadata_is_rejected() {
     const CHANGES: &[Change] = &[
         (
             |folder| folder.put("oci-layout", &json!({"imageLayoutVersion": "2.0.0"})),
             "oci-layout: version 2.0.0 is not 1.0.0",
         ),
-        (|folder| fs::remove_file(folder.0.join("oci-layout")).expect("removed"), "it has no oci-layout"),
-        (|folder| fs::remove_file(folder.0.join("index.json")).expect("removed"), "it has no index.json"),
-        (|folder| fs::write(folder.0.join("index.json"), "{").expect("written"), "no OCI image index"),
+        (|folder| fs::remove_file(folder.0.join("oci-layout")).expect("removed"), "oci-layout is missing"),
+        (|folder| fs::remove_file(folder.0.join("index.json")).expect("removed"), "index.json is missing"),
+        (|folder| fs::write(folder.0.join("index.json"), "{").expect("written"), "invalid OCI index"),
         (
             |folder| fs::write(folder.0.join("index.json"), vec![b' '; 5 << 20]).expect("written"),
             "index.json is bigger than",
         ),
-        (|folder| folder.index(|index| index["annotations"] = json!({})), "but no bundle: `husk image import` takes"),
+        (|folder| folder.index(|index| index["annotations"] = json!({})), "not a bundle: import its images with `husk"),
         (
             |folder| folder.index(|index| index["annotations"]["dev.husk.bundle.name"] = json!("../../etc/evil")),
-            "its name `../../etc/evil` must be",
+            "invalid bundle name `../../etc/evil`",
         ),
         (
             |folder| {
@@ -163,11 +163,11 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
                     index["manifests"][1]["mediaType"] = json!("application/vnd.oci.image.index.v1+json")
                 })
             },
-            "has an entry of the media type `application/vnd.oci.image.index.v1+json`",
+            "index entry has media type `application/vnd.oci.image.index.v1+json`",
         ),
         (
             |folder| folder.index(|index| index["manifests"][1]["artifactType"] = json!("application/vnd.evil")),
-            "an entry of the type `application/vnd.evil`, which this husk doesn't know",
+            "has artifact type `application/vnd.evil`, which this husk version does not support",
         ),
         (|folder| folder.index(|index| index["manifests"][1]["annotations"] = json!({})), "has no name"),
         (
@@ -185,7 +185,7 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
                     index["manifests"].as_array_mut().expect("a list").push(again);
                 })
             },
-            "two images are called docker.io/library/one:latest",
+            "two images are named docker.io/library/one:latest",
         ),
         (
             |folder| {
@@ -194,7 +194,7 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
                     index["manifests"].as_array_mut().expect("a list").push(again);
                 })
             },
-            "its pods are there twice",
+            "more than one pods artifact",
         ),
         (
             |folder| {
@@ -204,11 +204,11 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
             },
             "more than 500 images",
         ),
-        (|folder| folder.index(|index| index["manifests"][1]["size"] = json!(3)), "is longer than the 3 bytes"),
-        (|folder| folder.index(|index| index["manifests"][1]["size"] = json!(3000)), "is cut off: "),
+        (|folder| folder.index(|index| index["manifests"][1]["size"] = json!(3)), "its declared size of 3 bytes"),
+        (|folder| folder.index(|index| index["manifests"][1]["size"] = json!(3000)), "is truncated: "),
         (
             |folder| folder.manifest(1, |manifest| manifest["config"]["mediaType"] = json!("application/evil")),
-            "its configuration has the media type `application/evil`",
+            "unsupported config media type `application/evil`",
         ),
         (
             |folder| folder.manifest(1, |manifest| manifest["layers"][0]["mediaType"] = json!("application/evil")),
@@ -216,11 +216,11 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
         ),
         (
             |folder| folder.manifest(1, |manifest| manifest["layers"][0]["size"] = json!(1_u64 << 40)),
-            "is bigger than the 268435456 bytes that this node takes",
+            "is bigger than this node's limit of 268435456 bytes",
         ),
         (
             |folder| folder.manifest(1, |manifest| manifest["layers"][0]["size"] = json!(7)),
-            "is longer than the 7 bytes",
+            "is longer than its declared size of 7 bytes",
         ),
         (
             |folder| {
@@ -230,7 +230,7 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
                     manifest["layers"].as_array_mut().expect("a list").push(code);
                 })
             },
-            "with code has no annotation `dev.husk.code.module`",
+            "has no annotation `dev.husk.code.module`",
         ),
         (
             |folder| folder.manifest(0, |manifest| manifest["layers"][0]["mediaType"] = json!("text/html")),
@@ -262,17 +262,17 @@ fn what_a_bundle_says_of_itself_has_to_be_so() {
         ),
         (
             |folder| folder.manifest(0, |manifest| manifest["artifactType"] = json!("x")),
-            "it is not of the type application/vnd.husk.pods.v1",
+            "artifact type is not application/vnd.husk.pods.v1",
         ),
-        (|folder| sign_as(folder, "short.sig", &[0; 64]), "signatures/short.sig: no signature is called so"),
-        (|folder| sign_as(folder, &format!("{}.sig", "a".repeat(64)), b"x"), "1 bytes are no signature"),
+        (|folder| sign_as(folder, "short.sig", &[0; 64]), "signatures/short.sig: invalid signature file name"),
+        (|folder| sign_as(folder, &format!("{}.sig", "a".repeat(64)), b"x"), "signature has 1 bytes"),
     ];
     for (change, wanted) in CHANGES {
         let world = World::new();
         let folder = Folder(world.build("edge", &["one"]));
         change(&folder);
         let said = refused(&folder.0);
-        assert!(said.contains(wanted) && said.contains("edge"), "{said}\nis not: {wanted}");
+        assert!(said.contains(wanted) && said.contains("edge"), "{said}\ndoes not contain: {wanted}");
     }
 }
 
@@ -282,21 +282,21 @@ fn sign_as(folder: &Folder, name: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn a_signature_is_of_its_key_and_its_bundle() {
+fn signature_is_bound_to_key_and_bundle() {
     let world = World::new();
     let (key, trust) = key();
     let path = world.build("edge", &["one"]);
     let id = sign(&path, &key).expect("signed");
     assert!(trust.check(&Bundle::open(&path).expect("whole")).is_ok());
-    // The signature of another bundle.
+    // Copy the signature to another bundle.
     let other = world.build("other", &["two"]);
     fs::create_dir_all(other.join("signatures")).expect("made");
     let name = format!("signatures/{}.sig", id.hex());
     fs::copy(path.join(&name), other.join(&name)).expect("copied");
-    let error = Bundle::open_trusted(&other, &trust).map(drop).expect_err("not of it");
+    let error = Bundle::open_trusted(&other, &trust).map(drop).expect_err("wrong signature");
     assert!(matches!(&error, BundleError::WrongSignature { key, .. } if *key == id), "{error}");
-    assert!(error.to_string().contains("was changed after it was signed"), "{error}");
-    // Nobody who doesn't know the key can tell.
+    assert!(error.to_string().contains("changed after signing"), "{error}");
+    // A node that does not know the key cannot detect this.
     let nobody = Trust::default();
     assert!(Bundle::open_trusted(&other, &nobody).is_ok());
     let unknown = Bundle::open_trusted(&other, &nobody.signed_only(true)).map(drop).expect_err("unknown").to_string();

@@ -1,4 +1,4 @@
-//! Bundles come to a device, and go.
+//! Tests for importing and removing bundles.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::support::{Folder, World, blob_path, key};
 
-/// Names of the pods that a device is told to run.
+/// Returns the names of the pods in the node's bundle pods file.
 fn pods(world: &World) -> Vec<String> {
     let text = fs::read_to_string(world.data().join("bundle-pods/edge.yaml")).unwrap_or_default();
     let pods = text.lines().filter_map(|line| line.strip_prefix("metadata: {name: ")?.strip_suffix('}'));
@@ -20,7 +20,7 @@ fn images(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn who_is_trusted_decides_what_is_taken() {
+fn trust_settings_decide_whether_bundle_is_imported() {
     let (key, trusted) = key();
     let (other, _) = crate::support::key();
     let id = key.public().id();
@@ -28,7 +28,7 @@ fn who_is_trusted_decides_what_is_taken() {
     for (signers, trust, signed_only, wanted) in [
         (vec![], &nobody, false, Ok(Signed::Not)),
         (vec![], &trusted, false, Ok(Signed::Not)),
-        (vec![], &trusted, true, Err("not signed, and only what is signed is wanted")),
+        (vec![], &trusted, true, Err("not signed, but a signature is required")),
         (vec![&key], &nobody, false, Ok(Signed::Unknown(vec![id]))),
         (vec![&key], &nobody, true, Err("which is not trusted here")),
         (vec![&key], &trusted, true, Ok(Signed::By(id))),
@@ -52,7 +52,7 @@ fn who_is_trusted_decides_what_is_taken() {
                 let index = fs::read_to_string(world.data().join("images/index.json")).expect("read");
                 assert_eq!(index.contains("\"code\""), taken.signed.key().is_some(), "{index}");
                 let note = &taken.images[0].notes[0];
-                let why = if taken.signed.key().is_some() { "this is " } else { "a trusted key signed" };
+                let why = if taken.signed.key().is_some() { "this is " } else { "signed by a trusted key" };
                 assert!(note.contains("code for ") && note.contains(why), "{note}");
             }
             (Err(error), Err(wanted)) => {
@@ -65,7 +65,7 @@ fn who_is_trusted_decides_what_is_taken() {
 }
 
 #[test]
-fn a_bundle_takes_the_place_of_the_one_before() {
+fn bundle_replaces_previous_version() {
     let world = World::new();
     let trust = Trust::default();
     let first = world.build("first.tar", &["one", "two"]);
@@ -86,12 +86,12 @@ fn a_bundle_takes_the_place_of_the_one_before() {
 }
 
 #[test]
-fn all_of_a_bundle_is_taken_or_nothing() {
+fn import_is_atomic() {
     let world = World::new();
     let trust = Trust::default();
     world.take(&world.build("first.tar", &["one"]), &trust).expect("taken");
     let before = world.snapshot();
-    // The last of its images is no module, which is seen when it is opened.
+    // The last image is not a valid module, which is detected when it is opened.
     let folder = Folder(world.build("second", &["one", "two"]));
     folder.manifest(2, |manifest| {
         let named = folder.blob(b"\0asm but nothing else");
@@ -102,7 +102,7 @@ fn all_of_a_bundle_is_taken_or_nothing() {
     let error = world.take(&folder.0, &trust).expect_err("no module").to_string();
     assert!(error.contains("/second: ") && error.contains("truncated"), "{error}");
     assert_eq!(world.snapshot(), before);
-    // A pod that this node can't take.
+    // A pod that this node rejects.
     let folder = Folder(world.build("third", &["one", "two"]));
     folder.manifest(0, |manifest| {
         let named = folder.blob(
@@ -113,9 +113,9 @@ fn all_of_a_bundle_is_taken_or_nothing() {
         }
     });
     let error = world.take(&folder.0, &trust).expect_err("no pod").to_string();
-    assert!(error.contains("two.yaml, document 1, line 4: spec.containers[0].image: a path means nothing"), "{error}");
+    assert!(error.contains("two.yaml, document 1, line 4: spec.containers[0].image: a path cannot be"), "{error}");
     assert_eq!(world.snapshot(), before);
-    // The pods can't be put where they belong: something is in the way.
+    // The pods file cannot be written, because a directory is in its place.
     let file = world.data().join("bundle-pods/edge.yaml");
     fs::remove_file(&file).expect("removed");
     fs::create_dir_all(file.join("in the way")).expect("made");
@@ -123,37 +123,37 @@ fn all_of_a_bundle_is_taken_or_nothing() {
     let error = world.take(&world.build("fourth.tar", &["one", "two"]), &trust).expect_err("in the way").to_string();
     assert!(error.contains("edge.yaml: "), "{error}");
     let mut after = world.snapshot();
-    // The index of before was written anew.
+    // The rollback rewrote the previous index.
     after.retain(|name, _| name != "images/index.json.old");
     assert!(after.iter().all(|(name, bytes)| before.get(name) == Some(bytes)), "{:?}", after.keys());
 }
 
-/// A power cut between the two.
+/// Simulates a power loss between the index commit and the rename of the pods file.
 #[test]
-fn pods_follow_what_the_store_knows() {
+fn staged_pods_file_is_recovered_from_the_index() {
     let world = World::new();
     let trust = Trust::default();
     let (file, new) = (world.data().join("bundle-pods/edge.yaml"), world.data().join("bundle-pods/.edge.yaml.new"));
     world.take(&world.build("first.tar", &["one"]), &trust).expect("taken");
-    // The index was not written yet: the new pods are nobody's.
+    // The index was not yet written, so the staged file is discarded.
     fs::write(&new, "not that").expect("written");
     world.take(&world.build("other", &["one"]), &trust).expect("taken");
     assert!(!new.exists());
     assert_eq!(pods(&world), ["one"]);
-    // It was: they are taken.
+    // The index was written, so the staged file is committed.
     world.take(&world.build("second.tar", &["two"]), &trust).expect("taken");
     fs::rename(&file, &new).expect("renamed");
     let bad = world.path("bad.tar");
     fs::write(&bad, "no tar").expect("written");
     take(&bad, &world.data(), &trust, &ForNode::default()).expect_err("no bundle");
-    assert!(new.exists(), "who takes nothing changes nothing");
+    assert!(new.exists(), "a failed import changes nothing");
     world.take(&world.build("third.tar", &["two"]), &trust).expect("taken");
     assert!(file.exists() && !new.exists());
     assert_eq!(pods(&world), ["two"]);
 }
 
 #[test]
-fn code_for_others_is_left_out() {
+fn code_for_another_engine_is_ignored() {
     let world = World::new();
     let (key, trust) = key();
     let folder = Folder(world.build_for("edge", &["one"], &[Target::here()]));
@@ -161,29 +161,29 @@ fn code_for_others_is_left_out() {
     sign(&folder.0, &key).expect("signed");
     let taken = world.take(&folder.0, &trust).expect("taken");
     let here = Target::here();
-    let wanted = format!("code for {here} (engine 47, fuel) is left out: this is {here}, with engine {ENGINE_VERSION}");
+    let wanted = format!("code for {here} (engine 47, fuel) is ignored: this is {here} with engine {ENGINE_VERSION}");
     assert_eq!(taken.images[0].notes, [wanted]);
     let code = folder.json(&blob_path(&folder.json("index.json")["manifests"][1]))["layers"][1].clone();
     assert!(!world.data().join("images").join(blob_path(&code)).exists());
-    // As an ordinary image it comes without any.
+    // A plain image import accepts no code.
     let imported = world.store().import(&folder.0, None).expect("imported");
     assert_eq!(imported.len(), 1);
     assert!(
-        imported[0].notes[0].contains("it is taken of bundles that a trusted key signed"),
+        imported[0].notes[0].contains("of a bundle signed by a trusted key accepts code"),
         "{:?}",
         imported[0].notes
     );
 }
 
 #[test]
-fn without_a_compiler_a_bundle_that_could_not_run_is_refused() {
+fn bundle_without_usable_code_is_rejected_without_compiler() {
     let (world, (key, trust), here) = (World::new(), key(), Target::here());
     let node = |metering| ForNode { metering, has_compiler: false, ..ForNode::default() };
     let signed = |path: std::path::PathBuf| sign(&path, &key).map(|_| path).expect("signed");
     let good = signed(world.build_for("good.tar", &["one"], &[here]));
     take(&good, &world.data(), &trust, &node(Metering::Fuel)).expect("taken");
     let before = world.snapshot();
-    // Only the last of its images is for another engine.
+    // Only the last image has code for a different engine version.
     let old = Folder(world.build_for("old", &["one", "two"], &[here]));
     old.manifest(2, |manifest| manifest["layers"][1]["annotations"]["dev.husk.code.engine"] = json!("47"));
     for (path, metering, word) in [

@@ -1,4 +1,4 @@
-//! Bundles: made, read, refused and taken.
+//! Integration tests for building, reading, rejecting and importing bundles.
 
 mod build;
 mod hostile;

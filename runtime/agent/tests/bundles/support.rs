@@ -1,4 +1,4 @@
-//! Makes bundles, right ones and wrong ones.
+//! Helpers that build valid and invalid bundles.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,19 +11,19 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-/// A folder with what a bundle is made of, and a device.
+/// A temporary directory with the inputs of a bundle and a node's data directory.
 pub(crate) struct World(TempDir);
 
 impl World {
     pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder"))
+        Self(tempfile::tempdir().expect("temp dir"))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    /// The device's data folder.
+    /// Returns the node's data directory.
     pub(crate) fn data(&self) -> PathBuf {
         self.path("data")
     }
@@ -32,7 +32,7 @@ impl World {
         ImageStore::of(&self.data())
     }
 
-    /// A module that is another one for each text.
+    /// Writes a module whose content is unique to the given name.
     pub(crate) fn module(&self, own: &str) -> PathBuf {
         let path = self.path(&format!("{own}.wasm"));
         let text =
@@ -41,12 +41,12 @@ impl World {
         path
     }
 
-    /// Makes a bundle of a pod for each image, called after it, and of its module.
+    /// Builds a bundle with one module and one pod of the same name for each image.
     pub(crate) fn build(&self, to: &str, images: &[&str]) -> PathBuf {
         self.build_for(to, images, &[])
     }
 
-    /// The same with something in place of code for machines.
+    /// Like `build`, with fake precompiled code for the targets.
     pub(crate) fn build_for(&self, to: &str, images: &[&str], targets: &[Target]) -> PathBuf {
         let pods =
             images.iter().map(|image| (file(&format!("{image}.yaml"), &pod(image, image)), self.path("."))).collect();
@@ -57,17 +57,17 @@ impl World {
         path
     }
 
-    /// Takes a bundle as a device that trusts these keys.
+    /// Imports a bundle as a node that trusts these keys.
     pub(crate) fn take(&self, path: &Path, trust: &Trust) -> Result<TakenBundle, BundleError> {
         bundle::take(path, &self.data(), trust, &ForNode::default())
     }
 
-    /// Everything that a device has, by path.
+    /// Returns all files in the node's data directory, by path.
     pub(crate) fn snapshot(&self) -> BTreeMap<String, Vec<u8>> {
         let mut files = BTreeMap::new();
         let data = self.data();
         add(&data, &data, &mut files);
-        // Who looks locks, and who was about to change something made room for it.
+        // Ignore lock files and staging directories, which even a failed import creates.
         files.retain(|name, _| {
             !name.ends_with("lock") && !name.ends_with("turn") && !name.starts_with("images/staging")
         });
@@ -88,7 +88,7 @@ fn add(root: &Path, folder: &Path, files: &mut BTreeMap<String, Vec<u8>>) {
     }
 }
 
-/// Something in place of a compiler: the test of real code starts the real binary.
+/// A fake compiler. Real code is tested with the real binary.
 pub(crate) fn no_code(target: Target, _: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
     Ok(format!("{target} {}", module.len()).into_bytes())
 }
@@ -103,7 +103,7 @@ pub(crate) fn pod(name: &str, image: &str) -> String {
     )
 }
 
-/// A key, and the trust of a device that knows it.
+/// Returns a new key and a `Trust` that contains it.
 pub(crate) fn key() -> (PrivateKey, Trust) {
     let key = PrivateKey::generate().expect("random numbers");
     let mut trust = Trust::default();
@@ -111,15 +111,15 @@ pub(crate) fn key() -> (PrivateKey, Trust) {
     (key, trust)
 }
 
-/// What is said of a bundle that can't be opened.
+/// Returns the error message for a bundle that fails to open.
 pub(crate) fn refused(path: &Path) -> String {
     match Bundle::open(path) {
-        Ok(_) => panic!("{} was taken", path.display()),
+        Ok(_) => panic!("{} was accepted", path.display()),
         Err(error) => error.to_string(),
     }
 }
 
-/// A bundle as a folder, to be changed.
+/// A bundle directory that a test modifies.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {
@@ -131,14 +131,14 @@ impl Folder {
         fs::write(self.0.join(name), value.to_string()).expect("written");
     }
 
-    /// Changes the index.
+    /// Modifies the index.
     pub(crate) fn index(&self, change: impl FnOnce(&mut Value)) {
         let mut index = self.json("index.json");
         change(&mut index);
         self.put("index.json", &index);
     }
 
-    /// Changes the manifest of an entry of the index, and what names it.
+    /// Modifies the manifest of an index entry, and updates the entry's digest and size.
     pub(crate) fn manifest(&self, entry: usize, change: impl FnOnce(&mut Value)) {
         self.index(|index| {
             let entry = &mut index["manifests"][entry];
@@ -156,7 +156,7 @@ impl Folder {
     }
 }
 
-/// Where a descriptor's blob is.
+/// Returns the path of a descriptor's blob within the layout.
 pub(crate) fn blob_path(descriptor: &Value) -> String {
     let digest: Digest = descriptor["digest"].as_str().expect("a digest").parse().expect("a digest");
     format!("blobs/sha256/{}", digest.hex())

@@ -1,4 +1,4 @@
-//! Connections to containers' own processes.
+//! Tests for attaching to a container's main process.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -6,7 +6,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use crate::kubectl::{Kubectl, said};
 use crate::world::{World, shell_pod, within};
 
-/// A pod that answers what is typed.
+/// Returns a pod that echoes its input.
 fn answering_pod(name: &str, once: bool) -> Value {
     let script = "echo up; while read line; do echo \"got $line\"; done; echo over >&2";
     let mut pod = shell_pod(name, script);
@@ -17,7 +17,7 @@ fn answering_pod(name: &str, once: bool) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_detaches_leaves_the_container_running() {
+async fn detaching_leaves_the_container_running() {
     let world = World::start().await;
     world.create(&answering_pod("web", false)).await;
     world.running("web").await;
@@ -37,7 +37,7 @@ async fn who_detaches_leaves_the_container_running() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_input_for_one_ends_with_the_first() {
+async fn stdin_once_closes_after_first_attach() {
     let world = World::start().await;
     for (n, program) in Kubectl::versions().iter().enumerate() {
         let (name, kubectl) = (format!("web-{n}"), Kubectl::new(program, &world));
@@ -53,7 +53,7 @@ async fn an_input_for_one_ends_with_the_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_without_an_input_is_watched() {
+async fn attach_without_stdin_streams_output() {
     let world = World::start().await;
     world.create(&shell_pod("web", "while :; do echo tick; sleep 0.05; done")).await;
     world.running("web").await;

@@ -20,7 +20,7 @@ impl World {
 }
 
 impl Client<'_> {
-    /// Sends a request and gives the answer as it begins.
+    /// Sends a request and returns the response without reading its body.
     pub(crate) async fn open(&self, request: Request<Full<Bytes>>) -> Response<Incoming> {
         let stream = UnixStream::connect(self.0.socket()).await.expect("a connection");
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.expect("a connection");
@@ -28,7 +28,7 @@ impl Client<'_> {
         sender.send_request(request).await.expect("an answer")
     }
 
-    /// Code and text of the answer.
+    /// Sends a request and returns the status code and the body.
     pub(crate) async fn send(&self, method: &str, path: &str, body: &Value) -> (u16, String) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = Request::builder()

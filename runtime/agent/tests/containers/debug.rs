@@ -1,4 +1,4 @@
-//! Ephemeral containers.
+//! Tests for ephemeral containers.
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -8,7 +8,7 @@ use crate::kubectl::Kubectl;
 use crate::world::{TIMEOUT, World, shell_pod, within};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_debugger_looks_into_a_container() {
+async fn debug_container_sees_target_files_and_env() {
     let world = World::start().await;
     let mut pod = shell_pod("web", "echo secret > /data/file; echo up; sleep 86400");
     pod["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
@@ -32,7 +32,7 @@ async fn a_debugger_looks_into_a_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_debugger_is_talked_to() {
+async fn debug_container_reads_stdin() {
     let world = World::start().await;
     world.create(&shell_pod("web", "sleep 86400")).await;
     world.running("web").await;
@@ -46,7 +46,7 @@ async fn a_debugger_is_talked_to() {
     }
 }
 
-/// Reads until it is shown.
+/// Reads terminal output until `wanted` appears.
 async fn until(screen: &mut ChildStdout, wanted: &str) {
     let mut shown = Vec::new();
     let reading = async {
@@ -56,12 +56,12 @@ async fn until(screen: &mut ChildStdout, wanted: &str) {
         }
     };
     let shown_in_time = tokio::time::timeout(TIMEOUT, reading).await;
-    assert!(shown_in_time.is_ok(), "waited in vain for {wanted:?}: {:?}", String::from_utf8_lossy(&shown));
+    assert!(shown_in_time.is_ok(), "timed out waiting for {wanted:?}: {:?}", String::from_utf8_lossy(&shown));
 }
 
 // spec: EPH-06
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_works_at_a_shell_in_a_pod() {
+async fn interactive_shell_works_with_debug_and_exec() {
     let world = World::start().await;
     world.create(&shell_pod("web", "sleep 86400")).await;
     world.running("web").await;
@@ -75,7 +75,7 @@ async fn a_person_works_at_a_shell_in_a_pod() {
             let mut child = kubectl.start_at_terminal(&arguments);
             let mut keys = child.stdin.take().expect("a pipe");
             let mut screen = child.stdout.take().expect("a pipe");
-            // Its first prompt may be from before there was anybody to see it.
+            // The first prompt may have been printed before the client attached.
             keys.write_all(b"echo $((6 * 7))\r").await.expect("written");
             until(&mut screen, "42\r\n$ ").await;
             keys.write_all(b"sleep 86400\r").await.expect("written");

@@ -1,4 +1,4 @@
-//! The real `kubectl`.
+//! Runs the real `kubectl`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -9,14 +9,14 @@ use tokio::process::{Child, Command};
 
 use crate::world::{World, within};
 
-/// One version of `kubectl` against one server, with a cache of its own.
+/// One version of `kubectl` for one server, with its own cache directory.
 pub(crate) struct Kubectl {
     program: PathBuf,
     server: String,
     home: TempDir,
 }
 
-/// What it said.
+/// Exit code and output of a command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) code: i32,
@@ -39,7 +39,7 @@ impl Said {
 }
 
 impl Kubectl {
-    /// The oldest and the newest version here that speak WebSocket.
+    /// Returns the oldest and the newest installed versions that support WebSocket.
     pub(crate) fn versions() -> Vec<PathBuf> {
         let mut versions = husk_prerequisites::kubectl::with_websockets();
         if versions.len() > 2 {
@@ -50,14 +50,14 @@ impl Kubectl {
 
     pub(crate) fn new(program: &Path, world: &World) -> Self {
         let server = format!("http://{}", world.address);
-        Self { program: program.into(), server, home: tempfile::tempdir().expect("a folder") }
+        Self { program: program.into(), server, home: tempfile::tempdir().expect("temp dir") }
     }
 
     pub(crate) fn start(&self, arguments: &[&str]) -> Child {
         self.spawn(Command::new(&self.program).args(self.server()).args(arguments))
     }
 
-    /// At a terminal, which `script` makes; what it shows is the output.
+    /// Starts `kubectl` on a pseudo-terminal created by `script`. The child's output is the terminal's output.
     pub(crate) fn start_at_terminal(&self, arguments: &str) -> Child {
         let line = format!("{} {} {arguments}", self.program.display(), self.server().join(" "));
         self.spawn(Command::new("script").args(["-qec", &line, "/dev/null"]))
@@ -86,7 +86,7 @@ impl Kubectl {
     pub(crate) async fn with_input(&self, arguments: &[&str], input: &str) -> Said {
         let mut child = self.start(arguments);
         let mut stdin = child.stdin.take().expect("a pipe");
-        // It may end before it has read that.
+        // `kubectl` may exit before reading its input.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);
         said(within("kubectl ends", child.wait_with_output()).await.expect("kubectl runs"))

@@ -1,4 +1,4 @@
-//! Output of containers.
+//! Tests for container logs.
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -6,12 +6,12 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use crate::kubectl::{Kubectl, said};
 use crate::world::{World, shell_pod, within};
 
-/// Waits for a file of a volume, so that a test says how far the script is.
+/// Returns a shell command that waits for a file in a volume, so that a test controls the script's progress.
 fn wait_for(file: &str) -> String {
     format!("until [ -e /gate/{file} ]; do sleep 0.05; done")
 }
 
-/// A pod with a folder of the test in it.
+/// Returns a pod that mounts a directory of the test at `/gate`.
 fn gated_pod(world: &World, name: &str, script: &str) -> serde_json::Value {
     let gate = world.folder.path().join("gate");
     std::fs::create_dir_all(&gate).expect("made");
@@ -26,9 +26,9 @@ fn open(world: &World, file: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_is_that_of_one_instance() {
+async fn log_covers_one_instance() {
     let world = World::start().await;
-    // Its first instance fails, its second goes on.
+    // The first instance fails, and the second keeps running.
     let script = format!(
         "if [ -e /gate/second ]; then echo two; echo again; {}; echo end; exit 0; fi; echo one; echo bad >&2; touch /gate/second; exit 3",
         wait_for("go")
@@ -42,7 +42,7 @@ async fn a_log_is_that_of_one_instance() {
         .await;
     for program in Kubectl::versions() {
         let kubectl = Kubectl::new(&program, &world);
-        let text = world.until("it speaks", async || {
+        let text = world.until("the log has output", async || {
             Some(kubectl.run(&["logs", "web"]).await.ok()).filter(|text| text.contains("again"))
         });
         assert_eq!(text.await, "two\nagain\n", "{program:?}");
@@ -64,14 +64,14 @@ async fn a_log_is_that_of_one_instance() {
     open(&world, "go");
     for (child, mut lines) in following {
         assert_eq!(within("a line", lines.next_line()).await.expect("read"), Some("end".into()));
-        // The container is started again, and that is another instance.
+        // The stream ends, because the restarted container is a new instance.
         assert_eq!(within("an end", lines.next_line()).await.expect("read"), None);
         assert_eq!(said(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_line_is_whole_however_long_it_is_and_however_it_ends() {
+async fn long_and_unterminated_lines_are_intact() {
     let world = World::start().await;
     let script = "i=0; while [ $i -lt 2500 ]; do printf 0123456789; i=$((i+1)); done; echo; printf 'no end'";
     let mut pod = shell_pod("web", script);

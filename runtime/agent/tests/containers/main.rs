@@ -1,4 +1,5 @@
-//! The ways into containers: a real node, real guests, the API server on its sockets, and the real `kubectl` where there is one.
+//! Integration tests for logs, exec, attach and debug, with a real node, real guests, the API server, and the real
+//! `kubectl` if it is installed.
 
 mod attach;
 mod client;

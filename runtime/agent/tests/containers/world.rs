@@ -1,4 +1,4 @@
-//! A node with an API server for one test.
+//! Test fixture: a node with an API server.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-/// Far longer than anything here takes on the slowest machine.
+/// Timeout that far exceeds any step's duration on the slowest machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(240);
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Where the objects of pods are, by uid.
+/// Object keys of the pods, by UID.
 type Keys = Arc<Mutex<HashMap<PodUid, Key>>>;
 
 pub(crate) struct World {
@@ -32,7 +32,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temp dir");
         let config = AgentConfig {
             data_dir: folder.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
@@ -41,7 +41,7 @@ impl World {
             devices: Devices::default(),
             references: Arc::new(MemoryReferences::default()),
             node_name: "device".into(),
-            // A container that crashes is back in a moment.
+            // Restart a crashed container quickly.
             limits: NodeLimits {
                 crash_loop: BackoffConfig::standard(Some(Duration::from_secs(1))),
                 ..NodeLimits::default()
@@ -55,7 +55,7 @@ impl World {
         let unix = Listener::unix(&folder.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
         let served = api.clone();
-        let serving = tokio::spawn(async move { serve(served, vec![tcp, unix]).await.expect("memory takes it") });
+        let serving = tokio::spawn(async move { serve(served, vec![tcp, unix]).await.expect("the server runs") });
         let keys = Keys::default();
         let statuses = tokio::spawn(report(node.clone(), objects.clone(), keys.clone()));
         let pods = tokio::spawn(apply(node, objects, keys, folder.path().to_owned()));
@@ -72,18 +72,18 @@ impl World {
         self.api.objects().get(&resource(kind).key(namespace, name)).await.expect("memory")
     }
 
-    /// Makes a pod.
+    /// Creates a pod.
     pub(crate) async fn create(&self, pod: &Value) {
         let answer = self.client().send("POST", "/api/v1/namespaces/default/pods", pod).await;
         assert_eq!(answer.0, 201, "{}", answer.1);
     }
 
-    /// The status of a pod.
+    /// Returns the status of a pod.
     pub(crate) async fn status(&self, pod: &str) -> Value {
         self.object("Pod", "default", pod).await.map(|pod| pod["status"].clone()).unwrap_or_default()
     }
 
-    /// Waits until the status of a container is as wanted.
+    /// Waits until the status of a container satisfies `wanted`.
     pub(crate) async fn container(&self, pod: &str, name: &str, what: &str, wanted: impl Fn(&Value) -> bool) {
         let given_up = Instant::now() + TIMEOUT;
         loop {
@@ -93,17 +93,17 @@ impl World {
             if all.any(|status| status["name"] == name && wanted(status)) {
                 return;
             }
-            assert!(Instant::now() < given_up, "waited {TIMEOUT:?} in vain: {name} {what}: {status}");
+            assert!(Instant::now() < given_up, "timed out after {TIMEOUT:?}: {name} {what}: {status}");
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Waits until the container `main` of a pod runs.
+    /// Waits until the `main` container of a pod is running.
     pub(crate) async fn running(&self, pod: &str) {
         self.container(pod, "main", "runs", |status| !status["state"]["running"].is_null()).await;
     }
 
-    /// Asks until there is an answer.
+    /// Polls until the closure returns a value.
     pub(crate) async fn until<T>(&self, what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
         let answered = async {
             loop {
@@ -124,13 +124,13 @@ impl Drop for World {
     }
 }
 
-/// Waits for something.
+/// Awaits a future, and panics on timeout.
 pub(crate) async fn within<T>(what: &str, happens: impl Future<Output = T>) -> T {
     let happened = tokio::time::timeout(TIMEOUT, happens).await;
-    happened.unwrap_or_else(|_| panic!("waited {TIMEOUT:?} in vain: {what}"))
+    happened.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
 }
 
-/// A pod whose container `main` runs a script in the toolbox.
+/// Returns a pod whose `main` container runs a script in the toolbox image.
 pub(crate) fn shell_pod(name: &str, script: &str) -> Value {
     json!({
         "apiVersion": "v1",
@@ -143,7 +143,7 @@ pub(crate) fn shell_pod(name: &str, script: &str) -> Value {
     })
 }
 
-/// One of the example guests, which `cargo xtask guests` compiles next to this test's own target directory.
+/// Returns the path of an example guest, which `cargo xtask guests` compiles next to this test's target directory.
 fn guest(name: &str) -> PathBuf {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(name);
     assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
@@ -154,7 +154,7 @@ fn resource(kind: &str) -> &'static Resource {
     RESOURCES.iter().find(|resource| resource.kind == kind).expect("it is served")
 }
 
-/// Takes pods from the objects, as an agent does.
+/// Applies pod objects to the node, as the agent does.
 async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, folder: PathBuf) {
     let mut changes = objects.watch(resource("Pod").scope(None), 1).expect("a watch");
     loop {
@@ -171,7 +171,7 @@ async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, folder: PathB
     }
 }
 
-/// Writes statuses into the objects, as an agent does.
+/// Writes pod statuses to the objects, as the agent does.
 async fn report(node: Arc<LocalNode>, objects: Objects, keys: Keys) {
     let wall = Wall(node.epoch().try_into().expect("a time"));
     let mut notices = node.watch();

@@ -1,4 +1,4 @@
-//! Writes OCI image layouts, right ones and wrong ones.
+//! Writes valid and invalid OCI image layouts.
 
 use std::fs;
 use std::io::Write as _;
@@ -15,7 +15,7 @@ pub(crate) enum Layer<'a> {
     Module(&'a str, &'a [u8]),
     Tar(&'a [(&'a str, &'a [u8])]),
     TarGzip(&'a [(&'a str, &'a [u8])]),
-    /// Bytes of any media type.
+    /// Raw bytes with any media type.
     Raw(&'a str, &'a [u8]),
 }
 
@@ -33,7 +33,7 @@ impl Layout {
         layout
     }
 
-    /// Adds an image; the answer is the digest of its manifest.
+    /// Adds an image and returns the digest of its manifest.
     pub(crate) fn add(&self, name: &str, layers: &[Layer<'_>], config: &str) -> Digest {
         let manifest = self.manifest(layers, config);
         let digest = manifest["digest"].as_str().expect("a digest").parse().expect("a digest");
@@ -41,7 +41,7 @@ impl Layout {
         digest
     }
 
-    /// A manifest that no name points to.
+    /// Writes a manifest without naming it in the index.
     pub(crate) fn manifest(&self, layers: &[Layer<'_>], config: &str) -> Value {
         let layers: Vec<Value> = layers.iter().map(|layer| self.layer(layer)).collect();
         let media = match layers[0]["mediaType"] == "application/wasm" {
@@ -58,7 +58,7 @@ impl Layout {
         self.blob("application/vnd.oci.image.manifest.v1+json", manifest.to_string().as_bytes())
     }
 
-    /// Gives a manifest or an index a name, and takes it from what had it.
+    /// Assigns a name to a manifest or an index, replacing any previous entry of that name.
     pub(crate) fn point(&self, name: &str, mut to: Value) {
         to["annotations"] = json!({ "org.opencontainers.image.ref.name": name });
         let index: Value = serde_json::from_slice(&fs::read(self.0.join("index.json")).expect("read")).expect("JSON");
@@ -101,14 +101,14 @@ impl Layout {
         }
     }
 
-    /// The same as a tar.
+    /// Writes the layout as a tar file.
     pub(crate) fn as_tar(&self, path: &Path) {
         let mut tar = tar::Builder::new(fs::File::create(path).expect("made"));
         tar.append_dir_all(".", &self.0).and_then(|()| tar.finish()).expect("written");
     }
 }
 
-/// A tar of files. Names are taken as they are, also those that lead elsewhere.
+/// Returns a tar archive of files. Names are written raw, including those that escape the root.
 pub(crate) fn tar_of(entries: &[(&str, &[u8])]) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     for (name, content) in entries {
@@ -122,7 +122,7 @@ pub(crate) fn tar_of(entries: &[(&str, &[u8])]) -> Vec<u8> {
     tar.into_inner().expect("finished")
 }
 
-/// A tar with one link before its files.
+/// Returns a tar archive with one link followed by files.
 pub(crate) fn tar_with_link(kind: tar::EntryType, name: &str, target: &str, entries: &[(&str, &[u8])]) -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_ustar();
@@ -133,7 +133,7 @@ pub(crate) fn tar_with_link(kind: tar::EntryType, name: &str, target: &str, entr
     header.set_cksum();
     tar.append(&header, std::io::empty()).expect("appended");
     let mut bytes = tar.into_inner().expect("finished");
-    // Without the two empty blocks of its end.
+    // Drop the two empty end-of-archive blocks.
     bytes.truncate(bytes.len() - 1024);
     bytes.extend(tar_of(entries));
     bytes

@@ -1,4 +1,4 @@
-//! Images on the node.
+//! Integration tests for images on the node.
 
 mod layout;
 mod pods;

@@ -1,4 +1,4 @@
-//! Images through the agent's front: what pods name, where it is found, and what is said when it isn't.
+//! Tests of image handling through the agent's API: name resolution, pulls, and the reported errors.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ fn import(device: &Device, name: &str, code: u32) {
 // spec: STATE-02
 // spec: STATE-05
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_of_the_store_runs_under_its_name_and_shows_its_digest() {
+async fn stored_image_runs_and_reports_its_digest() {
     let device = Device::new();
     import(&device, "registry.example.com/team/app:1.0", 7);
     let digest = device.store().list().expect("a list")[0].digest;
@@ -33,7 +33,7 @@ async fn an_image_of_the_store_runs_under_its_name_and_shows_its_digest() {
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_missing_is_pulled_from_a_source() {
+async fn missing_image_is_pulled_from_a_source() {
     let device = Device::new();
     let layout = Layout::new(&device.path("stick/app"));
     layout.add("1.0", &[Layer::Module("app.wasm", &exits(5))], "{}");
@@ -50,7 +50,7 @@ async fn what_is_missing_is_pulled_from_a_source() {
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn always_takes_the_newest_and_does_with_what_is_there_when_the_source_is_away() {
+async fn always_pulls_newest_and_falls_back_to_stored() {
     let device = Device::new();
     import(&device, "app:latest", 1);
     let layout = Layout::new(&device.path("stick/app"));
@@ -62,7 +62,7 @@ async fn always_takes_the_newest_and_does_with_what_is_there_when_the_source_is_
     assert_eq!(code("Always").await, Some(2));
     fs::remove_dir_all(device.path("stick")).expect("pulled out");
     assert_eq!(code("Always").await, Some(2));
-    // A file on the stick that is broken is nobody's trouble but its own.
+    // A corrupt file on the drive does not affect other images.
     fs::create_dir(device.path("stick")).expect("made");
     fs::write(device.path("stick/other.tar"), [0; 257].iter().chain(b"ustar half").copied().collect::<Vec<_>>())
         .expect("written");
@@ -70,7 +70,7 @@ async fn always_takes_the_newest_and_does_with_what_is_there_when_the_source_is_
     let seen =
         device.watch(stick(ImagesConfig::default()), "other", "", |seen| seen.waiting().0 == "ErrImagePull").await;
     assert!(seen.waiting().1.contains("other.tar"), "{seen:?}");
-    // Without a policy it is the tag that decides.
+    // Without a policy, the tag determines it.
     layout_with(&device.path("stick/app"), "latest", 3);
     assert_eq!(device.run_with(stick, "app", "").await.exit_code(), Some(3));
 }
@@ -81,7 +81,7 @@ fn layout_with(path: &Path, tag: &str, code: u32) {
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn each_failure_has_upstreams_reason_and_words() {
+async fn failures_use_upstream_reasons_and_messages() {
     let device = Device::new();
     let seen = device.fails("Team/App", "IfNotPresent").await;
     let parse = "couldn't parse image name \"Team/App\": invalid reference format: repository name must be lowercase";
@@ -114,12 +114,12 @@ async fn a_failed_pull_backs_off() {
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_image_is_never_run_and_mended_from_where_it_came() {
+async fn damaged_image_is_never_run_and_is_repulled() {
     let device = Device::new();
     layout_with(&device.path("stick/app"), "1", 4);
     let stick = |config: ImagesConfig| config.with_source(device.path("stick"));
     assert_eq!(device.run_with(stick, "app:1", "IfNotPresent").await.exit_code(), Some(4));
-    // Another program, whole in itself: only the digest tells.
+    // Replace the blob with another valid module, so that only the digest reveals the change.
     let blobs = device.path("data/images/blobs/sha256");
     let is_module = |path: &Path| fs::read(path).expect("a blob").starts_with(b"\0asm");
     let blob =
@@ -136,9 +136,9 @@ async fn a_damaged_image_is_never_run_and_mended_from_where_it_came() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn layers_become_the_root_and_the_configuration_is_honoured() {
+async fn layers_form_the_root_and_config_is_applied() {
     let device = Device::new();
-    // Reads a file of the second layer by its name, and ends with its first byte.
+    // The guest reads a file of the second layer and exits with its first byte.
     let layout = Layout::new(&device.path("app"));
     let reader = module(support::EXIT_WITH_FILE);
     let first = [("bin/reader.wasm", &reader[..]), ("data/code", b"\x05"), ("data/gone", b"x")];
@@ -150,13 +150,13 @@ async fn layers_become_the_root_and_the_configuration_is_honoured() {
     let roots = device.path("data/images/roots");
     let root = fs::read_dir(&roots).expect("roots").next().expect("one").expect("an entry").path();
     assert!(root.join("work").is_dir() && !root.join("data/gone").exists());
-    // Nobody in particular can read it as well.
+    // A non-root user can read the file too.
     let anybody = config.replace("\"WorkingDir\"", "\"User\": \"1000:2000\", \"WorkingDir\"");
     layout.add("2", &[Layer::Tar(&first), Layer::TarGzip(&second)], &anybody);
     device.store().import(&device.path("app"), None).expect("imported");
     assert_eq!(device.run("app:2", "Never").await.exit_code(), Some(9));
 
-    // Its files are damaged, its layers are not.
+    // Damage the unpacked files, but not the layers.
     fs::write(root.join("data/code"), b"\x01").expect("damaged");
     assert_eq!(device.run("app:1", "Never").await.exit_code(), Some(9));
     fs::remove_dir_all(&root).expect("lost");
@@ -164,7 +164,7 @@ async fn layers_become_the_root_and_the_configuration_is_honoured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_disk_has_no_room_for_goes_but_nothing_that_a_pod_needs() {
+async fn gc_keeps_images_that_pods_need() {
     let device = Device::new();
     fs::create_dir(device.path("stick"))
         .and_then(|()| fs::rename(device.forever(), device.path("stick/forever.wasm")))
@@ -180,7 +180,7 @@ async fn what_the_disk_has_no_room_for_goes_but_nothing_that_a_pod_needs() {
         store.list().expect("a list").into_iter().flat_map(|image| image.names).collect::<Vec<_>>()
     };
     let node = device.node(config);
-    // One pod runs, the other one can't yet: its image is missing beside the one that comes now.
+    // One pod runs. The other waits for its missing init image, and its app image is imported below.
     let notices = node.watch();
     let running = device.apply(&node, "forever", "IfNotPresent");
     device.apply_after(&node, "missing:1", "used:1");
@@ -191,13 +191,13 @@ async fn what_the_disk_has_no_room_for_goes_but_nothing_that_a_pod_needs() {
     assert_eq!(names(&device.store()), ["docker.io/library/forever:latest", "docker.io/library/used:1"]);
     let refused = device.store().remove("forever").expect_err("in use");
     assert!(refused.to_string().contains("in use"), "{refused}");
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
     assert_eq!(device.store().prune().expect("collected").removed.len(), 2);
     assert_eq!(names(&device.store()), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bad_image_is_the_trouble_of_its_own_pod() {
+async fn bad_image_affects_only_its_own_pod() {
     let device = Device::new();
     import(&device, "good:1", 7);
     fs::write(device.path("script.wasm"), "#!/bin/sh").expect("written");
@@ -231,11 +231,11 @@ async fn a_bad_image_is_the_trouble_of_its_own_pod() {
         seen.until(|seen| seen.waiting().0 == "ErrImagePull").await;
         assert!(seen.waiting().1.contains(words), "{words}: {seen:?}");
     }
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_of_a_pod_that_is_about_to_start_is_not_removed_by_hand_either() {
+async fn image_of_pending_pod_cannot_be_removed() {
     let device = Device::new();
     import(&device, "late:1", 1);
     let node = device.node(ImagesConfig::default());
@@ -246,30 +246,30 @@ async fn an_image_of_a_pod_that_is_about_to_start_is_not_removed_by_hand_either(
     node.delete(&pod.uid, Some(0));
     support::until(|| device.store().list().is_ok_and(|images| !images[0].in_use)).await;
     assert_eq!(device.store().prune().expect("collected").removed.len(), 1);
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
 }
 
-/// The first thing that a node with a full disk says of itself: the reason of the event, and its message.
+/// Returns the reason and message of the first event of a node whose disk is full.
 async fn first_remark(device: &Device) -> (&'static str, String) {
     let gc_period = Duration::from_millis(10);
     let full =
         ImagesConfig { gc_period, high_threshold_percent: 0, low_threshold_percent: 0, ..ImagesConfig::default() };
     let node = device.node(full);
     let mut notices = node.watch();
-    let said = support::in_time("the node says something", async {
+    let said = support::in_time("a node event", async {
         loop {
-            if let Notice::Node { reason, message, .. } = notices.recv().await.expect("the agent lives") {
+            if let Notice::Node { reason, message, .. } = notices.recv().await.expect("agent runs") {
                 return (reason, message);
             }
         }
     });
     let said = said.await;
-    node.shutdown().await.expect("in order");
+    node.shutdown().await.expect("clean shutdown");
     said
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_images_can_not_make_room_on_is_told() {
+async fn gc_failure_is_reported_as_node_event() {
     let device = Device::new();
     import(&device, "young:1", 0);
     let (reason, message) = first_remark(&device).await;
@@ -286,10 +286,10 @@ async fn a_disk_that_images_can_not_make_room_on_is_told() {
     assert!(message.contains("data/images"), "{message}");
 }
 
-/// Nobody listens there.
+/// An address on which nothing listens.
 const NOWHERE: &str = "127.0.0.1:9";
 
-/// Registries are asked, by this process.
+/// Enables in-process registry pulls.
 fn with_registries(config: ImagesConfig) -> ImagesConfig {
     let known = vec![RegistryConfig { host: NOWHERE.into(), insecure: true, ca_file: None }];
     ImagesConfig { registries: Some(Registries { known, ..Registries::default() }), ..config }
@@ -297,7 +297,7 @@ fn with_registries(config: ImagesConfig) -> ImagesConfig {
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_that_is_away_keeps_nothing_from_running_that_is_here() {
+async fn unreachable_registry_falls_back_to_stored_image() {
     let device = Device::new();
     let away = format!("registry {NOWHERE} can't be reached: ");
     let gone = format!("{NOWHERE}/gone:1");
@@ -316,14 +316,14 @@ async fn a_registry_that_is_away_keeps_nothing_from_running_that_is_here() {
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
-async fn not_every_name_is_asked_for() {
+async fn local_names_skip_unlisted_registries() {
     let device = Device::new();
-    // What has no registry in its name is in none for this device, and is said so at once.
+    // A name without a registry is not pulled, and the error is reported immediately.
     let seen = device
         .watch(with_registries(ImagesConfig::default()), "no-such:1", "", |seen| seen.waiting().0 == "ErrImagePull")
         .await;
     assert!(seen.waiting().1.contains("husk image import"), "{seen:?}");
-    // A file beside the manifest is one that somebody put there.
+    // A file next to the manifest takes precedence over an unlisted registry.
     fs::write(device.path("mine.example"), exits(3)).expect("written");
     let seen = device.run_with(with_registries, "mine.example", "Always").await;
     assert_eq!(seen.exit_code(), Some(3), "{seen:?}");
@@ -332,7 +332,7 @@ async fn not_every_name_is_asked_for() {
     fs::write(device.path(other), exits(4)).expect("written");
     let seen = device.run_with(with_registries, other, "IfNotPresent").await;
     assert_eq!(seen.exit_code(), Some(4), "{seen:?}");
-    // But a registry that the configuration names is asked first.
+    // A configured registry takes precedence over the file.
     let listed = format!("{NOWHERE}/own");
     fs::create_dir_all(device.path(NOWHERE)).expect("made");
     fs::write(device.path(&listed), exits(5)).expect("written");

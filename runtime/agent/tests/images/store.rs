@@ -1,4 +1,4 @@
-//! The store of images by itself: imports, names, damage, power cuts.
+//! Tests of the image store alone: imports, names, corruption and power loss.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +17,7 @@ struct Place(TempDir);
 
 impl Place {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder"))
+        Self(tempfile::tempdir().expect("temp dir"))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -30,7 +30,7 @@ impl Place {
 
     fn file(&self, name: &str, bytes: &[u8]) -> PathBuf {
         let path = self.path(name);
-        fs::create_dir_all(path.parent().expect("a folder")).expect("made");
+        fs::create_dir_all(path.parent().expect("a parent")).expect("made");
         fs::write(&path, bytes).expect("written");
         path
     }
@@ -49,7 +49,7 @@ fn count(folder: &Path) -> usize {
 }
 
 #[test]
-fn names_are_completed_and_blobs_are_shared() {
+fn names_are_normalized_and_blobs_are_shared() {
     let place = Place::new();
     let file = place.file("App.wasm", &exits(1));
     let store = place.store();
@@ -58,7 +58,7 @@ fn names_are_completed_and_blobs_are_shared() {
     let again = store.import(&file, Some("Example.com/app:1.0")).expect("imported");
     assert_eq!(again[0].digest, first[0].digest);
     assert_eq!(store.list().expect("a list").len(), 1);
-    // Manifest, configuration, module.
+    // Manifest, config and module.
     assert_eq!(place.blobs(), 3);
 
     assert_eq!(store.remove("app").expect("removed"), ["docker.io/library/app:latest"]);
@@ -69,7 +69,7 @@ fn names_are_completed_and_blobs_are_shared() {
 }
 
 #[test]
-fn a_folder_is_the_same_image_wherever_it_is_imported() {
+fn directory_import_is_reproducible() {
     let place = Place::new();
     for copy in ["a/tools", "b/tools"] {
         place.file(&format!("{copy}/bin/one.wasm"), &exits(1));
@@ -77,7 +77,7 @@ fn a_folder_is_the_same_image_wherever_it_is_imported() {
         place.file(&format!("{copy}/entrypoint"), b"bin/two.wasm --flag\n");
         std::os::unix::fs::symlink("one.wasm", place.path(copy).join("bin/uno.wasm")).expect("linked");
     }
-    // The same bytes, written and as a hole.
+    // The same bytes, once written and once as a hole.
     place.file("a/tools/zeros", &[0; 1 << 16]);
     fs::File::create(place.path("b/tools/zeros")).and_then(|file| file.set_len(1 << 16)).expect("made");
     let import = |copy| place.store().import(&place.path(copy), None).expect("imported").remove(0);
@@ -88,7 +88,7 @@ fn a_folder_is_the_same_image_wherever_it_is_imported() {
 }
 
 #[test]
-fn a_layout_is_the_same_as_a_directory_and_as_a_tar() {
+fn layout_imports_equally_as_directory_and_tar() {
     let place = Place::new();
     let layout = Layout::new(&place.path("stick"));
     let digest = layout.add("registry.example.com/app:1", &[Layer::Module("app.wasm", &exits(1))], "{}");
@@ -109,7 +109,7 @@ fn a_layout_is_the_same_as_a_directory_and_as_a_tar() {
 }
 
 #[test]
-fn of_an_image_for_several_platforms_the_one_for_wasm_is_taken() {
+fn multi_platform_import_selects_wasm() {
     let place = Place::new();
     let layout = Layout::new(&place.path("app"));
     let for_platform = |code: u32, os: &str, architecture: &str| {
@@ -133,9 +133,9 @@ fn of_an_image_for_several_platforms_the_one_for_wasm_is_taken() {
     assert!(error.contains("linux/amd64, linux/arm64") && error.contains("wasm"), "{error}");
 }
 
-/// What is refused, and leaves nothing behind.
+/// A rejected import also leaves nothing behind.
 #[test]
-fn what_is_no_image_is_refused_with_its_name_and_the_reason() {
+fn invalid_image_is_rejected_with_path_and_reason() {
     let place = Place::new();
     let refused = |path: &Path, words: &[&str]| {
         let error = place.store().import(path, Some("app:1")).expect_err("refused").to_string();
@@ -170,7 +170,7 @@ fn what_is_no_image_is_refused_with_its_name_and_the_reason() {
         place.path(name)
     };
     refused(&wrong("changed", &|_| exits(2)), &["has the digest", "copy the image again"]);
-    refused(&wrong("shortened", &|bytes| bytes[..bytes.len() / 2].to_vec()), &["cut off"]);
+    refused(&wrong("shortened", &|bytes| bytes[..bytes.len() / 2].to_vec()), &["is truncated"]);
     refused(&wrong("lengthened", &|bytes| [bytes, b"more"].concat()), &["has the digest"]);
     refused(&layer("zstd", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar+zstd", b"x")]), &["tar+zstd", "gzip"]);
     refused(
@@ -192,7 +192,7 @@ fn what_is_no_image_is_refused_with_its_name_and_the_reason() {
 }
 
 #[test]
-fn no_layer_reaches_beyond_the_image() {
+fn layers_cannot_escape_the_image_root() {
     let place = Place::new();
     let victim = place.file("victim", b"untouched");
     let good = ("app.wasm", &exits(1)[..]);
@@ -214,7 +214,7 @@ fn no_layer_reaches_beyond_the_image() {
         assert!(error.contains(name) && error.contains("layer sha256:"), "{error}");
         assert_eq!(fs::read(&victim).expect("there"), b"untouched", "{name}");
     }
-    // Absolute paths mean the image's root; a link that is replaced is not written through.
+    // Absolute paths are relative to the image's root. A replaced symlink is not written through.
     let link = tar_with_link(EntryType::Symlink, "data", &outside, &[("/app.wasm", &exits(1)), ("data", b"own")]);
     Layout::new(&place.path("fine")).add("1", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar", &link)], "{}");
     place.store().import(&place.path("fine"), None).expect("imported");
@@ -222,7 +222,7 @@ fn no_layer_reaches_beyond_the_image() {
 }
 
 #[test]
-fn a_damaged_index_is_replaced_by_the_one_before_it() {
+fn damaged_index_falls_back_to_previous() {
     let place = Place::new();
     let file = place.file("app.wasm", &exits(1));
     place.store().import(&file, Some("app:1")).expect("imported");
@@ -240,9 +240,9 @@ fn a_damaged_index_is_replaced_by_the_one_before_it() {
     assert!(error.contains("newer husk") && error.contains("index.json"), "{error}");
 }
 
-/// A power cut is whatever an import had done until then.
+/// Simulates a power loss with the files that an interrupted import leaves.
 #[test]
-fn a_half_import_leaves_nothing() {
+fn interrupted_import_is_cleaned_up() {
     let place = Place::new();
     place.store().import(&place.file("app.wasm", &exits(1)), None).expect("imported");
     let before = place.store().list().expect("a list");
@@ -253,7 +253,7 @@ fn a_half_import_leaves_nothing() {
     place.file(&format!("images/roots/{stray}/app.wasm"), b"nor this");
     place.file("images/index.json.new", b"{\"half\":");
     assert_eq!(place.store().list().expect("a list").len(), before.len());
-    // Before the next one needs the room, whatever becomes of that.
+    // The next import removes the leftovers first, even if it then fails.
     place.store().import(&place.file("bad.wasm", b"no module"), None).expect_err("refused");
     assert_eq!((place.blobs(), count(&place.path("images/staging"))), (3, 0));
     place.store().import(&place.file("other.wasm", &exits(2)), None).expect("imported");
@@ -262,7 +262,7 @@ fn a_half_import_leaves_nothing() {
 }
 
 #[test]
-fn the_longest_unused_go_first_and_the_young_stay() {
+fn gc_removes_lru_images_and_keeps_young_ones() {
     let place = Place::new();
     for (n, name) in ["a", "b", "c"].iter().enumerate() {
         let code = u32::try_from(n).expect("small");
@@ -292,14 +292,14 @@ fn the_longest_unused_go_first_and_the_young_stay() {
     let c = place.store().find("c").expect("there").digest;
     let a = place.store().find("a").expect("there").digest;
     let both = collect(none_is_young, &[]);
-    // `c` was never used since it came, which is less long ago.
+    // `c` has never been used, and its import is more recent than the last use of `a`.
     assert_eq!(both.removed, [a, c]);
     assert!(both.freed > 0 && both.missing > 0, "{both:?}");
     assert_eq!(place.blobs(), 0);
 }
 
 #[test]
-fn wrong_thresholds_are_named() {
+fn invalid_gc_settings_name_their_field() {
     let default = ImagesConfig::default;
     assert_eq!(default().problems(), [""; 0]);
     let high = ImagesConfig { high_threshold_percent: 101, ..default() };
@@ -310,9 +310,9 @@ fn wrong_thresholds_are_named() {
     assert!(age.problems()[0].contains("imageMaximumGCAge"));
 }
 
-/// As many processes do at once what they like: nothing is lost and nothing stays.
+/// Concurrent imports and removals lose no image and leave no stray files.
 #[test]
-fn imports_and_removals_at_once_leave_a_whole_store() {
+fn concurrent_imports_and_removals_keep_store_consistent() {
     let place = Place::new();
     std::thread::scope(|scope| {
         for n in 0..4_u32 {

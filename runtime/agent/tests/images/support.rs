@@ -1,4 +1,4 @@
-//! A device with an agent, and what is seen of one pod.
+//! Test fixtures: a node with an agent, and an observer of one pod.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,10 +14,10 @@ use husk_core::status::{ContainerState, ContainerStatus};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 
-/// A test that waits longer is stuck.
+/// Timeout after which a test is considered stuck.
 const STUCK: Duration = Duration::from_secs(60);
 
-/// A module with this body for `_start`.
+/// Returns a module with this body for `_start`.
 pub(crate) fn module(body: &str) -> Vec<u8> {
     let text = format!(
         r#"(module
@@ -32,12 +32,12 @@ pub(crate) fn module(body: &str) -> Vec<u8> {
     wat::parse_str(text).expect("a module")
 }
 
-/// A module that ends with that exit code.
+/// Returns a module that exits with the given code.
 pub(crate) fn exits(code: u32) -> Vec<u8> {
     module(&format!("(call $exit (i32.const {code}))"))
 }
 
-/// Ends with the first byte of `data/code` in the first folder that it has.
+/// Body that exits with the first byte of `data/code` in the first preopened directory.
 pub(crate) const EXIT_WITH_FILE: &str = "
     (i32.store (i32.const 0) (i32.const 200)) (i32.store (i32.const 4) (i32.const 1))
     (drop (call $open (i32.const 3) (i32.const 0) (i32.const 64) (i32.const 9) (i32.const 0)
@@ -45,24 +45,24 @@ pub(crate) const EXIT_WITH_FILE: &str = "
     (drop (call $fd_read (i32.load (i32.const 16)) (i32.const 0) (i32.const 1) (i32.const 32)))
     (call $exit (i32.load8_u (i32.const 200)))";
 
-/// Waits for something.
+/// Awaits a future, and panics on timeout.
 pub(crate) async fn in_time<T>(what: &str, wait: impl Future<Output = T>) -> T {
-    tokio::time::timeout(STUCK, wait).await.unwrap_or_else(|_| panic!("waited {STUCK:?} in vain: {what}"))
+    tokio::time::timeout(STUCK, wait).await.unwrap_or_else(|_| panic!("timed out after {STUCK:?}: {what}"))
 }
 
-/// A device: a folder.
+/// A node, backed by a temporary directory.
 pub(crate) struct Device(TempDir);
 
 impl Device {
     pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder"))
+        Self(tempfile::tempdir().expect("temp dir"))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    /// The agent's store, as another process sees it.
+    /// Returns a separate handle to the agent's store, as another process would have.
     pub(crate) fn store(&self) -> ImageStore {
         ImageStore::of(&self.path("data"))
     }
@@ -81,20 +81,20 @@ impl Device {
         LocalNode::start(config).expect("an agent")
     }
 
-    /// A file with a module that never ends.
+    /// Writes a module that never exits, and returns its path.
     pub(crate) fn forever(&self) -> PathBuf {
         let path = self.path("forever.wasm");
         fs::write(&path, module("(loop (br 0))")).expect("written");
         path
     }
 
-    /// Without a policy the tag decides.
+    /// Applies a pod with one container. With an empty policy, the tag determines it.
     pub(crate) fn apply(&self, node: &LocalNode, image: &str, policy: &str) -> PodHandle {
         let policy = if policy.is_empty() { String::new() } else { format!(", imagePullPolicy: {policy}") };
         self.apply_spec(node, &format!("  containers:\n  - {{name: app, image: {image:?}{policy}}}\n"))
     }
 
-    /// A pod whose init container needs an image, and its app another one.
+    /// Applies a pod whose init container and app container use different images.
     pub(crate) fn apply_after(&self, node: &LocalNode, init: &str, app: &str) -> PodHandle {
         self.apply_spec(
             node,
@@ -114,7 +114,7 @@ impl Device {
         node.apply(pod, self.path("."))
     }
 
-    /// Runs a pod of that image to its end.
+    /// Runs a pod with the given image to completion.
     pub(crate) async fn run(&self, image: &str, policy: &str) -> Seen {
         self.run_with(|config| config, image, policy).await
     }
@@ -128,7 +128,7 @@ impl Device {
         self.watch(configure(ImagesConfig::default()), image, policy, |seen| seen.exit_code().is_some()).await
     }
 
-    /// Applies a pod that can't run, and waits until it says why.
+    /// Applies a pod that cannot run, and waits until it reports the reason.
     pub(crate) async fn fails(&self, image: &str, policy: &str) -> Seen {
         self.watch(ImagesConfig::default(), image, policy, |seen| {
             let (reason, _) = seen.waiting();
@@ -153,12 +153,12 @@ impl Device {
         let pod = self.apply(&node, image, policy);
         let mut seen = Seen::of(notices, pod);
         seen.until(enough).await;
-        node.shutdown().await.expect("in order");
+        node.shutdown().await.expect("clean shutdown");
         seen
     }
 }
 
-/// What is seen of the only container of a pod.
+/// Observed status and events of a pod's only container.
 #[derive(Debug)]
 pub(crate) struct Seen {
     notices: Receiver<Notice>,
@@ -175,7 +175,7 @@ impl Seen {
     pub(crate) async fn until(&mut self, enough: impl Fn(&Self) -> bool) {
         let wait = async {
             while !enough(self) {
-                match self.notices.recv().await.expect("the agent lives") {
+                match self.notices.recv().await.expect("the agent is running") {
                     Notice::Event { event, .. } if event.pod == self.pod => {
                         self.events.push((event.reason.to_string(), event.message.clone()));
                     }
@@ -205,7 +205,7 @@ impl Seen {
         &self.status.image_id
     }
 
-    /// Reason and message.
+    /// Returns the reason and message of the waiting state.
     pub(crate) fn waiting(&self) -> (String, String) {
         match &self.status.state {
             ContainerState::Waiting { reason, message } => (reason.to_string(), message.clone()),
@@ -213,13 +213,13 @@ impl Seen {
         }
     }
 
-    /// Messages of all events of that reason.
+    /// Returns the messages of all events with the given reason.
     pub(crate) fn events(&self, reason: &str) -> Vec<&str> {
         self.events.iter().filter(|(known, _)| known == reason).map(|(_, message)| message.as_str()).collect()
     }
 }
 
-/// Waits until something is so that nobody tells of.
+/// Polls until a condition holds for which there is no notification.
 pub(crate) async fn until(enough: impl Fn() -> bool) {
     let wait = async {
         while !enough() {

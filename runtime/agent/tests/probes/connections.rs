@@ -1,4 +1,4 @@
-//! What probes leave behind: nothing (PROBE-14).
+//! Probes must not leak file descriptors, tasks or threads (PROBE-14).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use crate::node::Node;
 use crate::servers::{HealthService, Server, Speaks};
 
-/// What of a process grows if something is forgotten.
+/// Process resources that grow if something leaks.
 #[derive(Clone, Copy, Debug)]
 struct Size {
     files: usize,
@@ -31,7 +31,7 @@ impl Size {
 // spec: PROBE-14
 #[test]
 fn nothing_is_left_of_hundreds_of_probes() {
-    // Other tests of this process would count: this one is on its own.
+    // Other tests in this process would affect the counts, so rerun this test alone in a child process.
     let this = "connections::nothing_is_left_of_hundreds_of_probes";
     if std::env::var_os("ALONE").is_none() {
         let alone = std::process::Command::new(std::env::current_exe().expect("tests have a path"))
@@ -76,7 +76,7 @@ async fn probe_and_count() {
     let pod = node.apply("probed", &containers);
     let (_server, _) = HealthService::start(SocketAddr::from((node.address(&pod).await, 50_061)), Speaks::Http2).await;
     rounds(&mut node, &plain, 3).await;
-    // What is there in the midst of it, at most.
+    // Take the peak usage during steady operation as the baseline.
     let mut before = Size::now();
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -88,7 +88,7 @@ async fn probe_and_count() {
         };
     }
     rounds(&mut node, &plain, 10).await;
-    // A leak would never go away again.
+    // Usage returns to the baseline at some point unless there is a leak.
     let quiet = async {
         while !Size::now().fits_in(before) {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -99,7 +99,7 @@ async fn probe_and_count() {
     node.shutdown().await;
 }
 
-/// Waits until so many more rounds of probes were made.
+/// Waits for `more` further rounds of probes.
 async fn rounds(node: &mut Node, server: &Server, more: usize) {
     let asked = |server: &Server| server.seen().iter().filter(|request| request.path == "/500").count();
     let wanted = asked(server) + 2 * more;

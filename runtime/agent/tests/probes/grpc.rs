@@ -1,4 +1,4 @@
-//! gRPC probes, which ask the pod's own address: so the servers of this test are there.
+//! Tests for gRPC probes. They always target the pod's own address, so the test servers listen there.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -24,7 +24,7 @@ fn probe(action: &str) -> String {
 
 // spec: PROBE-12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_health_service_is_asked_for_one_of_its_services_or_all() {
+async fn probe_checks_named_service_or_whole_server() {
     let mut node = Node::start();
     let containers = [
         ("whole", probe(&format!("port: {WELL}"))),
@@ -49,7 +49,7 @@ async fn a_health_service_is_asked_for_one_of_its_services_or_all() {
     for well in ["whole", "plain", "part", "tls"] {
         node.ready(&pod, well).await;
     }
-    // The first probes may have come before the servers.
+    // The first probes may have run before the servers started.
     let cant_connect = |port: u16| {
         format!(
             "Readiness probe failed: timeout: failed to connect service \"{}\" within 1s: context deadline exceeded",
@@ -66,7 +66,7 @@ async fn a_health_service_is_asked_for_one_of_its_services_or_all() {
     for unwell in ["ill", "missing", "nobody", "needs-tls", "has-no-tls", "says-no-http2"] {
         assert!(!node.was_ready(&pod, unwell), "{unwell}");
     }
-    // What it says is what counts.
+    // The probe follows the status that the service reports.
     reporter.set_service_status("ill", ServingStatus::Serving).await;
     node.ready(&pod, "ill").await;
     node.shutdown().await;
@@ -74,7 +74,7 @@ async fn a_health_service_is_asked_for_one_of_its_services_or_all() {
 
 // spec: PROBE-12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_no_health_service_is_a_failure() {
+async fn non_grpc_server_fails_the_probe() {
     let mut node = Node::start();
     let containers = [
         ("old", probe(&format!("port: {OLD}"))),
@@ -87,7 +87,7 @@ async fn a_server_that_is_no_health_service_is_a_failure() {
     let answers = |port: u16, greeting: &'static [u8]| says(ip, port, greeting);
     answers(OLD, b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").await;
     answers(SILENT, b"").await;
-    // An empty frame of settings, and nothing more.
+    // An empty SETTINGS frame and nothing else.
     answers(SLOW, &[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
     let other = crate::servers::Server::start_at((ip, WELL).into(), Speaks::Http2).await;
     let cant_connect = |port: u16| {
@@ -118,14 +118,14 @@ async fn a_server_that_is_no_health_service_is_a_failure() {
 
 // spec: PROBE-12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_comes_late_is_tried_again_within_the_timeout() {
+async fn connection_is_retried_within_the_timeout() {
     let mut node = Node::start();
-    // There is only one probe.
+    // The long period allows only one probe.
     let once = format!("readinessProbe: {{periodSeconds: 1000, timeoutSeconds: 100, grpc: {{port: {LATE}}}}}");
     let pod = node.apply("late", &[("app", once)]);
     let at = SocketAddr::from((node.address(&pod).await, LATE));
     let listener = TcpListener::bind(at).await.expect("a free port");
-    // Maybe it isn't even the first attempt.
+    // Drop one connection attempt, which is not necessarily the first.
     drop(listener.accept().await.expect("an attempt"));
     drop(listener);
     let (_server, _) = HealthService::start(at, Speaks::Http2).await;
@@ -134,7 +134,7 @@ async fn a_server_that_comes_late_is_tried_again_within_the_timeout() {
     node.shutdown().await;
 }
 
-/// A server that says this to everybody, and nothing more.
+/// Starts a server that sends `greeting` on every connection and nothing else.
 async fn says(ip: Ipv4Addr, port: u16, greeting: &'static [u8]) {
     let listener = TcpListener::bind((ip, port)).await.expect("a free port");
     tokio::spawn(async move {

@@ -1,11 +1,11 @@
-//! HTTP probes and hooks: versions, TLS, redirects, names.
+//! Tests for HTTP probes and hooks: protocol versions, TLS, redirects, and named hosts and ports.
 
 use hyper::Version;
 
 use crate::node::Node;
 use crate::servers::{Server, Speaks};
 
-/// A readiness probe that is repeated every second.
+/// Returns a readiness probe with a period of one second.
 fn probe(action: &str) -> String {
     format!("readinessProbe: {{periodSeconds: 1, {action}}}")
 }
@@ -15,7 +15,7 @@ const HTTPS: &str = ", scheme: HTTPS";
 
 // spec: PROBE-11
 #[tokio::test(flavor = "multi_thread")]
-async fn http2_is_spoken_in_the_clear_where_it_is_asked_for() {
+async fn cleartext_http2_is_used_when_requested() {
     let (new, old) = (Server::start(Speaks::Http2).await, Server::start(Speaks::Http1).await);
     let own = ", protocol: HTTP2, httpHeaders: [{name: Host, value: me}, {name: X-A, value: '1'}, \
                {name: X-A, value: '2'}, {name: Accept, value: ''}, {name: Connection, value: close}]";
@@ -56,7 +56,7 @@ async fn http2_is_spoken_in_the_clear_where_it_is_asked_for() {
 
 // spec: PROBE-09
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_with_tls_chooses_the_version() {
+async fn tls_server_selects_the_http_version() {
     let both = Server::start(Speaks::Tls(&["http/1.1", "h2"])).await;
     let old = Server::start(Speaks::Tls(&["http/1.1"])).await;
     let silent = Server::start(Speaks::Tls(&[])).await;
@@ -71,7 +71,7 @@ async fn a_server_with_tls_chooses_the_version() {
     for (name, _) in &containers {
         node.ready(&pod, name).await;
     }
-    // Which of the server's the client likes best is up to the server; rustls takes the first of its own.
+    // The server selects the protocol from the client's offer. rustls picks the first match in the server's list.
     for (server, version) in [(&both, Version::HTTP_11), (&old, Version::HTTP_11), (&silent, Version::HTTP_11)] {
         assert!(server.seen().iter().all(|request| request.version == version), "{:?}", server.seen());
     }
@@ -85,7 +85,7 @@ async fn a_server_with_tls_chooses_the_version() {
 
 // spec: HOOK-03
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hook_is_delivered_whatever_is_answered() {
+async fn hook_succeeds_regardless_of_response_status() {
     let server = Server::start(Speaks::Http2).await;
     let mut node = Node::start();
     let hook = |path: &str| format!("lifecycle: {{postStart: {{{}}}}}", server.get(path, HTTP2));
@@ -107,7 +107,7 @@ async fn a_hook_is_delivered_whatever_is_answered() {
 
 // spec: PROBE-10
 #[tokio::test(flavor = "multi_thread")]
-async fn redirects_lead_to_other_ports_and_schemes_but_to_no_other_host() {
+async fn redirects_are_followed_only_on_the_same_host() {
     let (plain, secure) = (Server::start(Speaks::Http1).await, Server::start(Speaks::Tls(&["h2"])).await);
     let mut node = Node::start();
     let there = format!("/to/307/https://{}/200", secure.address);
@@ -126,7 +126,7 @@ async fn redirects_lead_to_other_ports_and_schemes_but_to_no_other_host() {
     assert!(!node.had_event(&pod, "there", "ProbeWarning"));
     assert!(node.event(&pod, "ill", "Unhealthy").await.ends_with("statuscode: 500"));
     assert!(node.event(&pod, "nowhere", "Unhealthy").await.ends_with("connect: connection refused"));
-    // The same machine, but that is not for a probe to know.
+    // `localhost` is the same machine, but a probe compares only host names.
     for warned in ["by-name", "no-location"] {
         let message = node.event(&pod, warned, "ProbeWarning").await;
         assert_eq!(message, "Readiness probe warning: Probe terminated redirects, Response body: said");
@@ -137,7 +137,7 @@ async fn redirects_lead_to_other_ports_and_schemes_but_to_no_other_host() {
 
 // spec: PROBE-09
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_and_a_port_may_be_named() {
+async fn named_host_and_port_are_resolved() {
     let server = Server::start(Speaks::Http1).await;
     let port = server.address.port();
     let ports = format!("ports: [{{name: web, containerPort: {port}}}]");
@@ -156,7 +156,7 @@ async fn a_host_and_a_port_may_be_named() {
     assert!(server.seen().iter().all(|request| request.host == format!("localhost:{port}")), "{:?}", server.seen());
     let message = node.event(&pod, "unknown-host", "Unhealthy").await;
     assert!(message.contains(": dial tcp: lookup nowhere.invalid: "), "{message}");
-    // What can't be asked says nothing about the container.
+    // A probe that cannot be run yields an unknown state, not a failure.
     let message = node.event(&pod, "unknown-port", "Unhealthy").await;
     let beginning = "Readiness probe errored and resulted in unknown state: ";
     assert!(message.starts_with(beginning) && message.contains("`ftp`"), "{message}");

@@ -1,4 +1,4 @@
-//! Probes and hooks of real pods, against real listeners.
+//! Integration tests for the probes and hooks of real pods, against real listeners.
 
 mod connections;
 mod grpc;

@@ -1,15 +1,15 @@
-//! What is told of pods and their probes to Prometheus.
+//! Tests for the Prometheus metrics of pods and their probes.
 
 use crate::node::Node;
 use crate::servers::{Server, Speaks};
 
-/// The value of a series, which is written like this.
+/// Returns the value of a series in the text exposition format.
 fn value(text: &str, series: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))?;
     line.parse().ok()
 }
 
-/// Waits until a series has at least that value.
+/// Waits until a series reaches at least the given value.
 async fn until(node: &Node, series: &str, least: f64) -> f64 {
     let wait = async {
         loop {
@@ -24,7 +24,7 @@ async fn until(node: &Node, series: &str, least: f64) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_happens_is_counted_under_the_kubelets_names() {
+async fn metrics_use_the_kubelet_names() {
     let server = Server::start(Speaks::Http1).await;
     let mut node = Node::start();
     let probe = |kind: &str, path: &str| format!("{kind}: {{periodSeconds: 1, {}}}", server.get(path, ""));
@@ -71,7 +71,7 @@ async fn what_happens_is_counted_under_the_kubelets_names() {
         assert!(value(&text, of_process).is_some_and(|value| value > 0.0), "{of_process}");
     }
     assert!(text.ends_with("# EOF\n"));
-    // What is about a pod goes with it; what is counted over all pods stays.
+    // Per-pod series are removed with the pod. Node-wide counters remain.
     node.delete(&pod).await;
     let text = node.metrics();
     assert!(!text.contains("\"counted\""), "{text}");

@@ -1,4 +1,4 @@
-//! An agent, its pods, and what it tells of them.
+//! Test fixture: an agent, its pods, and the notices it sends about them.
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use husk_core::io::PodUid;
 use husk_core::status::PodStatus;
 use tokio::sync::broadcast::Receiver;
 
-/// Sleeps for ever.
+/// A guest that sleeps forever.
 const GUEST: &str = r#"(module
   (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
   (memory (export "memory") 1)
@@ -19,21 +19,21 @@ const GUEST: &str = r#"(module
     (i64.store (i32.const 24) (i64.const 3600000000000))
     (loop (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 128) (i32.const 192))) (br 0))))"#;
 
-/// Nothing takes so long; a test that waits longer is stuck.
+/// Timeout after which a test is considered stuck.
 const STUCK: Duration = Duration::from_secs(120);
 
-/// An agent with a folder of its own.
+/// An agent with its own temporary directory.
 pub(crate) struct Node {
     node: LocalNode,
     notices: Receiver<Notice>,
-    /// What was told so far.
+    /// Notices received so far.
     seen: Vec<Notice>,
     folder: tempfile::TempDir,
 }
 
 impl Node {
     pub(crate) fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("temp dir");
         std::fs::write(folder.path().join("sleeper.wat"), GUEST).expect("written");
         let config = AgentConfig {
             data_dir: folder.path().join("data"),
@@ -49,7 +49,7 @@ impl Node {
         Self { notices: node.watch(), node, seen: Vec::new(), folder }
     }
 
-    /// Applies a pod whose containers have these names and further fields.
+    /// Applies a pod whose containers have these names and additional fields.
     pub(crate) fn apply(&self, name: &str, containers: &[(&str, String)]) -> PodUid {
         let mut manifest = format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: default, uid: {name}}}\nspec:\n  \
@@ -65,17 +65,17 @@ impl Node {
         self.node.apply(pod, self.folder.path().to_owned()).uid
     }
 
-    /// Deletes a pod and waits until nothing is left of it.
+    /// Deletes a pod and waits until the agent has forgotten it.
     pub(crate) async fn delete(&mut self, pod: &PodUid) {
         self.node.delete(pod, Some(0));
         self.find(|notice| matches!(notice, Notice::Forgotten { pod: gone, .. } if gone == pod).then_some(())).await;
     }
 
     pub(crate) async fn shutdown(self) {
-        self.node.shutdown().await.expect("in order");
+        self.node.shutdown().await.expect("clean shutdown");
     }
 
-    /// The pod's address, once it has one.
+    /// Waits for the pod's IP address.
     pub(crate) async fn address(&mut self, pod: &PodUid) -> Ipv4Addr {
         self.status(pod, |status| status.pod_ips.first().map(|ip| ip.parse().expect("an address"))).await
     }
@@ -85,33 +85,33 @@ impl Node {
         self.status(pod, |status| is_ready(status, container).then_some(())).await;
     }
 
-    /// The message of the first event with that reason.
+    /// Waits for the first event with the given reason, and returns its message.
     pub(crate) async fn event(&mut self, pod: &PodUid, container: &str, reason: &str) -> String {
         self.find(|notice| event(notice, pod, container, reason)).await
     }
 
-    /// Waits for an event whose message begins so.
+    /// Waits for an `Unhealthy` event whose message starts with `message`.
     pub(crate) async fn event_that_says(&mut self, pod: &PodUid, container: &str, message: &str) {
         let says = |said: String| said.starts_with(message).then_some(());
         self.find(|notice| event(notice, pod, container, "Unhealthy").and_then(says)).await;
     }
 
-    /// Its figures.
+    /// Returns the agent's metrics as text.
     pub(crate) fn metrics(&self) -> String {
         self.node.metrics().text()
     }
 
-    /// Forgets what was told meanwhile.
+    /// Discards the notices that are queued.
     pub(crate) fn drain(&mut self) {
         while self.notices.try_recv().is_ok() {}
     }
 
-    /// Whether there was such an event so far.
+    /// Returns whether such an event has been received.
     pub(crate) fn had_event(&self, pod: &PodUid, container: &str, reason: &str) -> bool {
         self.seen.iter().any(|notice| event(notice, pod, container, reason).is_some())
     }
 
-    /// Whether the container was ready so far.
+    /// Returns whether the container has ever been reported ready.
     pub(crate) fn was_ready(&self, pod: &PodUid, container: &str) -> bool {
         self.seen.iter().any(
             |notice| matches!(notice, Notice::Status { pod: of, status, .. } if of == pod && is_ready(status, container)),
@@ -126,14 +126,14 @@ impl Node {
         .await
     }
 
-    /// What is wanted of everything that was told and will be.
+    /// Returns the first match among past and future notices.
     async fn find<T>(&mut self, wanted: impl Fn(&Notice) -> Option<T>) -> T {
         if let Some(found) = self.seen.iter().find_map(&wanted) {
             return found;
         }
         let wait = async {
             loop {
-                let notice = self.notices.recv().await.expect("the agent lives");
+                let notice = self.notices.recv().await.expect("the agent is running");
                 let found = wanted(&notice);
                 self.seen.push(notice);
                 if let Some(found) = found {
@@ -142,7 +142,7 @@ impl Node {
             }
         };
         let found = tokio::time::timeout(STUCK, wait).await;
-        found.unwrap_or_else(|_| panic!("it didn't come; instead: {:?}", self.seen))
+        found.unwrap_or_else(|_| panic!("timed out; received: {:?}", self.seen))
     }
 }
 

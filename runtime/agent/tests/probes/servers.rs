@@ -1,4 +1,4 @@
-//! Servers of these tests, on real sockets.
+//! Test servers on real sockets.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,26 +19,26 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::server::HealthReporter;
 
-/// What a server speaks.
+/// Protocol of a test server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speaks {
     Http1,
     Http2,
-    /// TLS, and in it what these names of ALPN say: HTTP/2 if it was agreed on.
+    /// TLS with these ALPN protocols. Uses HTTP/2 if it was negotiated, and HTTP/1.1 otherwise.
     Tls(&'static [&'static str]),
 }
 
-/// A request, as far as it matters here.
+/// The relevant parts of a received request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) version: Version,
-    /// As the server is called: Host, or `:authority`.
+    /// The `Host` header or the `:authority`.
     pub(crate) host: String,
     pub(crate) path: String,
     pub(crate) headers: Vec<(String, String)>,
 }
 
-/// Answers with the status that is the path, or redirects: `/to/STATUS/URL-OR-PATH`.
+/// An HTTP server that responds with the status code in the path, or redirects for `/to/STATUS/URL-OR-PATH`.
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     seen: Arc<Mutex<Vec<Seen>>>,
@@ -70,19 +70,19 @@ impl Server {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// `httpGet` for it, in flow style.
+    /// Returns an `httpGet` action for this server, in YAML flow style.
     pub(crate) fn get(&self, path: &str, more: &str) -> String {
         format!("httpGet: {{host: 127.0.0.1, port: {}, path: '{path}'{more}}}", self.address.port())
     }
 }
 
-/// A gRPC server with the health service. It ends when this is dropped.
+/// A gRPC server with the health service. It stops on drop.
 pub(crate) struct HealthService {
     _task: JoinSet<()>,
 }
 
 impl HealthService {
-    /// At that address, with its services as the reporter says.
+    /// Starts the server at the given address. The returned reporter sets the status of its services.
     pub(crate) async fn start(at: SocketAddr, speaks: Speaks) -> (Self, HealthReporter) {
         let (reporter, server) = tonic_health::server::health_reporter();
         let listener = TcpListener::bind(at).await.expect("a free port");
@@ -98,7 +98,7 @@ fn health(listener: TcpListener, speaks: Speaks, server: HealthServer<impl Healt
     serve(listener, speaks, service)
 }
 
-/// Serves every connection in a task of its own; all of them end with what is returned.
+/// Serves each connection in its own task. Dropping the returned set stops all of them.
 fn serve<S, B>(listener: TcpListener, speaks: Speaks, service: S) -> JoinSet<()>
 where
     S: hyper::service::Service<Request<Incoming>, Response = Response<B>> + Clone + Send + 'static,
@@ -163,13 +163,13 @@ where
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// Has a certificate that nobody signed, for a name that nobody asks for.
+/// Returns a TLS acceptor with a self-signed certificate for an unrelated name.
 fn acceptor(protocols: &[&str]) -> TlsAcceptor {
     let own = rcgen::generate_simple_self_signed(["elsewhere.example".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).expect("a key");
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
-    let mut config = config.with_single_cert(vec![own.cert.der().clone()], key).expect("they belong together");
+    let mut config = config.with_single_cert(vec![own.cert.der().clone()], key).expect("the key matches");
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     TlsAcceptor::from(Arc::new(config))
 }

@@ -1,4 +1,4 @@
-//! TCP probes.
+//! Tests for TCP probes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 
 use crate::node::Node;
 
-/// Where nobody listens.
+/// Returns an address on which nothing listens.
 pub(crate) async fn closed_port() -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     listener.local_addr().expect("bound")
@@ -14,10 +14,10 @@ pub(crate) async fn closed_port() -> SocketAddr {
 
 // spec: PROBE-12
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_port_is_enough() {
+async fn probe_succeeds_if_the_port_is_open() {
     let open = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let (port, closed) = (open.local_addr().expect("bound").port(), closed_port().await);
-    // It closes every connection at once.
+    // The server closes every connection immediately.
     tokio::spawn(async move { while open.accept().await.is_ok() {} });
     let mut node = Node::start();
     let probe =

@@ -1,4 +1,4 @@
-//! Probes that nobody answers hold up no others, and end with their containers (PROBE-14).
+//! Hanging probes do not delay other probes, and end with their containers (PROBE-14).
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::node::Node;
 
-/// More than have their turn at once.
+/// A probe count above the concurrency limit.
 const MANY: usize = 100;
 
 // spec: PROBE-14
 #[tokio::test(flavor = "multi_thread")]
-async fn probes_that_hang_starve_no_others_and_end_with_their_containers() {
+async fn hanging_probes_block_no_others_and_end_with_container() {
     let (hole, well) = (listener().await, listener().await);
     let port = |listener: &TcpListener| listener.local_addr().expect("bound").port();
     let hangs =
@@ -22,7 +22,7 @@ async fn probes_that_hang_starve_no_others_and_end_with_their_containers() {
     let names: Vec<_> = (0..MANY).map(|number| format!("c{number}")).collect();
     let containers: Vec<_> = names.iter().map(|name| (&**name, hangs.clone())).collect();
     let hanging = node.apply("hanging", &containers);
-    // All of them are asked at once and wait for their answer.
+    // All probes connect and then wait for a response.
     let mut asked = Vec::new();
     while asked.len() < MANY {
         asked.push(hole.accept().await.expect("a probe").0);
@@ -42,7 +42,7 @@ async fn probes_that_hang_starve_no_others_and_end_with_their_containers() {
 
 // spec: PROBE-14
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_whose_time_is_over_leaves_no_connection() {
+async fn timed_out_probe_closes_its_connection() {
     let hole = listener().await;
     let at = format!("host: 127.0.0.1, port: {}", hole.local_addr().expect("bound").port());
     let mut node = Node::start();
@@ -63,7 +63,7 @@ async fn listener() -> TcpListener {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port")
 }
 
-/// Reads until the other side is gone.
+/// Reads until the peer closes the connection.
 async fn ended(stream: &mut TcpStream) {
     let read = async { while stream.read(&mut [0; 1024]).await.is_ok_and(|read| read > 0) {} };
     tokio::time::timeout(Duration::from_secs(120), read).await.expect("the probe ends");

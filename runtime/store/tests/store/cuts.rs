@@ -1,4 +1,4 @@
-//! Power cuts: 1,000 of them, anywhere, on a disk that loses, tears and reorders what wasn't synced.
+//! Injects 1,000 power cuts at arbitrary points, on a disk that loses, tears and reorders unsynced writes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,7 +11,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use crate::support::{Fault, Machine, secs};
 
-/// What happens to a store.
+/// An operation on the store or a fault.
 #[derive(Clone, Debug)]
 enum Act {
     Put(u8, u16),
@@ -20,14 +20,14 @@ enum Act {
     Persist(u8, u16),
     Forget(u8),
     Fact(u8, Option<u8>),
-    /// Commits what the acts before have gathered.
+    /// Commits the batch that the preceding operations have built.
     Commit,
     Flush,
     Status(u8),
-    /// One operation on the disk fails from here on.
+    /// One kind of disk operation fails from here on.
     Fail(Fault),
     Mend,
-    /// The power goes this many operations later, and comes back at once.
+    /// Power is cut after this many disk operations, and returns immediately.
     Cut(u64, u64),
     Close,
 }
@@ -52,7 +52,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// What is on a disk.
+/// Model of the store's contents.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct World {
     objects: BTreeMap<ObjectKey, Bytes>,
@@ -60,7 +60,7 @@ struct World {
     facts: BTreeMap<String, Bytes>,
 }
 
-/// Printed short.
+/// Bytes with an abbreviated `Debug` output.
 #[derive(Clone, PartialEq)]
 struct Bytes(Vec<u8>);
 
@@ -70,15 +70,15 @@ impl std::fmt::Debug for Bytes {
     }
 }
 
-/// A store, and what is known of it.
+/// A store together with its model.
 struct Life {
     machine: Machine,
     opened: Option<Opened>,
-    /// What is in memory, and on the disk once it is written.
+    /// Expected in-memory contents, which are also on disk after the next write.
     memory: World,
-    /// What may be on the disk.
+    /// The possible contents of the disk.
     disk: Vec<World>,
-    /// The batch to commit, and what it makes of a world.
+    /// The batch to commit, and the equivalent edits of the model.
     batch: Batch,
     edits: Vec<Edit>,
     version: u64,
@@ -160,7 +160,7 @@ impl Life {
     }
 
     fn try_open(&self) -> Result<Opened, husk_store::OpenError> {
-        // Without a window all that was persisted goes with the next transaction.
+        // With a zero window, all persisted records join the next transaction.
         let limits = Limits { window: secs(0), slow_window: secs(0), ..Limits::default() };
         let boot = Boot { id: format!("boot-{}", self.boots), uptime: secs(1) };
         Store::open_on(self.machine.medium(), Options { limits, ..Options::new(boot) })
@@ -171,15 +171,15 @@ impl Life {
         assert_eq!(opened.set_aside, None);
         assert!(opened.records.is_empty() && opened.degraded.is_none());
         let there = self.there(&opened);
-        assert!(opened.store.version() >= self.version, "versions go on");
-        assert!(opened.now >= self.now, "time goes on");
+        assert!(opened.store.version() >= self.version, "versions never decrease");
+        assert!(opened.now >= self.now, "time never decreases");
         (self.version, self.now) = (opened.store.version(), opened.now);
         (self.memory, self.disk) = (there.clone(), vec![there]);
         (self.batch, self.edits) = (Batch::new(), Vec::new());
         self.opened = Some(opened);
     }
 
-    /// What a store holds, which is one of what it may hold.
+    /// Returns the contents of a store, and asserts that they are among the possible ones.
     fn there(&self, opened: &Opened) -> World {
         let there = World::of(opened);
         assert!(self.disk.contains(&there), "{there:?}\nis none of\n{:?}", self.disk);
@@ -188,7 +188,7 @@ impl Life {
 
     fn bytes(&mut self, size: u16) -> Vec<u8> {
         self.serial += 1;
-        // Version 0 of a record's format never was: the store hands it back as unreadable, with its bytes.
+        // Record format version 0 never existed, so the store returns the record as unreadable, with its bytes.
         let mut bytes = vec![0];
         bytes.extend(self.serial.to_le_bytes());
         bytes.resize(5 + usize::from(size), self.serial as u8);
@@ -200,7 +200,7 @@ impl Life {
         self.batch = write(std::mem::take(&mut self.batch));
     }
 
-    /// A transaction was tried: what was persisted, and these edits.
+    /// Updates the model after an attempted transaction with the persisted records and these edits.
     fn tried(&mut self, edits: Vec<Edit>, succeeded: bool) {
         let mut after = self.memory.clone();
         edits.into_iter().for_each(|edit| after.edit(edit));
@@ -208,7 +208,7 @@ impl Life {
             (self.memory, self.disk) = (after.clone(), vec![after]);
             return;
         }
-        // A file that was written anew for it may be there without it.
+        // A file that was rebuilt for the transaction may exist without the transaction's edits.
         let memory = self.memory.clone();
         self.disk.extend([memory, after]);
         self.disk.dedup();
@@ -246,7 +246,7 @@ impl Life {
                 let (batch, edits) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.edits));
                 let before = self.store().written().transactions;
                 let result = self.store().commit(self.now, batch);
-                // A batch that changes nothing writes nothing, nor what waits.
+                // A batch that changes nothing writes nothing, not even the pending records.
                 if result.is_err() || self.store().written().transactions > before {
                     self.tried(edits, result.is_ok());
                 }
@@ -271,7 +271,7 @@ impl Life {
             }
         }
         let same = World::objects_of(self.store());
-        assert_eq!(same, self.memory.objects, "what is in memory stands");
+        assert_eq!(same, self.memory.objects, "the in-memory state is unaffected");
         self.version = self.version.max(self.store().version());
         if self.machine.is_off() {
             self.reboot(self.seed);
@@ -292,7 +292,7 @@ impl Life {
             CUTS.fetch_add(1, Ordering::Relaxed);
             self.boots += 1;
             self.machine.boot(seed);
-            // And sometimes the power goes again while the store puts itself right.
+            // Sometimes cut the power again during recovery.
             if !seed.is_multiple_of(3) {
                 return self.open();
             }
@@ -309,8 +309,8 @@ impl Life {
 
 // spec: NODE-04
 #[test]
-fn a_thousand_power_cuts_lose_nothing_that_was_acknowledged() {
-    // The same cuts each time; HUSK_CUTS=SEED for others. A failure is shrunk to few acts.
+fn power_cuts_lose_no_acknowledged_write() {
+    // The cuts are deterministic; set `HUSK_CUTS=SEED` for others. A failure is shrunk to a few operations.
     let seed = std::env::var("HUSK_CUTS").ok().and_then(|seed| seed.parse::<u8>().ok()).unwrap_or(1);
     let config = Config { cases: 500, max_shrink_iters: 2000, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]));

@@ -1,4 +1,4 @@
-//! Stores that can't be used: set aside with a reason, never a panic, never without end.
+//! Unusable stores are quarantined with a reason, without a panic or a hang.
 
 use husk_core::Instant;
 use husk_store::{Expect, Opened, Store};
@@ -6,7 +6,7 @@ use husk_store::{Expect, Opened, Store};
 use crate::support::sim::Random;
 use crate::support::{Fault, Machine, PODS, body, open, options, put};
 
-/// A store with some content, closed in good order or not.
+/// Returns a store with some content, optionally closed cleanly.
 fn store(closed: bool) -> (Machine, Vec<u8>) {
     let machine = Machine::default();
     let store = open(&machine).store;
@@ -26,7 +26,7 @@ fn store(closed: bool) -> (Machine, Vec<u8>) {
     (machine, bytes)
 }
 
-/// What is asserted of every start, whatever was there: it works, and it is the whole old store or an empty one.
+/// Opens the store and asserts that it is writable, and that it is either empty or holds only intact objects.
 fn start(machine: &Machine) -> Opened {
     let opened = open(machine);
     let objects = opened.store.list(PODS).objects;
@@ -44,7 +44,7 @@ fn set_aside(bytes: Vec<u8>) -> String {
     let opened = start(&machine);
     let aside = opened.set_aside.expect("it is set aside");
     assert_eq!((&*aside.name, &*aside.kept_as), ("store", "corrupt-1"));
-    // As it was; only in a database that is well redb has noted that it was open.
+    // The file is unchanged, except that redb marks an intact database as opened.
     let kept = machine.file("corrupt-1").expect("kept");
     assert!(kept == bytes || kept.starts_with(b"redb") && kept.len() >= bytes.len());
     let message = aside.to_string();
@@ -55,15 +55,12 @@ fn set_aside(bytes: Vec<u8>) -> String {
 }
 
 #[test]
-fn what_is_no_store_is_set_aside_with_a_reason() {
+fn invalid_file_is_quarantined_with_a_reason() {
     let (_, good) = store(true);
     assert_eq!(set_aside(Vec::new()), "it is empty");
-    assert_eq!(set_aside(b"red".to_vec()), "it is cut off after 3 bytes");
-    assert_eq!(set_aside(vec![0; 100_000]), "its beginning is nothing but zeros");
-    assert_eq!(
-        set_aside(b"SQLite format 3\0 and so on".to_vec()),
-        "it is not a store of Husk's but a file of another kind"
-    );
+    assert_eq!(set_aside(b"red".to_vec()), "it is truncated after 3 bytes");
+    assert_eq!(set_aside(vec![0; 100_000]), "its header is all zeros");
+    assert_eq!(set_aside(b"SQLite format 3\0 and so on".to_vec()), "it is not a Husk store");
     for len in [9, 100, 320, 4096, good.len() / 2, good.len() - 1] {
         set_aside(good[..len].to_vec());
     }
@@ -76,10 +73,10 @@ fn what_is_no_store_is_set_aside_with_a_reason() {
 }
 
 #[test]
-fn a_database_of_another_application_or_a_newer_agent_is_set_aside() {
+fn foreign_or_newer_database_is_quarantined() {
     let (_, bytes) = store(true);
-    // The names of tables are in the file as they are; so is the format's version. A checksum covers them, so they are changed
-    // through redb itself.
+    // Table names and the format version are stored verbatim in the file, but a checksum covers them, so change them
+    // through redb.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("other.redb");
     let foreign = redb::TableDefinition::<&str, &str>::new("cookies");
@@ -93,8 +90,8 @@ fn a_database_of_another_application_or_a_newer_agent_is_set_aside() {
     let meta = redb::TableDefinition::<&str, &[u8]>::new("husk.meta");
     std::fs::write(&path, &bytes).expect("written");
     for (version, says) in [
-        (&[2][..], "it has format version 2, this agent knows 1: it is from a newer one"),
-        (&[1, 2][..], "it doesn't say its format version"),
+        (&[2][..], "it has format version 2, this agent supports 1: it is from a newer agent"),
+        (&[1, 2][..], "it has no format version"),
     ] {
         let database = redb::Database::create(&path).expect("opened");
         let transaction = database.begin_write().expect("begun");
@@ -106,7 +103,7 @@ fn a_database_of_another_application_or_a_newer_agent_is_set_aside() {
 }
 
 #[test]
-fn flipped_bits_and_lost_blocks_are_found_or_do_no_harm() {
+fn random_corruption_is_detected_or_harmless() {
     for closed in [true, false] {
         let (machine, good) = store(closed);
         let mut random = Random(7);
@@ -114,7 +111,7 @@ fn flipped_bits_and_lost_blocks_are_found_or_do_no_harm() {
         for round in 0..600 {
             let mut bytes = good.clone();
             match round % 4 {
-                // Where it hurts most: the headers.
+                // The headers are the most sensitive part.
                 0 => bytes[random.below(320)] ^= 1 << random.below(8),
                 1 => {
                     let at = random.below(bytes.len());
@@ -135,17 +132,17 @@ fn flipped_bits_and_lost_blocks_are_found_or_do_no_harm() {
             machine.replace_store(bytes);
             found += usize::from(start(&machine).set_aside.is_some());
         }
-        // Not every byte matters: free pages, the older of the two headers.
+        // Some bytes do not matter, such as free pages and the older of the two headers.
         assert!(found > 100, "{found} of 600");
     }
 }
 
 #[test]
-fn a_disk_that_can_not_be_read_is_damage_too() {
+fn read_errors_count_as_corruption() {
     let (machine, _) = store(true);
     machine.fail(Fault::Read);
     let opened = Store::open_on(machine.medium(), options());
-    // The new store is on the same disk; whether that can be read is another matter.
+    // The new store is on the same failing disk, so opening may also fail.
     match opened {
         Ok(opened) => assert!(opened.set_aside.is_some_and(|aside| aside.why.contains("can't be read"))),
         Err(error) => assert!(error.to_string().contains("check the disk"), "{error}"),
@@ -153,7 +150,7 @@ fn a_disk_that_can_not_be_read_is_damage_too() {
 }
 
 #[test]
-fn versions_of_a_store_begun_anew_are_beyond_those_of_the_old() {
+fn replacement_store_has_higher_versions() {
     let (machine, good) = store(true);
     let old = open(&machine).store.version();
     let mut seen = old;

@@ -1,4 +1,4 @@
-//! A day in the life of crashing pods, with a power cut or the end of the agent each hour: the core and the store together.
+//! Runs the core and the store together for a day of crashing pods, with a power cut or an agent restart every hour.
 
 use husk_core::record::Interruption;
 use husk_store::{Options, Store};
@@ -12,7 +12,7 @@ const PODS: usize = 10;
 // spec: NODE-04
 // spec: STATE-04
 #[test]
-fn an_interruption_each_hour_loses_no_pod_and_no_restart() {
+fn hourly_interruptions_lose_no_pods_or_restarts() {
     let machine = Machine::default();
     let mut random = Random(11);
     let (mut boots, mut uptime) = (1, secs(100));
@@ -23,12 +23,12 @@ fn an_interruption_each_hour_loses_no_pod_and_no_restart() {
     for hour in 0..24 {
         let began = opened.now;
         let end = began + secs(3600 + random.below(600) as u64);
-        assert!(pods.run_until(end, &opened.store), "the disk is well");
+        assert!(pods.run_until(end, &opened.store), "no disk error");
         let power_cut = hour % 3 != 0;
         if power_cut {
-            // In one of the next transactions; the pods see no more of it than that.
+            // Cut the power during one of the next transactions. The pods run until then.
             machine.cut_after(random.below(60) as u64);
-            assert!(!pods.run_until(end + secs(3600), &opened.store), "the power went");
+            assert!(!pods.run_until(end + secs(3600), &opened.store), "the power was cut");
         }
         let before = pods.durable_restarts;
         bytes += opened.store.written().flash_bytes;
@@ -47,7 +47,7 @@ fn an_interruption_each_hour_loses_no_pod_and_no_restart() {
         assert!(pods.run_until(opened.now + secs(5), &opened.store));
         for (uid, count) in pods.restarts() {
             let before = before[&uid];
-            // The next one may be there as well, and who ran was started again.
+            // The next restart may also have been persisted, and a running container was restarted once more.
             assert!((before..=before + 2).contains(&count), "hour {hour}: {count} restarts of {uid}, {before} before");
         }
     }

@@ -1,4 +1,4 @@
-//! Disks that refuse: what is in memory stands, and all of it is on the disk once it is well again.
+//! Disk failures leave the in-memory state intact, and all of it is written once the disk recovers.
 
 use husk_core::Instant;
 use husk_store::{Batch, CommitError, Expect, OpenError, Options, Store, Urgency};
@@ -13,7 +13,7 @@ fn refused(result: Result<husk_store::Committed, CommitError>) -> husk_store::Di
 }
 
 #[test]
-fn a_refused_commit_changes_nothing_and_can_be_tried_again() {
+fn failed_commit_changes_nothing_and_can_be_retried() {
     for (fault, says) in [
         (Fault::Full, "free space on this disk"),
         (Fault::ReadOnly, "mount it writable"),
@@ -35,7 +35,7 @@ fn a_refused_commit_changes_nothing_and_can_be_tried_again() {
             assert_eq!((body(&store, "web").as_deref(), store.version()), (Some("1"), version));
             assert_eq!(store.list(PODS).objects.len(), 1);
         }
-        // What needs no disk goes on.
+        // In-memory writes still work.
         store.post(Batch::new().status(pod("web"), b"s".to_vec(), Expect::Present)).expect("posted");
         let version = store.version();
         machine.fail(None);
@@ -65,8 +65,9 @@ fn essential_batch_succeeds_on_a_full_disk_and_is_written_later() {
 }
 
 #[test]
-fn nothing_is_trusted_that_a_failed_sync_left_in_the_cache() {
-    // A later sync says nothing of pages that an earlier one lost: who goes on with the same file loses them with the power.
+fn page_cache_is_not_trusted_after_failed_sync() {
+    // A later sync does not report pages that an earlier one lost. Continuing with the same file would lose them at the
+    // next power cut.
     for seed in 0..50 {
         let machine = Machine::default();
         let store = open(&machine).store;
@@ -84,7 +85,7 @@ fn nothing_is_trusted_that_a_failed_sync_left_in_the_cache() {
 }
 
 #[test]
-fn an_agent_starts_on_a_full_disk_and_writes_when_there_is_space() {
+fn store_opens_on_full_disk_and_writes_later() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent).record("u", vec![0])).expect("created");
@@ -108,7 +109,7 @@ fn an_agent_starts_on_a_full_disk_and_writes_when_there_is_space() {
     let opened = open(&machine);
     assert_eq!((body(&opened.store, "web").as_deref(), &*opened.unreadable[0].bytes), (Some("3"), &[0, 1][..]));
 
-    // Also if there never was a store.
+    // The same holds if no store exists yet.
     let machine = Machine::default();
     machine.fail(Fault::Full);
     let store = open(&machine).store;
@@ -118,7 +119,7 @@ fn an_agent_starts_on_a_full_disk_and_writes_when_there_is_space() {
 }
 
 #[test]
-fn what_mends_the_store_is_one_transaction() {
+fn rebuild_after_failure_is_one_transaction() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent).record("u", vec![0])).expect("created");
@@ -136,7 +137,7 @@ fn what_mends_the_store_is_one_transaction() {
 }
 
 #[test]
-fn no_start_gives_versions_that_one_on_a_full_disk_gave() {
+fn versions_issued_on_full_disk_are_never_reused() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent)).expect("created");
@@ -153,12 +154,12 @@ fn no_start_gives_versions_that_one_on_a_full_disk_gave() {
         }
         opened.store
     };
-    // The board's power goes in between where the boot is another; nothing could be written then.
+    // A different boot ID means a power cut in between, during which nothing could be written.
     for (id, uptime) in [("boot-1", 100), ("boot-1", 101), ("boot-2", 5), ("boot-2", 100), ("boot-3", 5)] {
         start(id, uptime, Some(Fault::Full));
     }
     start("boot-3", 6, None);
-    // Space comes while it runs.
+    // Space becomes available while the agent runs.
     let store = start("boot-4", 5, Some(Fault::Full));
     machine.fail(None);
     store.advance(store.next_wake().expect("it is tried again")).expect("written");
@@ -167,7 +168,7 @@ fn no_start_gives_versions_that_one_on_a_full_disk_gave() {
 }
 
 #[test]
-fn a_disk_that_can_not_be_written_is_named_at_the_start() {
+fn unwritable_disk_is_reported_on_open() {
     for (fault, says) in
         [(Fault::ReadOnly, "mount it writable or use another --data-dir"), (Fault::Sync, "check the disk")]
     {

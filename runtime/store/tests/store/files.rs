@@ -1,4 +1,4 @@
-//! Real files: locks, rights, names, and agents that are killed.
+//! Tests with real files: locks, permissions, names, and killed agents.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -23,7 +23,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_second_agent_is_refused_and_told_who_has_it() {
+fn second_agent_is_rejected_with_owner_pid() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("state.redb");
     let first = Store::open(&path, options()).expect("open");
@@ -36,7 +36,7 @@ fn a_second_agent_is_refused_and_told_who_has_it() {
 }
 
 #[test]
-fn nobody_else_may_read_it_and_nothing_else_is_left() {
+fn file_is_private_and_leaves_no_temp_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("state.redb");
     let store = Store::open(&path, options()).expect("open").store;
@@ -44,14 +44,14 @@ fn nobody_else_may_read_it_and_nothing_else_is_left() {
     drop(store);
     assert_eq!(names(dir.path()), ["state.redb", "state.redb.lock"]);
     assert_eq!(fs::metadata(&path).expect("a file").permissions().mode() & 0o777, 0o600);
-    // What an agent that was killed while it wrote a new file has left.
+    // A leftover from an agent that was killed while it wrote a new file.
     fs::write(dir.path().join("state.redb.new"), "half of it").expect("written");
     let opened = Store::open(&path, options()).expect("open");
     assert_eq!((opened.set_aside, body(&opened.store, "web").as_deref()), (None, Some("1")));
 }
 
 #[test]
-fn the_newest_three_that_were_set_aside_are_kept() {
+fn newest_three_quarantined_files_are_kept() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("state.redb");
     for round in 1..=5 {
@@ -67,7 +67,7 @@ fn the_newest_three_that_were_set_aside_are_kept() {
 }
 
 #[test]
-fn a_directory_that_can_not_be_used_is_named_with_a_remedy() {
+fn unusable_directory_error_has_path_and_remedy() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("file"), "").expect("written");
     for (path, says) in [
@@ -89,7 +89,7 @@ fn victim(path: &str) {
     let counter = body(&store, "counter").and_then(|count| count.parse::<u64>().ok()).unwrap_or(0);
     let mut out = std::io::stdout().lock();
     for count in counter + 1.. {
-        // Both have to be there, or neither; and the record with them.
+        // Both objects and the record must be present together or not at all.
         let batch = put("counter", &count.to_string(), Expect::Any).put(
             pod("twin"),
             "u",
@@ -100,7 +100,7 @@ fn victim(path: &str) {
         let batch = batch.put(pod(&format!("filler-{}", count % 20)), "u", filler.into(), Expect::Any);
         store.persist(now, "pod", vec![0, (count % 251) as u8], Urgency::Soon);
         store.commit(now, batch).expect("committed");
-        writeln!(out, "acknowledged {count}").and_then(|()| out.flush()).expect("somebody listens");
+        writeln!(out, "acknowledged {count}").and_then(|()| out.flush()).expect("the parent reads");
     }
 }
 
@@ -122,7 +122,7 @@ fn killed_agents_lose_nothing() {
             .spawn()
             .expect("started");
         let mut lines = BufReader::new(victim.stdout.take().expect("a pipe")).lines();
-        // Somewhere after so many acknowledgements, sometimes while it opens.
+        // Kill the child after a random number of acknowledgements, sometimes while it is still opening.
         let mut said: Vec<_> = lines.by_ref().take(random.below(12)).map_while(Result::ok).collect();
         std::thread::sleep(Duration::from_micros(random.below(8000) as u64));
         victim.kill().expect("killed");
@@ -145,7 +145,7 @@ fn killed_agents_lose_nothing() {
             assert!(opened.store.list(PODS).objects.len() >= 2);
         }
         last = count;
-        // Dropped without a close, as if killed again.
+        // Drop the store without closing it, as if the agent were killed again.
         opened.store.commit(opened.now, Batch::new().fact("f", vec![])).expect("committed");
     }
     assert!(last > 30, "{last} commits");

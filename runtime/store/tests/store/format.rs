@@ -1,4 +1,5 @@
-//! Stores of earlier versions. Their files are never made again: what a device has written once has to be read for ever.
+//! Stores written by earlier versions. Never regenerate their fixtures: a file that a device has written must stay
+//! readable forever.
 
 use std::io::Read;
 
@@ -32,7 +33,7 @@ fn version_1_is_read() {
     assert!(large.body.len() == 100_000 && large.body.iter().all(|byte| *byte == b'x'));
     assert_eq!(store.fact("address/6f1c").as_deref(), Some(&b"127.1.0.2"[..]));
 
-    // Two records: one of a pod of core's version 1, one that never was any.
+    // Two records: a pod in version 1 of the core's format, and one that was never valid.
     let uids = opened.records.iter().map(|record| record.uid().to_string());
     let mut uids: Vec<_> = uids.chain(opened.unreadable.iter().map(|record| record.uid.clone())).collect();
     uids.sort();
@@ -40,7 +41,7 @@ fn version_1_is_read() {
     let raw = opened.unreadable.iter().find(|record| record.uid == "raw").expect("unreadable");
     assert_eq!(raw.bytes, [0, 1, 2, 3]);
 
-    // The same boot: its clock goes on.
+    // The boot is the same, so its clock continues.
     assert_eq!(opened.interruption, Some(Interruption::AgentRestart));
     assert_eq!(opened.now.since_epoch(), secs(9000));
     assert!(store.version() > 4);

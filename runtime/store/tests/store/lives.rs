@@ -1,4 +1,5 @@
-//! Lives of a device: clients that ask for pods and for their end, pods of many shapes, and a power that goes at any moment.
+//! Simulates the lifetime of a device: clients create and delete pods of many shapes, and the power fails at arbitrary
+//! moments.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::support::device::{Clients, Device, PowerCut};
 use crate::support::sim::Random;
 use crate::support::{Machine, boot, options, secs};
 
-/// Starts of the device, each on what the last power cut has left.
+/// A series of boots, each from the state that the last power cut left.
 struct Life {
     machine: Machine,
     random: Random,
@@ -28,9 +29,9 @@ impl Life {
         }
     }
 
-    /// From one power cut to the next. `calm` is how long nothing happens to the power, at least.
+    /// Runs from one power cut to the next. `calm` is the minimum time before the cut.
     fn until_a_cut(&mut self, calm: Duration) {
-        // Sometimes it goes again while the store puts itself right.
+        // Sometimes cut the power again during recovery.
         if self.random.below(4) == 0 {
             self.machine.cut_after(self.random.below(40) as u64);
         }
@@ -38,7 +39,7 @@ impl Life {
         let went = self.run(calm, &mut lived);
         assert!(went.is_err() && self.machine.is_off());
         self.machine.boot(self.random.next());
-        // After the end of the agent alone what wasn't synced may be lost as well: that is harder than life is.
+        // Unsynced data may be lost even after a mere agent restart, which is stricter than reality.
         if self.random.below(3) == 0 {
             self.uptime += lived;
         } else {
@@ -67,7 +68,7 @@ impl Life {
         }
     }
 
-    /// With power for good: whoever was to end ends, and the others live.
+    /// Runs without further power cuts, and asserts that all deleted pods terminate.
     fn ends_well(mut self) {
         let boot = boot("the last boot", 3);
         let opened = Store::open_on(self.machine.medium(), Options { boot, ..options() }).expect("it opens");
@@ -78,7 +79,8 @@ impl Life {
     }
 }
 
-/// So many lives with twenty power cuts each, the same each time; HUSK_LIVES=500 for ten thousand cuts.
+/// Returns the number of runs, each deterministic and with twenty power cuts. Set `HUSK_LIVES=500` for ten thousand
+/// cuts.
 fn lives() -> u64 {
     std::env::var("HUSK_LIVES").ok().and_then(|lives| lives.parse().ok()).unwrap_or(50)
 }
@@ -88,7 +90,7 @@ fn lives() -> u64 {
 // spec: TERM-11
 // spec: STATE-04
 #[test]
-fn a_thousand_power_cuts_take_nothing_back_that_a_client_has_seen() {
+fn power_cuts_never_revert_observed_state() {
     for seed in 0..lives() {
         let mut life = Life::new(seed);
         for _ in 0..20 {
@@ -100,7 +102,7 @@ fn a_thousand_power_cuts_take_nothing_back_that_a_client_has_seen() {
 
 // spec: NODE-04
 #[test]
-fn a_day_with_a_power_cut_each_half_hour_or_so() {
+fn state_survives_a_day_of_half_hourly_cuts() {
     let mut life = Life::new(999);
     for _ in 0..48 {
         life.until_a_cut(secs(1800));

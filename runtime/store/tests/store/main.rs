@@ -1,4 +1,4 @@
-//! The store through its public face.
+//! Integration tests for the store's public API.
 
 mod cuts;
 mod damage;

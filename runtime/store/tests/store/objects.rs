@@ -1,4 +1,4 @@
-//! API objects: versions, compare and swap, lists, watches.
+//! Tests for API objects: versions, compare and swap, lists and watches.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ fn conflict(result: Result<husk_store::Committed, CommitError>) -> Conflict {
 }
 
 #[test]
-fn objects_are_created_replaced_and_deleted_as_expected_or_not_at_all() {
+fn writes_honor_preconditions_atomically() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let commit = |batch| store.commit(Instant::ZERO, batch);
@@ -32,9 +32,9 @@ fn objects_are_created_replaced_and_deleted_as_expected_or_not_at_all() {
     let late = conflict(commit(put("web", "3", Expect::Version(first))));
     assert_eq!(late, Conflict::Version { key: pod("web"), expected: first, found: second });
     let same = commit(put("web", "2", Expect::Any)).expect("no change");
-    assert_eq!((same.version, same.objects[0].version), (second, second), "what changes nothing has no new version");
+    assert_eq!((same.version, same.objects[0].version), (second, second), "a no-op write keeps the version");
 
-    // All or nothing, and each write sees those before it.
+    // A batch is atomic, and each write sees the earlier ones.
     let both = put("a", "1", Expect::Absent).put(pod("web"), "u", b"3".to_vec(), Expect::Absent);
     assert_eq!(conflict(commit(both)), Conflict::Exists(pod("web")));
     assert_eq!((store.object(&pod("a")), store.version()), (None, second));
@@ -51,7 +51,7 @@ fn objects_are_created_replaced_and_deleted_as_expected_or_not_at_all() {
 }
 
 #[test]
-fn lists_are_of_a_resource_or_a_namespace() {
+fn lists_filter_by_resource_and_namespace() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let keys = [
@@ -79,7 +79,7 @@ fn lists_are_of_a_resource_or_a_namespace() {
 }
 
 #[test]
-fn everything_is_there_after_a_restart_and_versions_go_on() {
+fn state_and_versions_survive_a_restart() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let created = store
@@ -91,12 +91,12 @@ fn everything_is_there_after_a_restart_and_versions_go_on() {
     drop(store);
 
     let store = open(&machine).store;
-    assert!(store.version() >= last, "a version is never given twice, not even one of a status");
+    assert!(store.version() >= last, "versions are never reused, even those of statuses");
     let web = store.object(&pod("web")).expect("it is there");
     assert_eq!((&*web.body, &*web.uid, web.version, &web.status), (&b"1"[..], "u", created.version, &None));
     assert_eq!(store.fact("address/u").as_deref(), Some(&b"127.1.0.2"[..]));
     assert_eq!(store.facts("address/").len(), 1);
-    assert!(matches!(store.changes(PODS, last, 9), Err(WatchError::Expired { .. })), "the history is of this run");
+    assert!(matches!(store.changes(PODS, last, 9), Err(WatchError::Expired { .. })), "a restart clears the history");
     let version = store.version();
     store
         .commit(Instant::ZERO, put("web", "2", Expect::Version(created.version)).drop_fact("address/u"))
@@ -122,7 +122,7 @@ fn a_watch_sees_each_change_once_and_in_order() {
     let mut from = start;
     let mut seen = Vec::new();
     while from != store.version() {
-        // One of all changes at a time: those of others take a turn as well.
+        // The limit counts all changes, including those outside the scope.
         let next = store.changes(PODS, from, 1).expect("known");
         assert!(next.version > from && next.changes.len() <= 1);
         seen.extend(next.changes);
@@ -130,7 +130,7 @@ fn a_watch_sees_each_change_once_and_in_order() {
     }
     let kinds: Vec<_> = seen.iter().map(|change| (change.kind, change.previous.is_some())).collect();
     assert_eq!(kinds, [(ChangeKind::Added, false), (ChangeKind::Modified, true), (ChangeKind::Deleted, true)]);
-    assert_eq!(seen[2].object.status.as_deref(), Some(&b"s"[..]), "a deleted object as it was last");
+    assert_eq!(seen[2].object.status.as_deref(), Some(&b"s"[..]), "a deletion carries the last state");
     let elsewhere = Scope { resource: "pods", namespace: Some("other") };
     assert!(store.changes(elsewhere, start, 99).expect("known").changes.is_empty());
     let ahead = store.changes(PODS, from + 1, 99);
@@ -141,7 +141,7 @@ fn a_watch_sees_each_change_once_and_in_order() {
 }
 
 #[test]
-fn the_history_is_bounded_in_number_and_in_bytes() {
+fn history_is_limited_in_count_and_bytes() {
     for limits in [
         Limits { history_changes: 4, ..Limits::default() },
         Limits { history_bytes: 4 * (128 + 1000), ..Limits::default() },
@@ -163,7 +163,7 @@ fn the_history_is_bounded_in_number_and_in_bytes() {
 }
 
 #[test]
-fn one_object_that_is_larger_than_the_history_ends_no_watch() {
+fn oversized_object_does_not_expire_watches() {
     let machine = Machine::default();
     let limits = Limits { history_bytes: 1000, ..Limits::default() };
     let store = Store::open_on(machine.medium(), with_limits(limits)).expect("open").store;
@@ -176,7 +176,7 @@ fn one_object_that_is_larger_than_the_history_ends_no_watch() {
 }
 
 #[test]
-fn who_takes_no_changes_is_as_far_as_before() {
+fn zero_limit_does_not_advance_the_watch() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let start = store.version();
@@ -188,7 +188,7 @@ fn who_takes_no_changes_is_as_far_as_before() {
 }
 
 #[test]
-fn statuses_and_volatile_objects_take_no_disk() {
+fn statuses_and_volatile_objects_cause_no_disk_writes() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent)).expect("created");
@@ -199,7 +199,7 @@ fn statuses_and_volatile_objects_take_no_disk() {
         let batch = Batch::new().status(pod("web"), format!("{i}").into(), Expect::Any);
         store.post(batch.put(event.clone(), "e", format!("{i}").into(), Expect::Any)).expect("posted");
     }
-    // With compare and swap, as a client may.
+    // Use compare and swap, as a client may.
     let seen = store.object(&event).expect("there").version;
     store
         .commit(Instant::ZERO, Batch::new().put(event.clone(), "e", b"x".to_vec(), Expect::Version(seen)))
@@ -207,7 +207,7 @@ fn statuses_and_volatile_objects_take_no_disk() {
     store.commit(Instant::ZERO, Batch::new().status(pod("web"), b"y".to_vec(), Expect::Present)).expect("set");
     assert_eq!((machine.operations(), store.version()), (operations, version + 202));
     assert_eq!(store.next_wake(), None);
-    // The same again is no change; what isn't there gets no status.
+    // An identical status is not a change, and a missing object gets no status.
     store.post(Batch::new().status(pod("web"), b"y".to_vec(), Expect::Any)).expect("posted");
     store.post(Batch::new().status(pod("gone"), b"y".to_vec(), Expect::Any)).expect("posted");
     assert_eq!(store.version(), version + 202);
@@ -222,19 +222,19 @@ fn statuses_and_volatile_objects_take_no_disk() {
 }
 
 #[test]
-fn who_writes_the_spec_and_who_posts_the_status_do_not_undo_each_other() {
+fn concurrent_spec_and_status_writes_are_both_kept() {
     let machine = Machine::default();
     let store = Arc::new(open(&machine).store);
     let start = store.version();
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent)).expect("created");
-    // While the disk works, a status and an event come in.
+    // A status and an event are posted during the disk write.
     let during = Arc::clone(&store);
     let late = ObjectKey::new("events", "default", "e");
     let posted = late.clone();
     machine.on_sync(move || {
         during.post(Batch::new().status(pod("web"), b"running".to_vec(), Expect::Any)).expect("posted");
         during.post(Batch::new().put(posted.clone(), "e", b"{}".to_vec(), Expect::Any)).expect("posted");
-        assert_eq!(body(&during, "web").as_deref(), Some("1"), "what isn't durable isn't seen");
+        assert_eq!(body(&during, "web").as_deref(), Some("1"), "only durable writes are visible");
     });
     store.commit(Instant::ZERO, put("web", "2", Expect::Present)).expect("replaced");
     let web = store.object(&pod("web")).expect("there");
@@ -242,7 +242,7 @@ fn who_writes_the_spec_and_who_posts_the_status_do_not_undo_each_other() {
     assert!(store.object(&late).is_some());
     let versions: Vec<_> = store.changes(PODS, start, 99).expect("known").changes.iter().map(|c| c.version()).collect();
     assert!(versions.len() == 3 && versions.is_sorted(), "{versions:?}");
-    // Another object under the name has nothing of it.
+    // A new object with the same name does not inherit the status.
     machine.on_sync(|| {});
     store.commit(Instant::ZERO, Batch::new().put(pod("web"), "u2", b"2".to_vec(), Expect::Present)).expect("replaced");
     store.commit(Instant::ZERO, Batch::new().put(pod("web"), "u3", b"2".to_vec(), Expect::Present)).expect("replaced");
@@ -250,7 +250,7 @@ fn who_writes_the_spec_and_who_posts_the_status_do_not_undo_each_other() {
 }
 
 #[test]
-fn whoever_waits_for_changes_is_woken() {
+fn on_change_is_called_for_changes() {
     let machine = Machine::default();
     let woken = Arc::new(AtomicU64::new(0));
     let seen = Arc::new(OnceLock::<u64>::new());
@@ -270,7 +270,7 @@ fn whoever_waits_for_changes_is_woken() {
 }
 
 #[test]
-fn what_no_store_takes_is_refused_by_name() {
+fn invalid_writes_are_rejected_with_a_reason() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let key = |name: &str| Batch::new().put(ObjectKey::new("pods", "a", name), "u", vec![], Expect::Any);
@@ -281,7 +281,7 @@ fn what_no_store_takes_is_refused_by_name() {
         (key(""), "1 to 512 bytes"),
         (key(&"x".repeat(513)), "1 to 512 bytes"),
         (large, "pods/default/web has 3145729 bytes, the limit is 3145728"),
-        (own, "store.boot: names of facts that begin with `store.`"),
+        (own, "store.boot: metadata names that begin with `store.`"),
     ] {
         let error = store.commit(Instant::ZERO, batch).expect_err("refused").to_string();
         assert!(error.contains(says), "{error}");

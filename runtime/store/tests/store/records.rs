@@ -1,4 +1,4 @@
-//! Pod records: when they are written, and how they come back.
+//! Tests for when pod records are written and how they are restored.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +15,7 @@ fn at(millis: u64) -> Instant {
     Instant::from_millis(millis)
 }
 
-/// Transactions since then.
+/// Returns the number of transactions since `before`.
 fn since(store: &Store, before: Written) -> u64 {
     store.written().transactions - before.transactions
 }
@@ -25,7 +25,7 @@ fn records(machine: &Machine) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn records_of_a_window_are_written_once_each_and_together() {
+fn records_in_a_window_are_coalesced() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let before = store.written();
@@ -46,7 +46,7 @@ fn records_of_a_window_are_written_once_each_and_together() {
 }
 
 #[test]
-fn a_commit_takes_with_it_what_waits() {
+fn commit_includes_pending_records() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let before = store.written();
@@ -55,7 +55,7 @@ fn a_commit_takes_with_it_what_waits() {
     assert_eq!(store.next_wake(), Some(at(1000 + WINDOW)));
     store.advance(at(1000 + WINDOW)).expect("written");
     assert_eq!((store.next_wake(), since(&store, before)), (None, 1));
-    // And what it writes itself waits no more.
+    // A record that the commit writes itself is not pending afterwards.
     store.persist(at(2000), "a", vec![0, 2], Urgency::Soon);
     store.persist(at(2000), "b", vec![0, 2], Urgency::Soon);
     store.commit(at(2001), Batch::new().record("b", vec![0, 3]).fact("f", vec![])).expect("committed");
@@ -65,11 +65,11 @@ fn a_commit_takes_with_it_what_waits() {
 }
 
 #[test]
-fn what_is_only_nice_to_have_is_written_once_a_minute_at_most() {
+fn calm_changes_are_written_at_most_once_a_minute() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let before = store.written();
-    // A condition that flaps each second for an hour, and nobody else.
+    // A single condition that flaps every second for an hour.
     for second in 0..3600 {
         store.persist(at(second * 1000), "a", vec![0, second as u8], Urgency::Calm);
         while let Some(due) = store.next_wake().filter(|due| *due < at(second * 1000 + 1000)) {
@@ -78,16 +78,16 @@ fn what_is_only_nice_to_have_is_written_once_a_minute_at_most() {
     }
     let written = since(&store, before);
     assert!((58..=61).contains(&written), "{written} transactions");
-    // A restart doesn't wait for that, and the minute counts from it.
+    // An urgent change such as a restart does not wait, and it restarts the one-minute interval.
     store.flush(at(3_599_999)).expect("written");
     store.persist(at(3_600_000), "a", vec![0, 1], Urgency::Calm);
-    assert!(!store.is_pending("a"), "nobody waits for that");
+    assert!(!store.is_pending("a"), "a calm change is not urgent");
     store.persist(at(3_600_100), "a", vec![0, 2], Urgency::Soon);
     assert_eq!(store.next_wake(), Some(at(3_600_100 + WINDOW)));
     store.advance(at(3_600_100 + WINDOW)).expect("written");
     store.persist(at(3_601_000), "a", vec![0, 3], Urgency::Calm);
     assert_eq!(store.next_wake(), Some(at(3_660_100 + WINDOW)));
-    // A commit in between is no reason to write it more often; the end of the agent is.
+    // An unrelated commit does not write the record early, but closing the store does.
     store.commit(at(3_602_000), Batch::new().fact("f", vec![])).expect("committed");
     assert_eq!(store.next_wake(), Some(at(3_660_100 + WINDOW)));
     store.close(at(3_603_000)).expect("closed");
@@ -95,7 +95,7 @@ fn what_is_only_nice_to_have_is_written_once_a_minute_at_most() {
 }
 
 #[test]
-fn who_writes_too_much_writes_more_seldom() {
+fn exhausted_budget_slows_writes() {
     let machine = Machine::default();
     let limits = Limits { bytes_per_hour: 1 << 20, ..Limits::default() };
     let store = Store::open_on(machine.medium(), with_limits(limits.clone())).expect("open").store;
@@ -110,9 +110,9 @@ fn who_writes_too_much_writes_more_seldom() {
         now = due;
     }
     assert_eq!((gaps[0], gaps[199]), (limits.window, limits.slow_window));
-    // It never stops.
+    // Writes slow down but never stop.
     assert_eq!(since(&store, before), 200);
-    // An hour of rest, and it is as before.
+    // After an idle hour, the normal window applies again.
     let later = now + secs(3600);
     store.advance(now).expect("written");
     store.persist(later, "a", vec![0, 10], Urgency::Soon);
@@ -120,7 +120,7 @@ fn who_writes_too_much_writes_more_seldom() {
 }
 
 #[test]
-fn a_disk_that_refuses_is_asked_again_more_and_more_seldom() {
+fn failed_writes_back_off_exponentially() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.persist(at(1000), "a", vec![0, 1], Urgency::Soon);
@@ -141,7 +141,7 @@ fn a_disk_that_refuses_is_asked_again_more_and_more_seldom() {
 }
 
 #[test]
-fn a_record_that_changes_while_it_is_written_is_written_again() {
+fn record_changed_during_write_is_rewritten() {
     let machine = Machine::default();
     let store = Arc::new(open(&machine).store);
     store.persist(at(1000), "a", vec![0, 1], Urgency::Soon);
@@ -159,7 +159,7 @@ fn a_record_that_changes_while_it_is_written_is_written_again() {
 }
 
 #[test]
-fn what_is_being_written_is_pending_until_it_is() {
+fn record_stays_pending_until_write_completes() {
     let machine = Machine::default();
     let store = Arc::new(open(&machine).store);
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -168,7 +168,7 @@ fn what_is_being_written_is_pending_until_it_is() {
     store.persist(at(1000), "a", vec![0, 1], Urgency::Soon);
     store.advance(at(1000 + WINDOW)).expect("written");
     assert!(!store.is_pending("a"));
-    // The same with a transaction for somebody else.
+    // The same holds when the record joins an unrelated commit.
     store.persist(at(2000), "a", vec![0, 2], Urgency::Soon);
     store.commit(at(2001), put("x", "1", Expect::Any)).expect("committed");
     assert!(!store.is_pending("a") && !store.is_refused());
@@ -182,7 +182,7 @@ fn what_is_being_written_is_pending_until_it_is() {
 }
 
 #[test]
-fn pods_come_back_in_their_order_and_time_goes_on() {
+fn pods_are_restored_in_order_and_time_resumes() {
     let machine = Machine::default();
     let opened = open(&machine);
     assert_eq!((opened.interruption, opened.now), (None, Instant::from_secs(100)), "time begins with the boot");
@@ -193,7 +193,7 @@ fn pods_come_back_in_their_order_and_time_goes_on() {
     assert!(opened.records.is_empty());
     drop(opened.store);
 
-    // The agent starts again, 7,900 seconds after the boot.
+    // The agent restarts 7,900 seconds after boot.
     let reopen =
         |id, uptime| Store::open_on(machine.medium(), Options { boot: boot(id, uptime), ..options() }).expect("open");
     let again = reopen("boot-1", 7900);
@@ -209,7 +209,7 @@ fn pods_come_back_in_their_order_and_time_goes_on() {
     assert_eq!(restarts, [1, 1, 1], "each started again, none was lost");
     drop(again.store);
 
-    // Without power: at least the time since this boot has passed since the last that is known.
+    // After a power cut, time resumes from the last recorded time plus the new uptime.
     let rebooted = reopen("boot-2", 30);
     assert_eq!(rebooted.interruption, Some(Interruption::Reboot));
     let now = rebooted.now;
@@ -218,13 +218,13 @@ fn pods_come_back_in_their_order_and_time_goes_on() {
     let later = reopen("boot-2", 50);
     assert_eq!((later.interruption, later.now), (Some(Interruption::AgentRestart), now + secs(20)));
     drop(later.store);
-    // A boot without a name can't be told from another.
+    // A boot without an ID always counts as a reboot.
     assert_eq!(reopen("", 60).interruption, Some(Interruption::Reboot));
     assert_eq!(reopen("", 70).interruption, Some(Interruption::Reboot));
 }
 
 #[test]
-fn a_record_that_is_none_does_not_hide_the_others() {
+fn unreadable_record_does_not_hide_others() {
     let machine = Machine::default();
     let opened = open(&machine);
     let mut pods = Pods::new(opened.now, None);
@@ -242,13 +242,13 @@ fn a_record_that_is_none_does_not_hide_the_others() {
 }
 
 #[test]
-fn an_idle_pod_writes_nothing_and_one_that_crashes_writes_little() {
+fn idle_pod_writes_nothing_crashing_pod_little() {
     let hour = |life: Option<u64>| {
         let machine = Machine::default();
         let opened = open(&machine);
         let mut pods = Pods::new(opened.now, life.map(secs));
         pods.apply("1");
-        // After an hour the back-off is at its longest.
+        // After an hour the back-off is at its maximum.
         pods.run_until(opened.now + secs(3600), &opened.store);
         let before = opened.store.written();
         pods.run_until(opened.now + secs(7200), &opened.store);
@@ -262,7 +262,7 @@ fn an_idle_pod_writes_nothing_and_one_that_crashes_writes_little() {
 }
 
 #[test]
-fn a_commit_that_fails_leaves_records_as_they_were() {
+fn failed_commit_leaves_records_unchanged() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.persist(at(1000), "a", vec![0, 1], Urgency::Soon);

@@ -1,5 +1,6 @@
-//! A day of the simulator's pods, with the store in the loop: what a node goes on from is what the store gives back. The power goes
-//! right after a flush here, for the simulator's referee knows nothing of what isn't on the disk yet; `lives` has it go at any moment.
+//! Runs a day of the simulator's pods with the store in the loop, so that a node is restored from the store's records.
+//! Power is cut only right after a flush, because the simulator's invariant checker does not model unwritten state.
+//! `lives` cuts it at arbitrary moments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +17,12 @@ use husk_store::{Boot, Opened, Options, Store};
 
 use crate::support::{Machine, options, secs};
 
-/// The store of a device, and what has to be in it.
+/// The store of a device, and its expected contents.
 struct Disk {
     machine: Machine,
     store: Option<Store>,
     boots: u64,
-    /// When the board was started.
+    /// Node time of the last boot.
     booted: Instant,
     expected: BTreeMap<PodUid, Vec<u8>>,
     reopened: u64,
@@ -51,10 +52,10 @@ impl Disk {
         Seen { now, interruption, records }
     }
 
-    /// The store, in its rhythm.
+    /// Returns the store after writing the records that are due.
     fn at(&self, now: Instant) -> &Store {
         let store = self.store.as_ref().expect("open");
-        store.advance(now).expect("the disk is well");
+        store.advance(now).expect("no disk error");
         store
     }
 }
@@ -79,10 +80,10 @@ impl Records for &mut Disk {
     fn reopen(&mut self, now: Instant, after: Interruption) -> Result<Vec<PodRecord>, Broken> {
         let store = self.store.take().expect("open");
         if after == Interruption::AgentRestart {
-            store.close(now).expect("the disk is well");
+            store.close(now).expect("no disk error");
         } else {
-            // What a client has seen is on the disk by then; the power goes without a further word.
-            store.flush(now).expect("the disk is well");
+            // Everything that a client has seen is on disk by now. Then the power is cut without a close.
+            store.flush(now).expect("no disk error");
             drop(store);
             self.machine.boot(self.boots);
             self.boots += 1;
@@ -91,7 +92,7 @@ impl Records for &mut Disk {
         self.reopened += 1;
         let seen = self.open(now);
         assert_eq!(seen.interruption, Some(after));
-        // Time goes on: exactly while the board's clock does, and after that from what was last written.
+        // Time continues exactly across an agent restart, and from the last written time after a reboot.
         let last = seen.records.iter().map(PodRecord::saved_at).max().unwrap_or_default();
         match after {
             Interruption::AgentRestart => assert_eq!(seen.now, now),
@@ -99,14 +100,14 @@ impl Records for &mut Disk {
         }
         assert!(seen.now >= last, "{:?} before {last:?}", seen.now);
         let found: BTreeMap<_, _> = seen.records.iter().map(|r| (r.uid().clone(), r.to_bytes())).collect();
-        assert!(found == self.expected, "another record came back than was kept");
+        assert!(found == self.expected, "the restored records differ from the persisted ones");
         Ok(seen.records)
     }
 }
 
 // spec: NODE-04
 #[test]
-fn a_day_of_the_simulators_pods_goes_on_from_what_the_store_gives_back() {
+fn simulated_pods_are_restored_from_the_store() {
     let (mut lived, mut reopened) = (Duration::ZERO, 0);
     for seed in 0.. {
         let case = case(seed);

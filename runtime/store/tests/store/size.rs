@@ -1,4 +1,4 @@
-//! How large a file gets.
+//! Tests for the size of the store's file.
 
 use husk_core::Instant;
 use husk_store::{Batch, Expect};
@@ -7,7 +7,7 @@ use crate::support::sim::Random;
 use crate::support::{Machine, PODS, open, pod, put};
 
 #[test]
-fn a_file_does_not_grow_with_the_number_of_changes() {
+fn file_does_not_grow_with_change_count() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let mut random = Random(3);
@@ -25,7 +25,7 @@ fn a_file_does_not_grow_with_the_number_of_changes() {
 }
 
 #[test]
-fn a_file_that_is_mostly_empty_is_written_anew_at_the_start() {
+fn sparse_file_is_compacted_on_open() {
     let machine = Machine::default();
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Any).record("u", vec![0; 10])).expect("committed");
@@ -38,7 +38,7 @@ fn a_file_that_is_mostly_empty_is_written_anew_at_the_start() {
             .commit(Instant::ZERO, Batch::new().delete(pod(&format!("large-{i}")), Expect::Present))
             .expect("committed");
     }
-    // As if it was killed: nobody closes it.
+    // Simulate a kill: the store is never closed.
     std::mem::forget(store);
     machine.boot(1);
     assert!(machine.store_file().expect("a file").len() > 8 << 20);

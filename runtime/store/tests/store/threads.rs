@@ -1,4 +1,4 @@
-//! Many at once: commits, statuses, records and watches.
+//! Concurrent commits, statuses, records and watches.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -64,7 +64,7 @@ fn no_write_is_lost_and_no_watch_misses_one() {
     assert_eq!((counts, seen.len()), (total, 1 + 2 * total));
 }
 
-/// Compare and swap until it works.
+/// Increments the counter, retrying the compare and swap until it succeeds.
 fn increment(store: &husk_store::Store) {
     loop {
         let before = store.object(&pod("counter")).expect("there");

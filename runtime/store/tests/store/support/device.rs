@@ -1,5 +1,6 @@
-//! What a device does with its store, in virtual time: what clients ask for is committed and then answered, records are kept in
-//! the store's rhythm, and a status is shown once the pod's record is on the disk. Whoever was shown something remembers it.
+//! Models how a device uses its store, in virtual time. Client requests are committed before they are acknowledged,
+//! records are written on the store's schedule, and a status is published once the pod's record is on disk. The clients
+//! remember everything that they have observed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,11 +15,11 @@ use super::shapes::{self, Guest};
 use super::sim::Random;
 use super::{PODS, secs};
 
-/// The disk refused, which it only does when the power is off.
+/// A disk error, which occurs only when the power is off.
 #[derive(Debug)]
 pub(crate) struct PowerCut;
 
-/// A node, its store, and those who look at it.
+/// A node, its store and its clients.
 pub(crate) struct Device<'c> {
     store: Store,
     node: Node,
@@ -26,9 +27,9 @@ pub(crate) struct Device<'c> {
     due: BTreeMap<(Instant, u64), Input>,
     sequence: u64,
     random: Random,
-    /// Statuses that wait for their pods' records.
+    /// Statuses that are held back until their pods' records are on disk.
     waiting: BTreeMap<PodUid, Waiting>,
-    /// Init containers that were through when the agent ended, and the board didn't.
+    /// Init containers that had completed before an agent restart without a reboot.
     completed: BTreeSet<(PodUid, String)>,
     clients: &'c mut Clients,
 }
@@ -40,7 +41,7 @@ struct Waiting {
     is_forgotten: bool,
 }
 
-/// An object of a pod, as clients write it.
+/// A pod object, as clients write it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object {
     pub(crate) uid: String,
@@ -63,22 +64,22 @@ impl Object {
     }
 }
 
-/// What clients know.
+/// The state that clients have observed.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
-    /// Objects by name, as they were answered.
+    /// Objects by name, as acknowledged.
     pub(crate) objects: BTreeMap<String, Object>,
-    /// What one has asked for and was not answered: it is so, or as before.
+    /// A request that was not acknowledged. It may or may not have taken effect.
     asked: Option<(String, Option<Object>)>,
-    /// The highest version that was seen.
+    /// The highest version observed.
     version: u64,
     shown: BTreeMap<String, Shown>,
-    /// When the board was started, as far as anything was run since.
+    /// Node time of the last boot in which anything ran.
     booted: Instant,
     pods_made: u64,
 }
 
-/// What was seen of a pod.
+/// The observed status of a pod.
 #[derive(Clone, Debug, Default)]
 struct Shown {
     restarts: BTreeMap<String, u32>,
@@ -92,16 +93,16 @@ fn containers(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
 }
 
 impl Shown {
-    /// Nothing that was seen is taken back.
+    /// Records a new status, and asserts that it reverts nothing that was observed.
     fn see(&mut self, uid: &str, status: &PodStatus, booted: Instant) {
         let about = || format!("{uid}: {self:#?}\nand then {status:#?}");
         for container in containers(status) {
             let before = self.restarts.get(&container.name).copied().unwrap_or(0);
-            assert!(container.restart_count >= before, "restarts fell: {}", about());
+            assert!(container.restart_count >= before, "restart count decreased: {}", about());
         }
         let ended = self.phase.filter(|phase| phase.is_terminal());
-        assert!(ended.is_none_or(|phase| phase == status.phase), "an ended pod lives: {}", about());
-        assert!(self.ips.is_empty() || status.pod_ips.is_empty() || self.ips == status.pod_ips, "moved: {}", about());
+        assert!(ended.is_none_or(|phase| phase == status.phase), "terminal phase changed: {}", about());
+        assert!(self.ips.is_empty() || status.pod_ips.is_empty() || self.ips == status.pod_ips, "new IP: {}", about());
         self.restarts.extend(containers(status).map(|c| (c.name.clone(), c.restart_count)));
         self.completed_init = completed_init(status, booted);
         self.phase = Some(status.phase);
@@ -111,7 +112,7 @@ impl Shown {
     }
 }
 
-/// Those that were through since then.
+/// Returns the init containers that started at or after `since` and have completed.
 fn completed_init(status: &PodStatus, since: Instant) -> BTreeSet<String> {
     let has_completed = |container: &&ContainerStatus| {
         let ContainerState::Terminated(ended) = &container.state else { return false };
@@ -125,12 +126,12 @@ fn key(name: &str) -> ObjectKey {
 }
 
 impl<'c> Device<'c> {
-    /// Goes on with what the store has, as clients knew it before.
+    /// Restores the device from the store, and checks it against what the clients observed before.
     pub(crate) fn begin(opened: Opened, seed: u64, clients: &'c mut Clients) -> Result<Self, PowerCut> {
         let Opened { store, now, interruption, records, unreadable, set_aside, .. } = opened;
         assert_eq!((set_aside, unreadable.as_slice()), (None, &[][..]));
         if interruption != Some(Interruption::AgentRestart) {
-            // What was made by init containers in memory is gone (INIT-06).
+            // A reboot loses the in-memory output of init containers (INIT-06).
             clients.booted = now;
             clients.shown.values_mut().for_each(|shown| shown.completed_init.clear());
         }
@@ -172,7 +173,7 @@ impl<'c> Device<'c> {
         for (name, object) in objects.into_values() {
             match object.leaving {
                 None => device.take(&name, &object),
-                // Nothing of it was seen yet.
+                // No status of this pod has been published yet.
                 Some(_) => device.commit(&name, None, Expect::Present)?,
             }
         }
@@ -185,7 +186,7 @@ impl<'c> Device<'c> {
         self.node.handle(self.now, Input::Applied { meta, spec: Box::new(spec) });
     }
 
-    /// A client does something, by chance.
+    /// Performs a random client request.
     pub(crate) fn ask(&mut self) -> Result<(), PowerCut> {
         let name = format!("p{}", self.random.below(8));
         let known = self.clients.objects.get(&name).cloned();
@@ -198,7 +199,7 @@ impl<'c> Device<'c> {
                 self.take(&name, &object);
             }
             (Some(object), 0) => {
-                // Without grace: nobody wants to know of it any more.
+                // Force deletion, without a grace period.
                 self.commit(&name, None, Expect::Present)?;
                 let pod = PodUid::from(object.uid.as_str());
                 self.node.handle(self.now, Input::DeleteRequested { pod, grace_seconds: Some(0) });
@@ -214,7 +215,7 @@ impl<'c> Device<'c> {
         self.run_for(secs(0))
     }
 
-    /// Commits an object and answers the client.
+    /// Commits an object and acknowledges it to the client.
     fn commit(&mut self, name: &str, object: Option<&Object>, expect: Expect) -> Result<(), PowerCut> {
         self.clients.asked = Some((name.to_owned(), object.cloned()));
         let batch = match object {
@@ -232,7 +233,7 @@ impl<'c> Device<'c> {
         Ok(())
     }
 
-    /// Lives for so long; what is to be persisted goes to the store, and the store is advanced when it wants to be.
+    /// Runs for the given time, persisting records and advancing the store when it is due.
     pub(crate) fn run_for(&mut self, time: Duration) -> Result<(), PowerCut> {
         let end = self.now + time;
         loop {
@@ -255,7 +256,7 @@ impl<'c> Device<'c> {
         Ok(())
     }
 
-    /// What is on the disk may be seen.
+    /// Publishes the statuses whose records are on disk.
     fn show(&mut self) -> Result<(), PowerCut> {
         let ready: Vec<PodUid> = self.waiting.keys().filter(|uid| !self.store.is_pending(&uid.0)).cloned().collect();
         let booted = self.clients.booted;
@@ -278,7 +279,7 @@ impl<'c> Device<'c> {
             if waiting.is_gone {
                 self.commit(&name, None, Expect::Present)?;
             }
-            // Its record goes last.
+            // The record is deleted last.
             if waiting.is_forgotten {
                 self.store.forget(self.now, &uid.0);
             }
@@ -290,7 +291,7 @@ impl<'c> Device<'c> {
         let soon = Duration::from_millis(50);
         match action {
             Action::SetUp { pod, attempt } => {
-                // Its own, as the shell gives it: by its uid.
+                // Derive a stable address from the UID, as the driver does.
                 let number: u64 = pod.0[24..].parse().expect("it ends in a number");
                 self.answer(soon, Input::SandboxReady { pod, attempt, ips: vec![format!("127.1.0.{number}")] });
             }
@@ -347,10 +348,10 @@ impl Clients {
         };
     }
 
-    /// After a start: what was answered is there, and what was seen is so.
+    /// Asserts after a start that all acknowledged objects exist and that no observed status is reverted.
     fn check(&mut self, store: &Store, records: &[PodRecord], after: Option<Interruption>) {
         let booted = self.booted;
-        assert!(store.version() >= self.version, "versions go on: {} after {}", store.version(), self.version);
+        assert!(store.version() >= self.version, "version decreased: {} after {}", store.version(), self.version);
         let list = store.list(PODS).objects;
         let there: BTreeMap<String, Object> =
             list.iter().map(|object| (object.key.name().to_owned(), Object::from_bytes(&object.body))).collect();
@@ -359,14 +360,15 @@ impl Clients {
         {
             self.answered(&name, object);
         }
-        assert_eq!(there, self.objects, "what was answered");
+        assert_eq!(there, self.objects, "the acknowledged objects");
         let uids: BTreeSet<&str> = there.values().map(|object| object.uid.as_str()).collect();
         self.shown.retain(|uid, _| uids.contains(uid.as_str()));
         for object in there.values() {
             let Some(shown) = self.shown.get(&object.uid) else { continue };
             let record = records.iter().find(|record| *record.uid().0 == *object.uid);
-            let Some(record) = record else { panic!("no record of {object:?}, of which was seen {shown:?}") };
-            // After a reboot volumes in memory are empty, and they run again (INIT-06); so they do where all containers begin again.
+            let Some(record) = record else { panic!("no record of {object:?}, whose observed status was {shown:?}") };
+            // Init containers run again after a reboot, which empties in-memory volumes (INIT-06), and after
+            // `RestartAllContainers`.
             if after == Some(Interruption::AgentRestart) && object.shape != shapes::RESTARTS_ALL {
                 let completed = completed_init(record.status(), booted);
                 assert!(shown.completed_init.is_subset(&completed), "{shown:?} and then {record:#?}");

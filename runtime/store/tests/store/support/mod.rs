@@ -1,4 +1,5 @@
-//! A machine without a disk: its files lose, tear and reorder what wasn't synced when the power goes, and fail on demand.
+//! Test support: a machine with a simulated disk, which loses, tears and reorders unsynced writes on a power cut, and
+//! fails on demand.
 
 pub(crate) mod device;
 pub(crate) mod pods;

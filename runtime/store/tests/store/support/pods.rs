@@ -1,4 +1,4 @@
-//! Real pods on a node that does what the core orders, in virtual time, with the store in the loop.
+//! Drives the real core with simulated pods in virtual time, with the store in the loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use husk_core::spec::{ContainerSpec, PodMeta, PodSpec, RestartPolicy};
 use husk_core::{Instant, Node, NodeConfig, PodRecord};
 use husk_store::Store;
 
-/// A node with pods of one container.
+/// A node with single-container pods.
 pub(crate) struct Pods {
     pub(crate) node: Node,
     pub(crate) now: Instant,
     due: BTreeMap<(Instant, u64), Input>,
     sequence: u64,
-    /// How long each container runs before it fails; none: forever.
+    /// Time for which each container runs before it fails, or `None` to run forever.
     life: Option<Duration>,
-    /// Restarts by pod, as they were when nothing waited to be written: who shows no more than that never takes it back.
+    /// Restart counts by pod at the last time that no write was pending. A power cut never reverts these.
     pub(crate) durable_restarts: BTreeMap<PodUid, u32>,
 }
 
@@ -33,7 +33,7 @@ impl Pods {
         }
     }
 
-    /// The pods of these records.
+    /// Restores the pods from their records.
     pub(crate) fn restored(now: Instant, life: Option<Duration>, records: Vec<PodRecord>, after: Interruption) -> Self {
         let mut pods = Self::new(now, life);
         for record in records.into_iter().map(Box::new) {
@@ -65,9 +65,9 @@ impl Pods {
         self.node.handle(self.now, Input::Applied { meta, spec: Box::new(spec) });
     }
 
-    /// Lives until then; what is to be persisted goes to the store, and the store is advanced when it wants to be.
+    /// Runs until `end`, persisting records and advancing the store when it is due.
     ///
-    /// False if the disk refused: then it ends there.
+    /// Stops early and returns `false` on a disk error.
     pub(crate) fn run_until(&mut self, end: Instant, store: &Store) -> bool {
         loop {
             while let Some(action) = self.node.poll_action() {
@@ -93,7 +93,7 @@ impl Pods {
         true
     }
 
-    /// Restarts by pod.
+    /// Returns the restart counts by pod.
     pub(crate) fn restarts(&self) -> BTreeMap<PodUid, u32> {
         let count = |uid| self.node.status(uid)?.container_statuses.first().map(|container| container.restart_count);
         self.node.pods().map(|uid| (uid.clone(), count(uid).unwrap_or(0))).collect()

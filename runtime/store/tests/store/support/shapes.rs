@@ -1,4 +1,4 @@
-//! Pods of some shapes, and what their guests do.
+//! Pod shapes for the simulation, and the behaviour of their guests.
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use husk_core::spec::{
 
 use super::secs;
 
-/// So many shapes there are.
+/// Number of shapes.
 pub(crate) const COUNT: usize = 6;
 
-/// The one whose containers all begin again when one of them says so.
+/// The shape that has a `RestartAllContainers` rule.
 pub(crate) const RESTARTS_ALL: usize = 4;
 
-/// What a guest does.
+/// Behaviour of a guest.
 pub(crate) struct Guest {
-    /// Then it ends by itself.
+    /// Time after which the guest exits by itself.
     pub(crate) lives: Option<Duration>,
     pub(crate) code: i32,
-    /// After a signal; if not, it has to be killed.
+    /// Time to exit after a signal, or `None` if the guest has to be killed.
     pub(crate) stops_in: Option<Duration>,
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn guest(container: &str, attempt: u32) -> Guest {
     let ends = |seconds, code| Guest { lives: Some(secs(seconds)), code, stops_in: Some(secs(1)) };
     match container {
         "setup" => ends(3, 0),
-        // At the third try.
+        // Succeeds on every third attempt.
         "flaky-setup" => ends(2, i32::from(!attempt.is_multiple_of(3))),
         "crasher" => ends(17, 1),
         "job" => ends(40, 0),

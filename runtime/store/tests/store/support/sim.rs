@@ -9,14 +9,14 @@ use husk_store::{Medium, RawFile};
 const STORE: &str = "store";
 const NEW: &str = "new";
 
-/// What goes wrong, until it is mended.
+/// An injected fault. It lasts until it is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// No space: files can't grow and nothing new can be written.
+    /// The disk is full: every write fails.
     Full,
-    /// The file system became read-only.
+    /// The file system is read-only.
     ReadOnly,
-    /// A sync fails, and says nothing of it the next time: what it should have made durable stays in the cache only.
+    /// A sync fails and later syncs do not report it. The data stays in the page cache only.
     Sync,
     /// Reads fail.
     Read,
@@ -30,9 +30,9 @@ pub(crate) struct Machine(Arc<Mutex<Inner>>);
 struct Inner {
     names: BTreeMap<String, usize>,
     files: Vec<SimFile>,
-    /// Boots so far: files that were opened before can't be used.
+    /// Number of boots so far. Handles from earlier boots are invalid.
     boot: u64,
-    /// Operations until the power goes.
+    /// Number of operations until the power is cut.
     fuse: Option<u64>,
     fault: Option<Fault>,
     operations: u64,
@@ -61,17 +61,17 @@ impl Machine {
         Box::new(Handle { machine: self.clone(), boot: self.inner().boot, file: None })
     }
 
-    /// The power goes with the operation after `operations` more.
+    /// Cuts the power after `operations` more disk operations.
     pub(crate) fn cut_after(&self, operations: u64) {
         self.inner().fuse = Some(operations);
     }
 
-    /// Is there no power?
+    /// Returns whether the power is off.
     pub(crate) fn is_off(&self) -> bool {
         self.inner().fuse == Some(0)
     }
 
-    /// Power comes back: of what wasn't synced some is there, some isn't, some is torn, whatever came first.
+    /// Restores the power. Each unsynced write is kept, lost or torn, regardless of its order.
     pub(crate) fn boot(&self, seed: u64) {
         let mut inner = self.inner();
         let inner = &mut *inner;
@@ -88,17 +88,17 @@ impl Machine {
         self.inner().fault = fault.into();
     }
 
-    /// Writes, syncs and the like until now.
+    /// Returns the number of disk operations so far, such as writes and syncs.
     pub(crate) fn operations(&self) -> u64 {
         self.inner().operations
     }
 
-    /// Called in each sync.
+    /// Sets a hook that is called during each sync.
     pub(crate) fn on_sync(&self, hook: impl FnMut() + Send + 'static) {
         self.inner().on_sync = Hook(Some(Box::new(hook)));
     }
 
-    /// The bytes of the store's file, and of what was set aside.
+    /// Returns the bytes of the store's file or of a quarantined file.
     pub(crate) fn file(&self, name: &str) -> Option<Vec<u8>> {
         let inner = self.inner();
         inner.names.get(name).map(|file| inner.files[*file].cached.clone())
@@ -108,7 +108,7 @@ impl Machine {
         self.file(STORE)
     }
 
-    /// Puts these bytes in the place of the store's file.
+    /// Replaces the store's file with these bytes.
     pub(crate) fn replace_store(&self, bytes: Vec<u8>) {
         let mut inner = self.inner();
         inner.files.push(SimFile { durable: bytes.clone(), cached: bytes, unsynced: Vec::new() });
@@ -122,7 +122,7 @@ impl Machine {
 }
 
 impl Inner {
-    /// One operation. Whether it is done if it is the last one, is for the dice.
+    /// Counts one operation. If it is the last before a power cut, chance decides whether it takes effect.
     fn operate(&mut self) -> io::Result<()> {
         self.operations += 1;
         match &mut self.fuse {
@@ -136,7 +136,7 @@ impl Inner {
         Ok(())
     }
 
-    /// After an operation: did the power go with it?
+    /// Returns an error if the power was cut during the last operation.
     fn survived(&self) -> io::Result<()> {
         if self.fuse == Some(0) { Err(off()) } else { Ok(()) }
     }
@@ -149,11 +149,11 @@ fn off() -> io::Error {
 impl SimFile {
     fn lose_power(&mut self, random: &mut Random) {
         let mut left = std::mem::take(&mut self.unsynced);
-        // The disk writes in its own order.
+        // The disk reorders writes.
         for i in (1..left.len()).rev() {
             left.swap(i, random.below(i + 1));
         }
-        // Sometimes all of it got there, sometimes next to nothing.
+        // Vary the surviving fraction from almost nothing to everything.
         let kept_of_8 = random.below(9);
         for op in left {
             if random.below(8) >= kept_of_8 {
@@ -162,7 +162,7 @@ impl SimFile {
             match op {
                 Unsynced::Len(len) => self.durable.resize(len, 0),
                 Unsynced::Write(offset, data) => {
-                    // Torn anywhere: a part from somewhere in it.
+                    // A torn write keeps an arbitrary part of its data.
                     let (from, to) = match random.below(3) {
                         0 => (random.below(data.len() + 1), random.below(data.len() + 1)),
                         _ => (0, data.len()),
@@ -186,7 +186,7 @@ fn write_at(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
     bytes[offset..offset + data.len()].copy_from_slice(data);
 }
 
-/// The medium, or with a number an open file.
+/// A handle to the medium, or to an open file if `file` is set.
 #[derive(Debug)]
 struct Handle {
     machine: Machine,
@@ -197,7 +197,7 @@ struct Handle {
 impl Handle {
     fn inner(&self) -> io::Result<MutexGuard<'_, Inner>> {
         let inner = self.machine.inner();
-        if inner.boot == self.boot { Ok(inner) } else { Err(io::Error::other("of a process that is gone")) }
+        if inner.boot == self.boot { Ok(inner) } else { Err(io::Error::other("stale handle")) }
     }
 
     fn with_file(&self, file: usize) -> Box<dyn RawFile> {
@@ -211,7 +211,7 @@ impl Handle {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut inner = self.inner()?;
         inner.operate()?;
-        // A rename and the sync of its directory: when the power goes with it, it happened or it didn't.
+        // A rename together with its directory sync. If the power is cut meanwhile, it either happens or does not.
         if inner.survived().is_ok() || inner.random.below(2) == 0 {
             let file = inner.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
             inner.names.insert(to.into(), file);
@@ -313,7 +313,7 @@ impl RawFile for Handle {
         let file = &mut inner.files[self.index()];
         let unsynced = std::mem::take(&mut file.unsynced);
         if failed {
-            // As Linux does it: the pages are clean from now on, and no later sync brings them to the disk.
+            // As on Linux, the pages are now marked clean, and no later sync writes them.
             return Err(io::Error::from_raw_os_error(5));
         }
         for op in unsynced {
