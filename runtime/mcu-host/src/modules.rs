@@ -87,7 +87,7 @@ impl Modules {
             let known = Call::named(module, name).filter(|(_, wanted)| *wanted == letters_of(entity));
             let missing = || {
                 format!(
-                    "it imports {module}::{name}, which no board provides with that type: build it without `std` or a C library"
+                    "it imports {module}::{name}, which boards lack with that type: build it without `std` or a C library"
                 )
             };
             calls.push(known.with_context(missing)?.0);

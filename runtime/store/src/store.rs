@@ -55,7 +55,8 @@ pub struct Changes {
 pub struct Committed {
     /// The store's version after the batch.
     pub version: u64,
-    /// One entry per effective object write, in order: the resulting object, or its last state if it was deleted.
+    /// One entry per object write, in order: the resulting object, or its last state if it was deleted. Deleting a
+    /// missing object adds no entry.
     pub objects: Vec<Arc<Object>>,
 }
 

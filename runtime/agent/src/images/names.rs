@@ -135,7 +135,7 @@ impl ImageTable {
             );
         }
         format!(
-            "no image `{image}`: it is not in the store, not a file beside the manifest and not a known name ({known}); \
+            "no image `{image}`: not in the store, not a file beside the manifest and not a known name ({known}); \
              map it to a file with --image {}=PATH, or import it with `husk image import`",
             short_name(image)
         )
