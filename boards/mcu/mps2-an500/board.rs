@@ -1,4 +1,4 @@
-// Cortex-M7, with 2 MB of its memory as flash and 1 MB as SRAM, as an STM32H7 has them.
+// Cortex-M7. Uses 2 MB of its memory as flash and 1 MB as SRAM, like an STM32H7.
 Board {
     name: "mps2-an500",
     architecture: "arm",

@@ -1,4 +1,4 @@
-// RV32IMAC, with 1.5 MB of its memory as flash and 384 KB as SRAM, about as an ESP32-C3 has them.
+// RV32IMAC. Uses 1.5 MB of its memory as flash and 384 KB as SRAM, roughly like an ESP32-C3.
 Board {
     name: "virt-riscv32",
     architecture: "riscv32",

@@ -244,7 +244,7 @@ async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
     for (broken, said) in [
-        ("", "no object in it"),
+        ("", "contains no object"),
         ("apiVersion: v1\nkind: Pod\nmetadata:\n  name: web\nspec:\n  cont", "web.yaml"),
         (
             "apiVersion: apps/v1\nkind: DaemonSet\nmetadata: {name: web}\nspec:\n  selector: {matchLabels: {a: b}}\n  template:\n    metadata: {labels: {a: b}}\n    spec: {containers: [{name: app, image: endless.wat}]}\n",
@@ -313,7 +313,7 @@ async fn pods_survive_directory_replacement() {
     let uid = world.until_another_runs().await;
     let aside = world.folder.with_file_name("aside");
     fs::rename(&world.folder, &aside).expect("renamed");
-    world.until_problem("its pods go on").await;
+    world.until_problem("its pods keep running").await;
     let again = world.folder.with_file_name("again");
     copy(&aside, &again);
     fs::rename(again, &world.folder).expect("renamed");

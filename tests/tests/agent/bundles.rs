@@ -90,7 +90,7 @@ fn unsigned_bundle_is_compiled_on_the_node() {
     world.running("web-edge-7");
     assert_eq!(compiled(&world), 1);
     let message = world.event("edge-7", "BundleTaken", "not signed");
-    assert!(message.contains("is left out: it is taken of bundles that a trusted key signed"), "{message}");
+    assert!(message.contains("is ignored: only `husk bundle import` of a bundle signed by a trusted key"), "{message}");
     // A manual import also works while the agent runs.
     let second = build(&world, "second.tar", &["other"], &[]);
     let data = world.data.clone();
@@ -144,7 +144,7 @@ fn invalid_bundle_is_reported_once_and_ignored() {
     fs::write(&cut, &whole[..whole.len() / 2]).expect("written");
     drop_in(&world, &cut, "cut.tar");
     let message = world.event("edge-7", "BundleRefused", "cut.tar");
-    assert!(message.starts_with("nothing of the bundle is taken, and nothing was changed: "), "{message}");
+    assert!(message.starts_with("bundle rejected, and nothing was changed: "), "{message}");
     // Later scans import new bundles, but neither read nor report this one again.
     let last = build(&world, "last.tar", &["web", "last"], &[]);
     drop_in(&world, &last, "last.tar");
@@ -218,9 +218,9 @@ fn required_signatures_block_unsigned_images() {
     let pod =
         |image: &str| json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "app", "image": image}]});
     for (name, image, why) in [
-        ("unsigned", "plain:1", "`plain:1` came without a signature"),
+        ("unsigned", "plain:1", "`plain:1` is not signed"),
         ("file", &*plain.to_string_lossy(), "is a file"),
-        ("unknown", "registry.example/unknown:1", "`registry.example/unknown:1` is not there"),
+        ("unknown", "registry.example/unknown:1", "`registry.example/unknown:1` is not on the node"),
     ] {
         world.create(name, &pod(image));
         let held = world.pod_until(name, |pod| {
@@ -240,7 +240,7 @@ fn required_signatures_block_unsigned_images() {
     let said = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(2), "{said}");
     assert!(
-        said.contains("plain.wat: this node takes images of signed bundles only (husk.requireSignedBundles)"),
+        said.contains("plain.wat: this node accepts images of signed bundles only (husk.requireSignedBundles)"),
         "{said}"
     );
 }

@@ -60,7 +60,7 @@ fn corrupt_code_is_logged_and_recompiled() {
         world.start();
         world.running("web");
         let log = world.log().split_off(before);
-        assert!(log.contains(name.as_str()) && log.contains("it is built again"), "{log}");
+        assert!(log.contains(name.as_str()) && log.contains("recompiling"), "{log}");
         // Compilation is deterministic.
         assert_eq!(fs::read(&path).expect("the file was recreated").len(), code.len());
         assert!(fs::read(&path).expect("the file was recreated") == *code);

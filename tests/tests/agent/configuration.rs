@@ -26,7 +26,7 @@ fn disabled_gate_drops_its_field_with_a_warning() {
     spec["containers"][0]["lifecycle"] = json!({"stopSignal": "SIGTERM"});
     spec["os"] = json!({"name": "linux"});
     let created = world.send("POST", PODS, &named("web", &spec));
-    let said = "spec.hostnameOverride: it is not taken: the feature gate HostnameOverride is off";
+    let said = "spec.hostnameOverride: ignored: the feature gate HostnameOverride is off";
     assert!(created.warnings().iter().any(|warning| warning.contains(said)), "{created:?}");
     let pod = created.ok();
     assert_eq!(pod["spec"].get("hostnameOverride"), None);
@@ -102,14 +102,14 @@ fn sighup_reloads_the_configuration() {
     world.until("both changes are logged", |world| {
         let log = world.log();
         let line = |field: &str, said: &str| log.lines().any(|line| line.contains(field) && line.contains(said));
-        (line("maxPods", "takes effect now") && line("staticPodPath", "when the agent starts again")).then_some(())
+        (line("maxPods", "changed and applied") && line("staticPodPath", "restart the agent to apply it")).then_some(())
     });
     // An invalid configuration changes nothing.
     world.configure("maxPods: many\n");
     world.signal("HUP");
     world.until("the error is logged", |world| {
         let log = world.log();
-        let (_, wrong) = log.split_once("the configuration stays as it was")?;
+        let (_, wrong) = log.split_once("keeping the current configuration")?;
         (wrong.contains("config.yaml") && wrong.contains("line 1: maxPods: invalid type: string \"many\""))
             .then_some(())
     });

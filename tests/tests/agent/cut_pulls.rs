@@ -85,11 +85,11 @@ fn silent_registry_times_out_without_blocking_agent() {
     let mut world = world(&registry, "\"imagePullProgressTimeout\": \"1s\"");
     world.create("app", &pod_of(&registry.name("app:1"), ""));
     let message = waits(&mut world, "app", "ImagePullBackOff");
-    assert!(message.contains("it gave no answer within 1s"), "{message}");
+    assert!(message.contains("no response within 1s"), "{message}");
     registry.set(Fault::Stalled { after: 1000 });
     world.create("half", &pod_of(&registry.name("app:2"), ""));
     let message = waits(&mut world, "half", "ImagePullBackOff");
-    assert!(message.contains("it broke off: nothing came for 1s"), "{message}");
+    assert!(message.contains("download interrupted: no data for 1s"), "{message}");
     registry.set(Fault::None);
     world.running("half");
 }
@@ -178,7 +178,7 @@ fn pull_does_not_start_without_disk_space() {
     world.start();
     world.create("app", &pod_of(&registry.name("app:1"), ""));
     let message = waits(&mut world, "app", "ImagePullBackOff");
-    assert!(message.contains("no room for the image: it takes ") && message.contains("husk image gc"), "{message}");
+    assert!(message.contains("disk space: the image needs ") && message.contains("husk image gc"), "{message}");
     assert_eq!((layer_requests(&registry, &image), partial(&world)), (Vec::new(), Vec::new()));
     assert_eq!(world.end(), Some(0), "{}", world.log());
 }
@@ -191,12 +191,12 @@ fn digest_mismatch_is_rejected() {
     let mut world = world(&registry, "");
     world.create("layer", &pod_of(&registry.name("app:1"), ""));
     let message = waits(&mut world, "layer", "ImagePullBackOff");
-    let words = format!("blob {} of {} bytes came with the digest", digest(image.layer()), image.layer().len());
+    let words = format!("blob {} of {} bytes arrived with the digest", digest(image.layer()), image.layer().len());
     assert!(message.contains(&words), "{message}");
     registry.set(Fault::WrongManifest);
     world.create("manifest", &pod_of(&registry.name(&format!("app@{}", image.digest())), ""));
     let message = waits(&mut world, "manifest", "ImagePullBackOff");
-    assert!(message.contains(&image.digest()) && message.contains("changed on the way"), "{message}");
+    assert!(message.contains(&image.digest()) && message.contains("modified in transit"), "{message}");
     let left: Value = serde_json::from_slice(&self::image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
     assert_eq!((left, partial(&world)), (Value::Array(Vec::new()), Vec::new()));
 }
@@ -208,25 +208,25 @@ fn registry_errors_have_readable_messages() {
     let registry = Careless::start(&image, Fault::None);
     let world = World::without_agent(&[]);
     for (status, body, words) in [
-        ("503 Service Unavailable", "", "can't be reached: it answered with status 503"),
+        ("503 Service Unavailable", "", "can't be reached: it responded with status 503"),
         (
             "429 Too Many Requests",
             r#"{"errors":[{"code":"TOOMANYREQUESTS","message":"slowly"}]}"#,
-            "it was asked too often: slowly",
+            "too many requests: slowly",
         ),
         (
             "403 Forbidden",
             r#"{"errors":[{"code":"DENIED","message":"not you"}]}"#,
-            "(not you): it is not there, or needs some",
+            "(not you): it does not exist or needs credentials",
         ),
-        ("403 Forbidden", "go away", "(go away): it is not there, or needs some"),
+        ("403 Forbidden", "go away", "(go away): it does not exist or needs credentials"),
         ("404 Not Found", "<html>", "has no "),
-        ("418 I'm a teapot", "short and stout", "answered with status 418: short and stout"),
-        ("200 OK", "{}", "no OCI image manifest"),
-        ("200 OK", "", "no OCI image manifest"),
-        ("200 OK", "[[[[[[", "no OCI image manifest"),
-        ("200 OK", r#"{"manifests": [], "mediaType": ""}"#, "it has no image in it"),
-        ("200 OK", r#"{"schemaVersion":1,"fsLayers":[]}"#, "no OCI image manifest"),
+        ("418 I'm a teapot", "short and stout", "responded with status 418: short and stout"),
+        ("200 OK", "{}", "invalid OCI image manifest"),
+        ("200 OK", "", "invalid OCI image manifest"),
+        ("200 OK", "[[[[[[", "invalid OCI image manifest"),
+        ("200 OK", r#"{"manifests": [], "mediaType": ""}"#, "contains no image"),
+        ("200 OK", r#"{"schemaVersion":1,"fsLayers":[]}"#, "invalid OCI image manifest"),
     ] {
         registry.set(Fault::Status(status, body));
         let pulled = self::image(&world, &["pull", &registry.name("app:1"), "--insecure"]);
@@ -249,8 +249,8 @@ fn endless_manifest_does_not_exhaust_agent_memory() {
     let mut world = world(&registry, "");
     world.create("app", &pod_of(&registry.name("app:1"), ""));
     let message = waits(&mut world, "app", "ImagePullBackOff");
-    assert!(message.contains("bytes of memory, which is the most that a pull may take"), "{message}");
+    assert!(message.contains("bytes of memory, which is its limit"), "{message}");
     assert!(world.peak_memory() < 300 << 20, "{}", world.peak_memory());
     let pulled = image(&world, &["pull", &registry.name("app:1"), "--insecure"]);
-    assert!(said(&pulled).contains("which is the most that a pull may take"), "{}", said(&pulled));
+    assert!(said(&pulled).contains("bytes of memory, which is its limit"), "{}", said(&pulled));
 }

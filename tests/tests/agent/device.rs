@@ -78,7 +78,7 @@ fn invalid_configurations_are_rejected_with_a_remedy() {
     for (text, said) in [
         ("staticPodPaths: /x\n", "staticPodPaths"),
         ("featureGates: {NoSuchThing: true}\n", "featureGates.NoSuchThing: unknown feature gate"),
-        ("shutdownGracePeriod: soon\n", "`soon` is no time"),
+        ("shutdownGracePeriod: soon\n", "`soon` is not a valid duration"),
         ("husk: {listen: '0.0.0.0:80'}\n", "not a loopback address"),
     ] {
         std::fs::write(&file, text).expect("written");

@@ -278,7 +278,7 @@ fn peripheral_is_safe_after_graceless_shutdown_with_watchdog() {
     let _reading = File::options().write(true).open(hang_converter(&world)).expect("the guest reads");
     assert_eq!(world.end(), Some(0), "{}", world.log());
     assert_eq!(duty(&world), SAFE);
-    assert!(world.log().contains("a call has not come back"), "{}", world.log());
+    assert!(world.log().contains("hardware call still in progress"), "{}", world.log());
 }
 
 // spec: RES-14
@@ -288,7 +288,7 @@ fn peripheral_is_made_safe_even_if_startup_fails() {
     fs::write(world.path("pwmchip0/pwm0/duty_cycle"), "750000\n").expect("written");
     fs::write(&world.data, "no folder").expect("written");
     assert_ne!(world.ends(), Some(0));
-    assert!(world.log().contains("can't use the data folder"), "{}", world.log());
+    assert!(world.log().contains("can't use the data directory"), "{}", world.log());
     assert_eq!(duty(&world), SAFE);
 }
 
@@ -343,7 +343,7 @@ fn hung_peripheral_does_not_block_shutdown() {
     let mut world = world("");
     hang_converter(&world);
     world.start();
-    world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light: it doesn't answer");
+    world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light: the device does not respond");
     world.signal("TERM");
     assert_eq!(world.ended(), Some(0), "{}", world.log());
 }

@@ -15,7 +15,7 @@ fn json_log_has_only_json_lines() {
     world.running("web");
     world.until("the warning is logged", |world| world.log().contains("bad.yaml").then_some(()));
     world.signal("HUP");
-    world.until("the reload is logged", |world| world.log().contains("the configuration is as it was").then_some(()));
+    world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));
     assert_eq!(world.end(), Some(0), "{}", world.log());
     let log = world.log();
     for line in log.lines() {

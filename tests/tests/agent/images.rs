@@ -105,6 +105,6 @@ fn unused_images_are_collected_above_threshold() {
     world.configure("{imageGCHighThresholdPercent: 1, imageGCLowThresholdPercent: 0, imageMinimumGCAge: 0s}\n");
     world.signal("HUP");
     world.until("only the used image remains", |world| (names(world) == [&*app]).then_some(()));
-    assert!(world.log().contains("removed images that nobody uses"), "{}", world.log());
+    assert!(world.log().contains("removed unused images"), "{}", world.log());
     assert_eq!(world.running("web")["status"]["containerStatuses"], before["status"]["containerStatuses"]);
 }

@@ -48,13 +48,13 @@ fn memory_is_reserved_for_guaranteed_pods() {
     world.create("guaranteed", &guaranteed());
     world.running("guaranteed");
     let message = end_of_a_hog(&mut world);
-    assert!(message.contains("memory limit of the node") && message.contains("kept for other pods"), "{message}");
+    assert!(message.contains("memory limit of the node") && message.contains("reserved for other pods"), "{message}");
     world.delete("guaranteed");
     world.until("it is gone", |world| world.pod("guaranteed").is_none().then_some(()));
     world.delete("hog");
     world.until("it is gone", |world| world.pod("hog").is_none().then_some(()));
     let message = end_of_a_hog(&mut world);
-    assert!(!message.contains("kept for other pods"), "no other pod exists: {message}");
+    assert!(!message.contains("reserved for other pods"), "no other pod exists: {message}");
 }
 
 #[test]
@@ -63,5 +63,5 @@ fn policy_none_reserves_no_memory() {
     world.create("guaranteed", &guaranteed());
     world.running("guaranteed");
     let message = end_of_a_hog(&mut world);
-    assert!(message.contains("memory limit of the node") && !message.contains("kept"), "{message}");
+    assert!(message.contains("memory limit of the node") && !message.contains("reserved"), "{message}");
 }

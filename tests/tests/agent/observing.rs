@@ -43,7 +43,7 @@ fn health_checks_are_listed_by_name() {
     world.signal("TERM");
     let ending = |world: &World| world.get("/readyz").filter(|answer| answer.code == 500);
     let answer = world.until("it is not ready any more", ending);
-    assert!(answer.body.contains("[-]shutdown failed: the node shuts down\n"), "{answer:?}");
+    assert!(answer.body.contains("[-]shutdown failed: the node is shutting down\n"), "{answer:?}");
     assert_eq!(world.get("/livez").expect("a response").code, 200);
 }
 

@@ -90,7 +90,7 @@ fn image_is_pulled_once_and_used_offline() {
     world.create("newest", &pod_of(&name, "Always"));
     world.running("newest");
     let tried = world.event("newest", "Failed", "Failed to pull image");
-    assert!(tried.contains("can't be reached") && tried.contains("the one that is on the node is taken"), "{tried}");
+    assert!(tried.contains("can't be reached") && tried.contains("using the image on the node"), "{tried}");
     world.create("never", &pod_of(&registry.name("other:1"), "Never"));
     waits(&mut world, "never", "ErrImageNeverPull");
     assert_eq!(world.end(), Some(0), "{}", world.log());
@@ -154,7 +154,7 @@ fn failed_pull_reports_cause_and_backs_off() {
     let other = registry.host.replace("127.0.0.1", "localhost");
     world.create("tls", &pod_of(&format!("{other}/app:1"), ""));
     let message = waits(&mut world, "tls", "ImagePullBackOff");
-    assert!(message.contains("it speaks without TLS"), "{message}");
+    assert!(message.contains("it does not use TLS"), "{message}");
     assert_eq!(world.end(), Some(0), "{}", world.log());
 }
 
@@ -176,7 +176,7 @@ fn non_wasm_images_are_rejected() {
     for (pod, image, words) in [
         ("linux", "linux:1", "layer sha256:"),
         ("text", "text:1", "not a Wasm file"),
-        ("none", "many:none", "it is built for linux/arm64, linux/amd64, none of which is wasm"),
+        ("none", "many:none", "the image is built for linux/arm64, linux/amd64, none of which is wasm"),
     ] {
         let name = registry.name(image);
         world.create(pod, &pod_of(&name, ""));
@@ -221,7 +221,7 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     let mut world = World::configured(&insecure(&[&registry.host], ""));
     world.create("nobody", &pod_of(&name, ""));
     let message = waits(&mut world, "nobody", "ImagePullBackOff");
-    let words = format!("registry {} refuses {name} to who has no credentials", registry.host);
+    let words = format!("registry {} denies anonymous access to {name}", registry.host);
     assert!(message.contains(&words) && message.contains("imagePullSecrets"), "{message}");
 
     let with_secrets = |names: &[&str]| {
@@ -232,7 +232,7 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     world.send("POST", SECRETS, &secret("wrong", &registry.host, "hunter2")).ok();
     world.create("wrong", &with_secrets(&["missing", "wrong"]));
     let message = waits(&mut world, "wrong", "ImagePullBackOff");
-    let words = format!("refuses {name} to user `{USER}` of Secret `wrong`");
+    let words = format!("denies {name} to user `{USER}` from Secret `wrong`");
     assert!(message.contains(&words) && !message.contains("hunter2"), "{message}");
     let words = "Unable to retrieve some image pull secrets (missing); attempting to pull the image may not succeed.";
     world.event("wrong", "FailedToRetrieveImagePullSecret", words);
@@ -257,7 +257,7 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     registry.push("team/cli", "1", &Image::sleeper("cli"));
     let cli = registry.name("team/cli:1");
     let refused = image(&world, &["pull", &cli, "--insecure"]);
-    assert!(!refused.status.success() && said(&refused).contains("to who has no credentials"), "{refused:?}");
+    assert!(!refused.status.success() && said(&refused).contains("denies anonymous access"), "{refused:?}");
     let pulled = image(&world, &["pull", &cli, "--insecure", "--creds-file", &file.to_string_lossy()]);
     assert!(said(&pulled).starts_with(&format!("pulled {cli} sha256:")), "{pulled:?}");
     let config = world.path("config.yaml");

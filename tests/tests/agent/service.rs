@@ -58,7 +58,7 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     world.running("slow");
     // A reload does not stop the agent, so systemd is not notified.
     world.signal("HUP");
-    world.until("the reload is logged", |world| world.log().contains("the configuration is as it was").then_some(()));
+    world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));
     assert!(manager.heard().iter().all(|told| told == "WATCHDOG=1"));
     world.signal("TERM");
     while manager.told() != "STOPPING=1" {}

@@ -152,7 +152,7 @@ fn unreadable_manifest_at_restart_stops_no_pod() {
     let (folder, away) = (world.path("manifests"), world.path("away"));
     std::fs::rename(&folder, &away).expect("renamed");
     world.start();
-    world.event("edge-7", "FailedValidation", "can't list the folder of static pods");
+    world.event("edge-7", "FailedValidation", "can't list the static pod directory");
     assert_eq!(uid(&world.running("broken-edge-7")), broken);
     assert_eq!(uid(&world.running("gone-edge-7")), gone);
     world.kill();
@@ -236,7 +236,7 @@ fn corrupt_state_keeps_static_pod_volumes() {
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     for _ in 0..2 {
         world.start();
-        world.event("edge-7", "FailedValidation", "can't list the folder of static pods");
+        world.event("edge-7", "FailedValidation", "can't list the static pod directory");
         world.kill();
     }
     world.start();

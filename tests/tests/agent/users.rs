@@ -243,7 +243,7 @@ fn user_namespaced_pod_gets_its_own_id_range() {
     };
     let pod = world.pod_until("beyond", waits);
     let message = &pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"];
-    assert_eq!(message, "runAsUser: 65536 is none of the 65536 ids that a pod with hostUsers: false has");
+    assert_eq!(message, "runAsUser: 65536 is outside the 65536 IDs of a pod with hostUsers: false");
 }
 
 // spec: META-07

@@ -15,7 +15,7 @@ fn board_without_network_or_clock_boots_and_shuts_down() {
     board.address = None;
     board.add("-rtc base=1970-01-02T00:00:00");
     board.on();
-    board.shows("/dev/watchdog watches, 45 s");
+    board.shows("/dev/watchdog: timeout 45 s");
     board.answers("status", "1/1");
     // The clock is advanced to the date of the image.
     board.answers("logs polite-husk", "year=2026");
@@ -59,7 +59,7 @@ fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     board.add("-rtc base=2038-01-20T00:00:00");
     board.add("-device qemu-xhci -drive file=stick,format=raw,if=none,id=stick -device usb-storage,drive=stick");
     board.on();
-    board.shows("3 found in its folder husk; it can be pulled out");
+    board.shows("3 found in directory husk; safe to unplug");
     board.shows("/run/stick/husk/cut.tar");
     assert!(board.shows("/run/stick/husk/unsigned.tar").contains("signed"));
     let pod = board.ready("carried-husk");
@@ -67,6 +67,6 @@ fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     assert!(!board.ask("GET", crate::api::PODS, None).body.contains("stranger"));
     board.cut();
     board.on();
-    board.shows("it can be pulled out");
-    assert!(board.console().contains("whole.tar: seen before") && !board.console().contains("took bundle"));
+    board.shows("safe to unplug");
+    assert!(board.console().contains("whole.tar: seen before") && !board.console().contains("imported bundle"));
 }

@@ -46,7 +46,7 @@ fn boot_to_first_pod_is_within_budget() {
     let mut board = Board::new(Workstation::with(&[script("first", "cat /proc/uptime; sleep 100000")]));
     board.add("-icount shift=0");
     board.on();
-    let kernel = numbers(&board.shows("the kernel has computed for"))[0];
+    let kernel = numbers(&board.shows("kernel boot CPU time"))[0];
     // Send no requests, because they would add to the time.
     board.shows("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(5));

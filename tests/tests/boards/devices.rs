@@ -111,5 +111,5 @@ fn examples_drive_pins_from_bus_on_smallest_machine() {
     // After shutdown, the pins are unclaimed and off, whatever their last state was.
     board.shows("Power down");
     assert_eq!(pins(&mut monitor).map(|pins| pins & (RELAY | LED)), Some(0));
-    assert!(!board.console().contains("the agent ended"));
+    assert!(!board.console().contains("the agent exited"));
 }

@@ -25,7 +25,7 @@ fn corrupt_partition_runs_from_memory_then_reboots() {
     // With these options, the emulated clock skips idle time.
     board.add("-icount shift=0,sleep=off -no-reboot");
     board.on();
-    board.shows("there is no data partition: the pods are ended");
+    board.shows("no data partition: stopping pods");
     board.shows("Restarting system");
 }
 
@@ -39,7 +39,7 @@ fn board_reboots_when_partition_turns_read_only() {
     board.on();
     let before = board.ready("neighbour-husk");
     board.run("echo worn > /sys/fs/ext4/vda/trigger_fs_error");
-    board.shows("the data partition can't be written any more: the pods are ended");
+    board.shows("data partition is no longer writable: stopping pods");
     board.started(2);
     assert_eq!(board.ready("neighbour-husk")["metadata"]["uid"], before["metadata"]["uid"]);
     board.create(&idler("applied"));
@@ -54,8 +54,8 @@ fn board_reboots_when_agent_cannot_start() {
     let mut board = Board::new(here);
     board.add("-no-reboot");
     board.on();
-    board.shows("the agent ended with code");
-    board.shows("no agent works: the pods are ended");
+    board.shows("the agent exited with code");
+    board.shows("no healthy agent: stopping pods");
     board.shows("Restarting system");
 }
 
@@ -65,8 +65,8 @@ fn pods_survive_read_only_disk_bad_config_missing_module() {
     board.workstation.write("data/config.yaml", "maxPod: 3");
     board.kernel = "module_blacklist=i2c_dev";
     board.on();
-    board.shows("i2c_dev.ko: the kernel does not take this module");
-    board.shows("going on with /etc/husk/config.yaml");
+    board.shows("i2c_dev.ko: cannot load kernel module");
+    board.shows("falling back to /etc/husk/config.yaml");
     board.shows("/dev/i2c-0");
     board.ready("bundled-husk");
     board.create(&idler("applied"));
@@ -74,7 +74,7 @@ fn pods_survive_read_only_disk_bad_config_missing_module() {
     board.off();
     board.disk = ",readonly=on";
     board.on();
-    board.shows("it can be read, but nothing that happens from now on is kept");
+    board.shows("mounted read-only; changes will not be saved");
     board.ready("bundled-husk");
     board.ready("applied");
 }
@@ -87,7 +87,7 @@ fn console_noise_is_harmless() {
     // EOF, XOFF, and a break (QEMU's escape sequence) followed by the SysRq key for power-off.
     for noise in ["\x04", "\x13", "\x01bo"] {
         board.say(noise);
-        board.answers("help", "as kubectl has them");
+        board.answers("help", "as in kubectl");
     }
     board.off();
 }
@@ -166,7 +166,7 @@ fn board_survives_oom_full_disk_and_crashes() {
     board.started(3);
     assert_eq!(restarts(), 2);
     board.answers("messages", "kernel: Out of memory: Killed process");
-    board.answers("messages", "init: the agent ended by signal 9");
+    board.answers("messages", "init: the agent exited on signal 9");
     if KIND.has("ramoops") {
         board.answers("crashes", "Kernel panic - not syncing: sysrq triggered crash");
     }

@@ -16,12 +16,14 @@ fn dhcp_handles_late_and_replaced_router() {
     let mut monitor = Monitor::switch_on(&mut board);
     let mut order = |lines: &[&str]| lines.iter().for_each(|line| assert_eq!(monitor.human(line), "", "{line}"));
     order(&["set_link first off", "set_link second off", "cont"]);
-    board.shows("eth0: no lease by DHCP yet");
+    board.shows("eth0: no DHCP lease yet");
     order(&["set_link first on"]);
     board.shows("eth0: 10.1.0.15/24");
     // The lease is still valid for another day.
     order(&["set_link socket off", "set_link first off", "set_link second on"]);
-    until("the link loss is noticed", || board.console().split_once("10.1.0.15")?.1.contains("no lease").then_some(()));
+    until("the link loss is noticed", || {
+        board.console().split_once("10.1.0.15")?.1.contains("no DHCP lease").then_some(())
+    });
     order(&["set_link socket on"]);
     board.shows("eth0: 10.2.0.15/24");
 }
@@ -37,6 +39,6 @@ fn recreated_interface_regains_static_address() {
     let reset = "cd /sys/bus/virtio/drivers/virtio_net; it=$(ls | grep virtio); echo $it > unbind; echo $it > bind";
     board.ready("shell-husk");
     board.create(&script("reset", &format!("sleep 1; {reset}")));
-    until("again", || (board.console().matches("eth0: 10.0.2.15/24 by 10.0.2.77").count() == 2).then_some(()));
+    until("again", || (board.console().matches("eth0: 10.0.2.15/24 via 10.0.2.77").count() == 2).then_some(()));
     assert_eq!(board.ended("reset"), "0 Completed");
 }

@@ -80,16 +80,16 @@ fn bundle_is_built_signed_verified_imported_and_removed() {
     let made = desk.says("bundle keygen release");
     let id = made.lines().last().and_then(|line| line.strip_prefix("key ")).expect("its id").to_owned();
     assert_eq!(fs::metadata(desk.path("release.pem")).expect("there").permissions().mode() & 0o777, 0o600);
-    assert!(desk.refuses("bundle keygen release").contains("never written over"));
+    assert!(desk.refuses("bundle keygen release").contains("never overwritten"));
     desk.says("bundle sign --key release.pem edge.tar");
     let verified = desk.says("bundle verify --key release.pub.pem edge.tar");
-    assert!(verified.contains("is whole and signed by key sha256:"), "{verified}");
+    assert!(verified.contains("is intact and signed by key sha256:"), "{verified}");
 
     let shown: Value = serde_json::from_str(&desk.says("bundle inspect edge.tar -o json")).expect("JSON");
     assert_eq!(shown[0]["pods"], json!([{"file": "web.yaml", "pods": ["default/web"]}]));
     assert_eq!(shown[0]["images"][0]["name"], "registry.example/app:1");
     assert_eq!(shown[0]["signatures"], json!([{"key": id, "trusted": false}]));
-    assert!(desk.says("bundle inspect edge.tar --key release.pub.pem").contains("a key that is trusted here"));
+    assert!(desk.says("bundle inspect edge.tar --key release.pub.pem").contains("(trusted)"));
 
     fs::create_dir_all(desk.path("data/trust.d")).expect("made");
     fs::copy(desk.path("release.pub.pem"), desk.path("data/trust.d/release.pem")).expect("copied");
@@ -103,7 +103,7 @@ fn bundle_is_built_signed_verified_imported_and_removed() {
     assert!(desk.says("bundle ls").lines().nth(1).is_some_and(|line| line.starts_with("edge ")));
     desk.says("bundle rm edge");
     assert!(!desk.path("data/bundle-pods/edge.yaml").exists());
-    assert!(desk.refuses("bundle rm edge").contains("no bundle `edge`; `husk bundle ls` shows"));
+    assert!(desk.refuses("bundle rm edge").contains("no bundle `edge`; list installed bundles with `husk bundle ls`"));
 }
 
 #[test]
@@ -164,16 +164,16 @@ fn errors_name_the_file_and_field() {
     for (words, wanted) in [
         (
             "web.yaml -o x.tar",
-            "web.yaml:6: error: spec.containers[0].image: no image `registry.example/app:1`: say what it is, with --image app=PATH",
+            "web.yaml:6: error: spec.containers[0].image: no image `registry.example/app:1`: map it to a file with --image app=PATH",
         ),
-        ("path.yaml -o x.tar", "path.yaml:6: error: spec.containers[0].image: a path means nothing on the device"),
+        ("path.yaml -o x.tar", "path.yaml:6: error: spec.containers[0].image: a path cannot be resolved"),
         ("job.yaml --image app=app.wat -o x.tar", "job.yaml:2: error: kind: a Job needs a controller"),
         ("wrong.yaml --image app=app.wat -o x.tar", "wrong.yaml:3: error: metadata.name: Invalid value"),
         ("gone.yaml -o x.tar", "gone.yaml: error: no such file"),
-        ("web.yaml --image app=gone.wasm -o x.tar", "there is no gone.wasm"),
+        ("web.yaml --image app=gone.wasm -o x.tar", "gone.wasm does not exist"),
         ("web.yaml --image app=text.txt -o x.tar", "text.txt: not a Wasm file"),
-        ("web.yaml --image app=app.wat --target sparc -o x.tar", "`sparc` is no target; there are x86_64"),
-        ("web.yaml --image app=app.wat -o Ünder.tar", "can't be the name of a bundle: give it another with --name"),
+        ("web.yaml --image app=app.wat --target sparc -o x.tar", "unknown target `sparc`; supported targets: x86_64"),
+        ("web.yaml --image app=app.wat -o Ünder.tar", "is not a valid bundle name: choose another with --name"),
         ("web.yaml --image app=app.wat -o gone/x.tar", "gone/x.tar: No such file"),
     ] {
         let said = desk.refuses(&format!("bundle build {words}"));
@@ -181,10 +181,10 @@ fn errors_name_the_file_and_field() {
         assert!(!desk.path("x.tar").exists());
     }
     for (words, wanted) in [
-        ("bundle verify web.yaml --key app.wat", "app.wat: no public key"),
+        ("bundle verify web.yaml --key app.wat", "app.wat: not a public key"),
         ("bundle verify edge.tar", "no key to verify with"),
-        ("bundle sign --key app.wat edge.tar", "app.wat: no private key"),
-        ("bundle inspect web.yaml", "web.yaml: no tar"),
+        ("bundle sign --key app.wat edge.tar", "app.wat: not a private key"),
+        ("bundle inspect web.yaml", "web.yaml: invalid or truncated tar file"),
         ("bundle import gone.tar", "gone.tar: No such file"),
     ] {
         assert!(desk.refuses(words).contains(wanted), "{words}: {}", desk.refuses(words));
@@ -214,7 +214,7 @@ fn required_signatures_reject_other_bundles() {
     );
     config(&key("release.pub.pem"));
     let plain = desk.refuses("bundle import plain.tar --config config.yaml");
-    assert!(plain.contains("plain.tar: not signed, and only what is signed is wanted"), "{plain}");
+    assert!(plain.contains("plain.tar: not signed, but a signature is required"), "{plain}");
     assert!(!desk.path("data/images/index.json").exists());
     desk.says("bundle import edge.tar --config config.yaml");
 }

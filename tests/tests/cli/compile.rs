@@ -27,9 +27,9 @@ fn module_is_cross_compiled() {
     compile("app.wasm --target aarch64 --metering epochs -o epochs").ok();
     assert!(fs::read(path("epochs")).expect("written") != fs::read(path("app.aarch64.cwasm")).expect("written"));
     for (words, wanted) in [
-        ("app.wasm --target sparc", "`sparc` is no target"),
+        ("app.wasm --target sparc", "unknown target `sparc`"),
         ("text.wasm --target aarch64", "text.wasm: "),
-        ("app.wasm --target aarch64 -o app.wasm", "the code would replace the module"),
+        ("app.wasm --target aarch64 -o app.wasm", "the output would overwrite the module"),
     ] {
         let said = compile(words);
         assert!(said.code == 2 && said.err.contains(wanted), "{words}: {said:?}");

@@ -97,7 +97,7 @@ fn interactive_shell_works_in_exec_and_debug() {
     device.ready("web");
     for (arguments, last_word) in [
         ("exec -it web -c app -- sh", "command terminated with exit code 5\r\n"),
-        ("debug -it web --image busybox --target app -c looker -- sh", "container looker has ended: Error\r\n"),
+        ("debug -it web --image busybox --target app -c looker -- sh", "container looker terminated: Error\r\n"),
     ] {
         let mut terminal = Terminal::of(&device, arguments);
         // The first prompt may have been printed before the client attached.

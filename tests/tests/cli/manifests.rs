@@ -80,6 +80,9 @@ fn image_path_is_relative_to_its_manifest() {
     ends("db");
     let lost = write("lost.yaml", &of_file("lost", "missing.wasm"));
     let err = device.husk(&["apply", "-f", &lost]).failed();
-    let wanted = "lost.yaml:8: error: spec.containers[0].image: there is no ";
-    assert!(err.contains(wanted) && err.contains("relative to the folder of its manifest"), "{err}");
+    let wanted = "lost.yaml:8: error: spec.containers[0].image: ";
+    assert!(
+        err.contains(wanted) && err.contains("does not exist: image paths are relative to the manifest's directory"),
+        "{err}"
+    );
 }

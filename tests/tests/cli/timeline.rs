@@ -74,13 +74,13 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
     // The persisted record supplies the earlier history: that the container crashed, and how often.
     let before = after["changes"].as_array().expect("changes").iter().find(|change| change["what"] == "BackOff");
     assert!(before.is_some_and(|change| change["seconds"].as_f64() < after["completeSince"].as_f64()), "{after}");
-    assert!(device.husk(&["timeline", "flaky"]).ok().contains("the agent was another"));
+    assert!(device.husk(&["timeline", "flaky"]).ok().contains("The agent restarted at"));
 
     device.husk(&["delete", "pod", "flaky"]).ok();
     let gone = device.json(&["timeline", "flaky"]);
     assert_eq!((&gone["gone"], &gone["uid"]), (&true.into(), &after["uid"]));
     assert!(has_in_order(&changes(&gone, "pod", None), &["delete", "gone"]), "{gone}");
-    assert!(device.husk(&["timeline", "flaky", "--previous"]).failed().contains("nothing is known of a pod"));
+    assert!(device.husk(&["timeline", "flaky", "--previous"]).failed().contains("no previous pod named"));
     device.apply(FLAKY);
     device.ready("flaky");
     assert_eq!(device.json(&["timeline", "flaky"])["gone"], false);

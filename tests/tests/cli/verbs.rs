@@ -202,7 +202,10 @@ fn errors_include_the_manifest_line() {
     let forced = [&other[..], &["--force-conflicts"]].concat();
     device.with_input(&forced, &SETTINGS.replace("'1'", "'2'")).ok();
     let away = device.husk(&["get", "pods", "--socket", "/nowhere/husk.sock"]).failed();
-    assert!(away.contains("no agent answers at /nowhere/husk.sock") && away.contains("husk agent"), "{away}");
+    assert!(
+        away.contains("cannot connect to the agent at /nowhere/husk.sock") && away.contains("husk agent"),
+        "{away}"
+    );
 }
 
 #[test]

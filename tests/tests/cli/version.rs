@@ -32,7 +32,7 @@ fn unreachable_named_agent_is_an_error() {
     };
     let result = version(&[]);
     assert_eq!(result.out, format!("Client Version: v{VERSION}\n"));
-    assert!(result.failed().contains("no agent"));
+    assert!(result.failed().contains("cannot connect to the agent"));
     assert_eq!(version(&["--client"]).ok(), format!("Client Version: v{VERSION}\n"));
 }
 

@@ -55,7 +55,7 @@ fn the_shell_runs_scripts() {
         ("f() { [ $1 -gt 0 ] && f $(($1 - 1)); return 0; }; f 60; echo deep", &["deep"], 0),
         (
             "f() { f; }; f; echo no",
-            &["sh: 100 functions are running inside each other: one calls itself without end"],
+            &["sh: function calls are nested more than 100 deep: check for infinite recursion"],
             2,
         ),
         ("nosuch", &["sh: nosuch: not found"], 127),

@@ -38,7 +38,7 @@ fn second_interrupt_shortens_grace_period() {
 #[test]
 fn third_interrupt_exits_immediately() {
     let (folder, mut run) = stubborn();
-    for said in ["again for less grace", "again to kill", "killing"] {
+    for said in ["again to shorten the grace period", "again to kill", "killing"] {
         run.interrupt();
         run.wait_for(|o| o["type"] == "note" && o["text"].as_str().is_some_and(|text| text.contains(said)));
     }

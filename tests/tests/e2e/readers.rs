@@ -36,7 +36,7 @@ fn closed_stdout_stops_the_pod() {
         let ended = child.wait_with_output().expect("a child");
         let said = String::from_utf8_lossy(&ended.stderr);
         assert_eq!(ended.status.code(), Some(FAILED), "{said}");
-        assert!(said.contains("nobody reads"), "{said}");
+        assert!(said.contains("standard output was closed"), "{said}");
     }
 }
 

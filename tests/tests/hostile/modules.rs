@@ -87,12 +87,13 @@ fn compile_bombs_hit_time_and_memory_limits() {
         Arena::of(world)
     };
     let modest = || Attack::new("a trivial module afterwards", with_code(&[])).exits(0);
-    let slow = |name| Attack::new(name, with_locals(50_000, 100_000)).not_created("takes more than 2 s of a processor");
+    let slow =
+        |name| Attack::new(name, with_locals(50_000, 100_000)).not_created("exceeded the limit of 2 s of CPU time");
     // The second attempt fails without compiling again.
     arena("compileTimeout: 2s").withstands([slow("800 KB that take minutes"), slow("the same once more"), modest()]);
     arena("compileMemory: 72Mi").withstands([
         Attack::new("3 MB that need hundreds of MB", with_code(&b"\x41\x01\x1a".repeat(1_000_000)))
-            .not_created("takes more than 75497472 bytes of memory"),
+            .not_created("exceeded the limit of 75497472 bytes of memory"),
         modest(),
     ]);
 }

@@ -12,7 +12,7 @@ use crate::manifests::{actor, apps, pod, single};
 fn bundle_is_rolled_back_unless_pods_become_ready() {
     let mut board = Board::with(&single("first", "wait"));
     board.bundle("good", &single("good", "wait"), "").expect("a bundle");
-    assert_eq!(board.ask("board apply good"), "bundle good runs\n");
+    assert_eq!(board.ask("board apply good"), "bundle good is running\n");
     board.hear("get events", "BundleAccepted");
     let is_back = |board: &Board| {
         board.hear("get events", "RolledBack");
@@ -20,13 +20,15 @@ fn bundle_is_rolled_back_unless_pods_become_ready() {
     };
 
     let bad = board.bundle("bad", &single("bad", "sleep=300 exit=1"), "").expect("a bundle");
-    assert!(board.try_to_ask("board apply bad --ready-within 1s").expect_err("it crashes").contains("is back"));
+    assert!(board.try_to_ask("board apply bad --ready-within 1s").expect_err("it crashes").contains("rolled back"));
     is_back(&board);
 
     board.link().upload(&bad, &mut |_| {}).expect("uploaded");
     board.link().order(Request::Apply { ready_within: 3600 }).expect("applied");
     board.hear("get pods", "bad");
-    assert!(board.try_to_ask("board apply good").expect_err("that slot holds the rollback").contains("still changing"));
+    assert!(
+        board.try_to_ask("board apply good").expect_err("that slot holds the rollback").contains("still switching")
+    );
     board.cut_power();
     board.switch_on(Sleep::Real);
     is_back(&board);
@@ -42,15 +44,15 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
     let other = BOARDS.iter().find(|other| *other != kind()).expect("another board").name;
     board.husk("bundle keygen stranger").expect("keys");
     let bad = [
-        (b"nonsense".to_vec(), "no bundle"),
+        (b"nonsense".to_vec(), "not a microcontroller bundle"),
         (flipped(7), "version 0"),
-        (flipped(9), "key that is trusted"),
+        (flipped(9), "by the trusted key"),
         (flipped(good.len() - 99), "digest"),
         (good[..500].to_vec(), "digest"),
-        (after("bundle sign --key stranger.pem new"), "key that is trusted"),
+        (after("bundle sign --key stranger.pem new"), "by the trusted key"),
         (after(&format!("bundle build pods.yaml -i traps=traps.wat -t mcu:{other} -o new")), "is not signed:"),
         (after("bundle sign --key key.pem new"), "another kind of board"),
-        (vec![0; kind().slot(Slot::B).len() + 1], "room for"),
+        (vec![0; kind().slot(Slot::B).len() + 1], "too big for the board"),
     ];
     for (bytes, words) in bad {
         let mut link = board.link();
@@ -67,7 +69,7 @@ fn corrupt_bundle_in_flash_is_not_run() {
     board.ask("board apply second --ready-within 0");
     for (slot, left) in [(Slot::B, "pod/first\n"), (Slot::A, "")] {
         board.tamper(|flash| flash[kind().slot(slot).start + 3000] ^= 1);
-        board.hear("get events", &format!("Slot {slot:?}: it is not what its digest says"));
+        board.hear("get events", &format!("Slot {slot:?}: it does not match its digest"));
         assert_eq!(board.ask("get pods -o name"), left);
     }
     board.ask("board apply second");
@@ -84,7 +86,7 @@ fn unsupported_features_are_rejected_at_build_time() {
         (with("readinessProbe: {tcpSocket: {port: 80}}"), "readinessProbe.tcpSocket: a board has no network"),
         (with("startupProbe: {grpc: {port: 80}}"), "startupProbe.grpc: a board has no network"),
         (with("resources: {limits: {gpio.husk.dev/relay: 1}}"), "has one each of gpio.husk.dev/led"),
-        (with("resources: {limits: {memory: 100}}"), "limits.memory: its module begins with"),
+        (with("resources: {limits: {memory: 100}}"), "limits.memory: the module's initial memory is"),
         (with("livenessProbe: {exec: {command: [well]}, timeoutSeconds: 11}"), "10 or less"),
         (with("envFrom: [{configMapRef: {name: settings}}]"), "settings"),
         (

@@ -66,7 +66,7 @@ fn torn_write_loses_only_that_record() {
         let cut = written[part];
         board.tamper(|flash| flash[kind().state()].copy_from_slice(&[&after[..cut], &before[cut..]].concat()));
         assert_eq!(restarts(&board), 2, "cut after {part} bytes");
-        board.hear("get events", "power came on");
+        board.hear("get events", "power-on");
         board.ask("board reset");
         assert_eq!(restarts(&board), 3, "the log continues after {part} torn bytes");
     }

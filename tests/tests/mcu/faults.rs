@@ -10,7 +10,7 @@ fn agent_fault_resets_board_and_reports_cause() {
     let causes = [
         (Mishap::IllegalInstruction, "was reset: hard fault"),
         (Mishap::Push { bytes: 64 << 10 }, "was reset: stack overflow"),
-        (Mishap::Hang, "was reset: the watchdog bit"),
+        (Mishap::Hang, "was reset: watchdog timeout"),
     ];
     for ((mishap, words), restarts) in causes.into_iter().zip(1..) {
         board.hear("logs web", "line");
@@ -28,7 +28,7 @@ fn agent_fault_resets_board_and_reports_cause() {
 #[test]
 fn fiber_fault_terminates_only_its_container() {
     let causes = [
-        (Mishap::Push { bytes: kind().fiber_stack as u32 }, "the stack of its fiber has overflowed"),
+        (Mishap::Push { bytes: kind().fiber_stack as u32 }, "fiber stack overflow"),
         (Mishap::IllegalInstruction, "hard fault"),
     ];
     for (mishap, words) in causes {

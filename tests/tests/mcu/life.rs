@@ -68,7 +68,7 @@ fn all_probe_kinds_work_and_liveness_kills() {
     board.container("probed", "fine", |status| status["ready"] == true);
     let events = board.ask("events");
     for words in
-        ["ill failed liveness probe", "Liveness probe failed: its command timed out", "doesn't say that it is ready"]
+        ["ill failed liveness probe", "Liveness probe failed: command timed out", "guest has not reported ready"]
     {
         assert!(events.contains(words), "{words}: {events}");
     }

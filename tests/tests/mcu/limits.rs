@@ -65,10 +65,10 @@ fn every_trap_has_its_exit_code() {
         ("nothing", 139, "uninitialized element"),
         ("signature", 139, "type mismatch"),
         ("deep", 139, "stack exhausted"),
-        ("pointer", 139, "outside its memory"),
+        ("pointer", 139, "out-of-bounds address"),
         ("fill", 139, "out of bounds memory"),
-        ("tables", 137, "the engine has no more memory"),
-        ("grow", 137, "may have 576"),
+        ("tables", 137, "engine heap exhausted"),
+        ("grow", 137, "limit is 576"),
         ("spin", 152, "fuel"),
         ("code", 200, ""),
     ];

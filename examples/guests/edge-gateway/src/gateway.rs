@@ -232,7 +232,7 @@ mod tests {
         native::i2c_registers("bus0", 0x49);
         let error = Gateway::new(&world.settings).map(drop).expect_err("it is not calibrated");
         assert!(error.contains("edge-gateway calibrate"), "{error}");
-        assert!(calibrate::run(&world.settings).expect_err("it is not there").contains("nobody answers"));
+        assert!(calibrate::run(&world.settings).expect_err("it is not there").contains("address not acknowledged"));
         sensor::write_offset(&world.settings, 0.0).expect("room");
         assert!(Gateway::new(&world.settings).is_ok());
     }

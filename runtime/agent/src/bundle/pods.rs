@@ -236,7 +236,7 @@ mod tests {
                 "2.yaml, document 1, line 3: metadata.name: pod default/a is already defined in 1.yaml",
             ),
             (vec![deployment.to_owned()], "a Deployment needs a controller"),
-            (vec!["# nothing\n".to_owned()], "1.yaml, document 1: the file has no object in it"),
+            (vec!["# nothing\n".to_owned()], "1.yaml, document 1: the file contains no object"),
             (vec![pod("A", "x")], "metadata.name"),
         ] {
             let files: Vec<_> = texts.iter().zip(1..).map(|(text, n)| file(&format!("{n}.yaml"), text)).collect();

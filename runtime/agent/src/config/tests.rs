@@ -143,7 +143,7 @@ fn errors_name_the_invalid_field() {
         ),
         ("husk: {requireSignedBundles: true, registries: [{host: a.b}]}", "husk.registries: provides unsigned images"),
         ("husk: {compiledCodeLimit: much}", "husk.compiledCodeLimit"),
-        ("husk: {registries: [{host: 'http://a.b'}]}", "husk.registries[0].host: `http://a.b` is no registry"),
+        ("husk: {registries: [{host: 'http://a.b'}]}", "husk.registries[0].host: `http://a.b` is not a valid registry"),
         ("husk: {registries: [{host: a.b, insecur: true}]}", "insecur"),
         ("husk: {imagePullProgressTimeout: 0}", "husk.imagePullProgressTimeout: must be at least 1s"),
         ("{serializeImagePulls: false, maxParallelImagePulls: 0}", "maxParallelImagePulls: 0 must be"),
