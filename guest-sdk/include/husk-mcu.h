@@ -1,10 +1,10 @@
 /*
- * For C programs on a microcontroller, without a C library. husk.h and the pins and I2C of husk-devices.h are there too.
+ * API for C guests on a microcontroller, without a C library. husk.h and the GPIO and I2C parts of husk-devices.h work too.
  *
  *   clang --target=wasm32 -Os -ffreestanding -mbulk-memory -c app.c
  *   wasm-ld --page-size=1 -z stack-size=512 app.o -o app.wasm        (LLD 21 or newer, or rust-lld -flavor wasm)
  *
- * A program begins at `int _start(void)`, whose result is its exit code.
+ * The entry point is `int _start(void)`. Its return value is the exit code.
  */
 #ifndef HUSK_MCU_H
 #define HUSK_MCU_H
@@ -12,7 +12,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Before a function `int name(void)` that a command of a container, a probe or a hook can name. */
+/* Exports a function `int name(void)`, so that the command of a container, probe or hook can refer to it. */
 #define HUSK_COMMAND(name) __attribute__((export_name(name)))
 
 #define HUSK_WASI(name) __attribute__((import_module("wasi_snapshot_preview1"), import_name(name)))
@@ -31,18 +31,18 @@ HUSK_WASI("poll_oneoff") int32_t husk_poll(const uint64_t subscription[6], uint6
 
 enum husk_mailbox_error {
     HUSK_MAILBOX_EMPTY = -1,
-    /* The pod has no container of that name whose module calls husk_receive. */
+    /* The pod has no container of that name whose module imports husk_receive. */
     HUSK_MAILBOX_NOBODY = -2,
     HUSK_MAILBOX_FULL = -3,
     HUSK_MAILBOX_TOO_LONG = -4,
 };
 
-/* To a container of this pod. Never blocks. */
+/* Sends a message to a container of the same pod. Never blocks. */
 HUSK_MAILBOX("message_send") int32_t husk_send(const char *to, size_t to_length, const void *message, size_t length);
-/* Takes the oldest message and says its length. Sleeps until the timeout (below 0: none), or until a signal waits to be taken. */
+/* Receives the oldest message and returns its length. Waits until the timeout (negative: forever) or a pending signal. */
 HUSK_MAILBOX("message_receive") int32_t husk_receive(void *room, size_t length, int64_t timeout_ms);
 
-/* To the container's log. */
+/* Writes to the container's log. */
 static inline void husk_write(const char *text, size_t length) {
     for (size_t written = 0; length > 0; text += written, length -= written) {
         const size_t buffers[1][2] = {{(size_t)text, length}};
@@ -50,7 +50,7 @@ static inline void husk_write(const char *text, size_t length) {
     }
 }
 
-/* Monotonic. */
+/* Returns the monotonic time in milliseconds. */
 static inline uint64_t husk_now_ms(void) {
     uint64_t nanos;
     husk_clock_time(1, 0, &nanos);

@@ -1,8 +1,8 @@
 /*
- * What a C program in a Husk pod can say to, and hear from, the node that runs it.
+ * Stop signals and readiness for C guests.
  *
  * For core modules (wasm32-wasi, WASI preview 1). A program that calls husk_signal_next or husk_signal_wait imports
- * them, and so declares that it handles stop signals itself; one that doesn't ends at once when it is stopped, with
+ * them, and must then handle stop signals itself. Any other program ends immediately when it is stopped, with
  * exit code 143.
  */
 #ifndef HUSK_H
@@ -21,16 +21,16 @@
 
 #define HUSK_IMPORT(name) __attribute__((import_module("husk:lifecycle"), import_name(name)))
 
-/* The oldest signal that was not taken yet, or 0. Never blocks. */
+/* Returns the oldest pending signal, or 0. Never blocks. */
 HUSK_IMPORT("signal_next") int32_t husk_signal_next(void);
 
-/* Sleeps until a signal arrives, which it takes, or until the timeout is over (0). A timeout below 0 is none. */
+/* Waits for a signal and returns it, or returns 0 on timeout. A negative timeout waits forever. */
 HUSK_IMPORT("signal_wait") int32_t husk_signal_wait(int64_t timeout_ms);
 
-/* Says whether this container can do its work now. */
+/* Reports whether the container is ready. */
 HUSK_IMPORT("ready") void husk_ready(int32_t is_ready);
 
-/* Whether a signal asks the program to end. */
+/* Returns whether a signal requests termination. */
 static inline int husk_is_stop(int32_t signal) {
     return signal == HUSK_SIGTERM || signal == HUSK_SIGINT || signal == HUSK_SIGQUIT;
 }
