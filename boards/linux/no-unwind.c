@@ -1,5 +1,5 @@
-/* In place of libunwind, which Rust's library asks for. A board's program has no tables by which a stack could be walked: a panic ends
- * it, and every backtrace is empty. */
+/* Stubs for libunwind, which Rust's standard library links against. Board binaries have no unwind tables, so a panic
+ * aborts and every backtrace is empty. */
 
 enum { END_OF_STACK = 5 };
 
@@ -7,7 +7,7 @@ int _Unwind_Backtrace(void *each_frame, void *context) { return END_OF_STACK; }
 void __register_frame(void *tables) {}
 void __deregister_frame(void *tables) {}
 
-/* What is asked of frames, of which there are none. */
+/* Frame accessors. They are never called, because no frames are reported. */
 #define NEVER(name) void name(void) { __builtin_trap(); }
 NEVER(_Unwind_FindEnclosingFunction)
 NEVER(_Unwind_GetCFA)

@@ -1,5 +1,5 @@
-# Two pods of two containers each, in 128 KB: `cargo xtask boards run netduinoplus2`.
-# On emulated boards the pin `led` warms the sensor and is wired to `button`.
+# Two pods of two containers each, in 128 KB of RAM: `cargo xtask boards run netduinoplus2`.
+# On emulated boards, the pin `led` heats the sensor and is wired to `button`.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -12,7 +12,7 @@ spec:
     resources:
       limits: {cpu: 100m, memory: 3.5Ki, i2c.husk.dev/bus0: 1}
     readinessProbe:
-      exec: {command: [husk, ready]} # what the guest says of itself
+      exec: {command: [husk, ready]} # reads the value of health::ready
       periodSeconds: 1
   containers:
   - name: heater
@@ -31,6 +31,6 @@ spec:
     image: mcu-counter
   - name: watcher
     image: mcu-counter
-    command: [watch] # a function of the module
+    command: [watch] # a function that the module exports
     resources:
       limits: {gpio.husk.dev/button: 1}

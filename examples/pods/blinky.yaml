@@ -1,12 +1,12 @@
-# The first program on every board: a pin that goes on and off.
+# Toggles a GPIO pin.
 #
-# The node names its pins, in the configuration of the agent:
+# Declare the pin in the agent's configuration:
 #
 #   husk:
 #     devices:
 #       gpio.husk.dev/led: {chip: gpiochip0, line: 7, direction: output}
 #
-# and a pod claims one as it would claim a GPU. Nobody else has it meanwhile, and it is off when the pod has ended, however it did.
+# The pod claims it exclusively, like a GPU. The pin is switched off when the container ends for any reason.
 #
 #   husk agent --config config.yaml &
 #   husk apply -f examples/pods/blinky.yaml

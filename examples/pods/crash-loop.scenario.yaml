@@ -1,4 +1,4 @@
-# What happens in `husk simulate examples/pods/crash-loop.yaml`: the container fails six times, then it has its database.
+# Scenario for crash-loop.yaml: the container fails six times, then succeeds.
 until: 15m
 containers:
   flaky:

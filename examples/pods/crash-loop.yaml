@@ -1,10 +1,10 @@
-# A container that fails is started again: at once the first time, then after 10 s, 20 s, 40 s … at most 5 minutes.
-# Until then it waits in CrashLoopBackOff, while its pod stays Running.
+# A failed container restarts immediately the first time, then after 10 s, 20 s, 40 s and so on, up to 5 minutes.
+# During the delay it is in CrashLoopBackOff, and its pod stays Running.
 #
 #   husk run examples/pods/crash-loop.yaml --timeout 45s
 #   husk run examples/pods/crash-loop.yaml --timeout 20s --max-container-restart-period 2s
 #
-# What would an hour of this look like? No need to wait for it:
+# To see the full back-off sequence without waiting, simulate it:
 #
 #   husk simulate examples/pods/crash-loop.yaml --scenario examples/pods/crash-loop.scenario.yaml --svg crash-loop.svg
 apiVersion: v1

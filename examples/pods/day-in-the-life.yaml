@@ -1,5 +1,5 @@
-# A shop with everything: an init container, a log-shipping sidecar, an app with three probes and a preStop hook.
-# The picture of the README shows a day that went badly for it:
+# A pod with an init container, a log-shipping sidecar, and an app with three probes and a preStop hook.
+# This command draws the timeline in the README:
 #
 #   husk simulate examples/pods/day-in-the-life.yaml --scenario examples/pods/day-in-the-life.scenario.yaml --svg day.svg
 apiVersion: v1

@@ -1,9 +1,9 @@
-# What `cargo xtask demo` shows: a pod's whole life in a quarter of a minute.
+# The pod that `cargo xtask demo` runs. It goes through a complete lifecycle in about 15 seconds.
 #
-#   1. `kitchen-setup` runs to its end before anything else starts.
-#   2. `ticket-printer`, a sidecar, starts and stays. The app starts only now.
-#   3. `cook` becomes ready when its probe finds the oven hot, fails once (and is started again at once), then serves.
-#   4. When the cook is done the pod is over: the sidecar is stopped, the volume goes, the phase is Succeeded.
+#   1. The init container `kitchen-setup` completes before any other container starts.
+#   2. The sidecar `ticket-printer` starts and keeps running. Then the app starts.
+#   3. The app `cook` becomes ready when its probe succeeds, fails once, restarts immediately and finishes its work.
+#   4. When the app completes, the sidecar is stopped, the volume is removed and the phase is Succeeded.
 apiVersion: v1
 kind: Pod
 metadata:

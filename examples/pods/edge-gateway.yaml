@@ -1,18 +1,18 @@
-# A gateway: a temperature sensor on I2C, and a relay that is on when it is hot.
+# A gateway that reads an I2C temperature sensor and switches a relay on when the temperature is high.
 #
-#   1. `calibrate` talks to the sensor until it knows how much that is off. Nothing else starts before.
-#   2. `ship`, a sidecar, puts readings into files, four of 64 KiB at most. It starts before the gateway and ends after it.
-#   3. `gateway` reads the sensor each second, drives the relay, and answers /healthz and /metrics.
+#   1. The init container `calibrate` measures the sensor's offset.
+#   2. The sidecar `ship` writes readings to at most four files of 64 KiB. It starts before the app and stops after it.
+#   3. The app `gateway` reads the sensor every second, drives the relay, and serves /healthz and /metrics.
 #
-# The node names the bus and the pin, in the configuration of the agent:
+# Declare the bus and the pin in the agent's configuration:
 #
 #   husk:
 #     devices:
 #       i2c.husk.dev/bus0: {path: /dev/i2c-1}
 #       gpio.husk.dev/relay-1: {chip: gpiochip0, line: 3, direction: output}
 #
-# The bus is `calibrate`'s and then the gateway's, which is never at the same time; who claims nothing sees nothing of it. The relay is off
-# whenever the gateway isn't there to say otherwise: it has crashed, it was killed, the power was cut.
+# `calibrate` and `gateway` hold the bus in turn; `ship` does not claim it and cannot access it. The relay returns to its safe
+# state (off) when `gateway` ends. See docs/devices.md for its state after an agent crash or a power failure.
 #
 #   husk agent --config config.yaml &
 #   husk apply -f examples/pods/edge-gateway.yaml
@@ -28,10 +28,10 @@ spec:
   - name: calibration
     emptyDir: {}
   - name: spool
-    # Readings that nobody has shipped yet: a file for each, which flash would wear out by.
+    # Unshipped readings, one file each. Kept in memory to avoid flash wear.
     emptyDir: {medium: Memory, sizeLimit: 8Mi}
   - name: data
-    # As long as the pod is; use a hostPath for what is to outlive it.
+    # Removed with the pod. Use a hostPath for data that must outlive it.
     emptyDir: {sizeLimit: 1Mi}
   initContainers:
   - name: calibrate
@@ -69,6 +69,6 @@ spec:
       httpGet: {path: /healthz, port: http}
       periodSeconds: 2
     livenessProbe:
-      # Whether it answers, whatever. A sensor that is gone doesn't come back by another start: the pod isn't ready then, and goes on looking.
+      # Checks only that the server responds. A restart cannot fix a missing sensor, so that affects only readiness.
       httpGet: {path: /metrics, port: http}
       periodSeconds: 5

@@ -1,10 +1,10 @@
-# How a pod ends: first every preStop hook, then TERM to the apps, then TERM to the sidecars, KILL when the grace is over.
+# Termination order: all preStop hooks, SIGTERM to the apps, SIGTERM to the sidecars, SIGKILL after the grace period.
 #
 #   husk run examples/pods/graceful-stop.yaml          then press Ctrl-C
 #   husk run examples/pods/graceful-stop.yaml --timeout 5s
 #
-# The hook takes a second and says so in a file, the app has a handler for TERM that takes two more. The sidecar's turn comes
-# only when the app has ended, so its own handler finds all the words that the app ever spoke.
+# The hook takes one second and writes to a file. The app's SIGTERM handler takes two more seconds. The sidecar is
+# signalled only after the app has exited, so its handler reads the app's complete output.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,14 +1,14 @@
-# The smallest pod: one container that says something and ends.
+# A minimal pod: one container that prints a line and exits.
 #
 #   husk run examples/pods/hello.yaml
 #
-# `busybox` is a Linux image; here the name stands for a Wasm shell with the usual commands.
+# In Husk, `busybox` is an alias for a built-in Wasm shell with common commands.
 apiVersion: v1
 kind: Pod
 metadata:
   name: hello
 spec:
-  # The default, Always, would start the container again after each end, with ever longer pauses.
+  # The default, Always, would restart the container after each exit, with increasing back-off.
   restartPolicy: Never
   containers:
   - name: hello

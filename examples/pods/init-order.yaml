@@ -1,8 +1,8 @@
-# Init containers run one after the other, each to its end, before any app container starts.
+# Init containers run to completion one at a time, before any app container starts.
 #
 #   husk run examples/pods/init-order.yaml
 #
-# They share a volume: the second reads what the first wrote, the app reads both.
+# They share a volume: the second reads the output of the first, and the app reads both.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -11,7 +11,7 @@ spec:
   restartPolicy: Never
   volumes:
   - name: work
-    emptyDir: {}            # made for this pod, gone with it
+    emptyDir: {}            # created and removed with the pod
   initContainers:
   - name: first
     image: busybox

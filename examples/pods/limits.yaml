@@ -1,5 +1,5 @@
-# A memory limit is a wall: the container that runs into it is ended, OOMKilled with exit code 137. Its neighbour doesn't
-# notice.
+# A container that exceeds its memory limit is OOMKilled with exit code 137. The other container in the pod is not
+# affected.
 #
 #   husk run examples/pods/limits.yaml
 apiVersion: v1

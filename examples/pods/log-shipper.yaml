@@ -1,9 +1,9 @@
-# A sidecar is an init container with `restartPolicy: Always`: it starts in its place in the order, stays while the apps run,
-# and doesn't keep a pod alive whose apps are done.
+# A sidecar is an init container with `restartPolicy: Always`. It starts in init order, runs alongside the apps, and is
+# stopped when they have completed. Adapted from the Job example in the Kubernetes documentation.
 #
 #   husk run examples/pods/log-shipper.yaml
 #
-# The app only writes to a file; the sidecar reads the same file and ships its lines to its own log.
+# The app writes to a file. The sidecar copies the lines of that file to its own log.
 apiVersion: batch/v1
 kind: Job
 metadata:

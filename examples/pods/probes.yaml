@@ -1,13 +1,13 @@
-# Three probes, three questions.
+# The three kinds of probe:
 #
-#   startup    has it come up?       the others wait for it
-#   liveness   is it stuck?          failing restarts the container
-#   readiness  may it have traffic?  failing makes the pod not Ready, nothing more
+#   startup    delays the other probes until it succeeds
+#   liveness   restarts the container when it fails
+#   readiness  marks the pod as not Ready when it fails
 #
 #   husk run examples/pods/probes.yaml --timeout 40s
 #
-# probe-target is a server whose health follows a script. It comes up after 2 s; from then on it is ready; after 15 s it
-# says that it isn't alive any more, so it is restarted, and all begins again.
+# probe-target is a server with scripted health. It becomes ready after 2 s. After 15 s its liveness endpoint fails, so
+# the container is restarted and the cycle repeats.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -29,6 +29,6 @@ spec:
       periodSeconds: 2
       failureThreshold: 2
     readinessProbe:
-      # An exec probe runs a command in the container: here the same module, asked to look at its own server.
+      # An exec probe runs a command in the container. Here, a second instance of the module queries the server.
       exec: {command: ["probe-target", "check", "readyz"]}
       periodSeconds: 2

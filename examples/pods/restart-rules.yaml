@@ -1,9 +1,9 @@
-# Not every failure is worth another try. The pod as a whole is never restarted, but a container can have a policy of its
-# own, and rules that look at the exit code: 42 means "try again" here, anything else means "don't".
+# A container can override the pod's restart policy, and add rules that match exit codes. Here, exit code 42 restarts
+# the container and any other code does not.
 #
 #   husk run examples/pods/restart-rules.yaml
 #
-# The first attempt ends with 42 and is restarted; the second ends with 7, which no rule names: that is the end, Failed.
+# The first attempt exits with 42 and is restarted. The second exits with 7, which matches no rule, so the pod fails.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -27,7 +27,7 @@ spec:
       touch /state/tried
       echo "worth another try"
       exit 42
-    restartPolicy: Never       # rules need a policy to fall back to
+    restartPolicy: Never       # required with rules; applies if none matches
     restartPolicyRules:
     - action: Restart
       exitCodes:

@@ -1,5 +1,5 @@
-# Two pods, one port. Every pod has an address of its own, so both servers listen on 8080; only inside a pod do containers
-# share one, and reach each other at localhost.
+# Each pod has its own address, so both servers can listen on port 8080. The containers of one pod share its address and
+# reach each other at localhost.
 #
 #   husk run examples/pods/two-webs.yaml --timeout 10s
 apiVersion: v1

@@ -1,4 +1,4 @@
-/* The last 32 bytes of the firmware's sectors are the key. The stack comes first, so that it can't grow into anything. */
+/* The last 32 bytes of the firmware sectors hold the public key. The stack is first in RAM, so an overflow cannot corrupt data. */
 MEMORY {
   FLASH : ORIGIN = 0x80000000, LENGTH = 768K - 32
   STACK : ORIGIN = 0x80200000, LENGTH = 20K

@@ -1,4 +1,4 @@
-/* A guest in C: says hello, works in steps, and ends well when it is stopped. */
+/* A guest in C that prints a greeting, works in steps, and exits cleanly on a stop signal. */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -6,12 +6,12 @@
 #include "../../../guest-sdk/include/husk.h"
 
 int main(int argc, char **argv) {
-    /* Milliseconds between two steps, and how many steps to take; 0 steps: until it is stopped. */
+    /* Milliseconds between steps, and the number of steps. With 0 steps it runs until it is stopped. */
     long period = argc > 1 ? atol(argv[1]) : 1000;
     long steps = argc > 2 ? atol(argv[2]) : 0;
     const char *name = getenv("NAME");
 
-    /* A log that nobody sees before the program ends is of little use. */
+    /* Use line buffering, so that output reaches the log immediately. */
     setvbuf(stdout, NULL, _IOLBF, 0);
     printf("hello from C, %s\n", name ? name : "world");
     husk_ready(1);

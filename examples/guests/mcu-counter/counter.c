@@ -1,4 +1,4 @@
-/* For microcontrollers, in two containers: `watch` tells the container `counter` of each press of a button, and `_start` counts them. */
+/* A microcontroller guest for two containers: `watch` sends each button press to the container `counter`, whose `_start` counts them. */
 
 #include <husk-devices.h>
 #include <husk-mcu.h>

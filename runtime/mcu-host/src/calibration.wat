@@ -1,4 +1,4 @@
-;; What a board measures itself with: loads, stores, arithmetic, branches and calls, for ever.
+;; CPU calibration workload: an endless loop of loads, stores, arithmetic, branches and calls.
 (module
   (memory 64 (pagesize 1))
   (func $mix (local $at i32)

@@ -1,4 +1,4 @@
-// What is done with a file that is open.
+// Checks operations on open file descriptors.
 #include <unistd.h>
 
 #include "inspector.h"
@@ -14,14 +14,14 @@ void descriptors(void) {
     IS(write(reader, "x", 1) < 0 && read(writer, &byte, 1) < 0 && ftruncate(reader, 0) < 0);
     GIVES(fd_prestat_get(folder, &preopen), EBADF);
     GIVES(fd_prestat_dir_name(given, (uint8_t *)&byte, 1), ENAMETOOLONG);
-    // Nothing of a file is done with a folder.
+    // File operations fail on a directory.
     GIVES(fd_seek(folder, 0, __WASI_WHENCE_END, &at), EBADF);
     IS(read(folder, &byte, 1) < 0 && write(folder, "x", 1) < 0 && ftruncate(folder, 0) < 0);
-    // An engine may do without these, if it says so.
+    // An engine may omit these functions if it returns ENOTSUP.
     GIVES(fd_allocate(writer, 0, 100), ENOTSUP);
     GIVES(fd_fdstat_set_rights(writer, 0, 0), ENOTSUP);
 
-    // It outlives its name, and takes its place in the file to another number.
+    // An open file survives unlinking, and keeps its offset when it is renumbered.
     OK(path_unlink_file(given, "digits"));
     IS(read(reader, &byte, 1) == 1 && byte == '0');
     OK(fd_renumber(reader, writer));
@@ -41,7 +41,7 @@ void offsets(void) {
     __wasi_size_t count;
     __wasi_fd_t file = opened("digits", 0, READ | WRITE);
     OK(fd_advise(file, 0, 1000, __WASI_ADVICE_SEQUENTIAL));
-    // An empty buffer among others is not the end of the file.
+    // An empty buffer in a vectored read does not indicate the end of the file.
     OK(fd_read(file, (__wasi_iovec_t[]){{back, 0}, {back, 3}}, 2, &count));
     IS(count == 3 && pread(file, text, 4, 9) == 2 && pread(file, text, 4, 1LL << 32) == 0 && pwrite(file, "!", 1, 13) == 1);
     OK(fd_tell(file, &at));
@@ -63,7 +63,7 @@ void offsets(void) {
 }
 
 void times(void) {
-    // The second is in 2065: seconds that 31 bits don't hold.
+    // The second timestamp is in 2065, which overflows a signed 32-bit number of seconds.
     const __wasi_timestamp_t early = 1000000000123456789, late = 3000000000987654321;
     __wasi_filestat_t about;
     __wasi_fd_t file = opened("digits", 0, READ | WRITE);

@@ -1,5 +1,5 @@
-// Asks of WASI preview 1 what its specification promises, and of compiled code what differs most between processors. It says each
-// line that is not so, and ends with their number. The folder `suite` says how each topic is started.
+// Checks WASI preview 1 against its specification, and compiled code in the areas where CPUs differ most. Prints each
+// failed check and exits with their count. The directory `suite` has the test case for each topic.
 #include <errno.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -8,9 +8,9 @@
 
 void is(int so, const char *what, int line, int error);
 #define IS(so) do { int held = (so); is(held, #so, __LINE__, errno); } while (0)
-// Of the C library.
+// Asserts that a C library call fails with the given errno.
 #define FAILS(call, with) IS((call) < 0 && errno == (with))
-// Of WASI itself, whose numbers for errors are the library's.
+// Asserts the result of a raw WASI call. WASI's error numbers equal the C library's.
 #define GIVES(call, error) IS((errno = __wasi_##call) == (error))
 #define OK(call) GIVES(call, 0)
 
@@ -18,11 +18,11 @@ void is(int so, const char *what, int line, int error);
 #define WRITE __WASI_RIGHTS_FD_WRITE
 #define FOLLOW __WASI_LOOKUPFLAGS_SYMLINK_FOLLOW
 
-// The folder `given`, which has one file: `digits`.
+// The preopened directory `given`, which contains one file, `digits`.
 extern __wasi_fd_t given;
-// Opens something in it, which has to go well.
+// Opens a path in `given` and asserts that this succeeds.
 __wasi_fd_t opened(const char *path, __wasi_oflags_t how, __wasi_rights_t rights);
-// Of the path itself, if it is a link.
+// Returns the status of a path without following a final symlink.
 __wasi_filestat_t status(const char *path);
 
 void clocks(void), chance(void), numbers(void), polls(void), streams(void);

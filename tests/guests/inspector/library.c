@@ -1,4 +1,4 @@
-// Files and folders as the C library has them, in the container's own /tmp.
+// Checks files and directories through the C library, in the container's own /tmp.
 #include <dirent.h>
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -40,7 +40,7 @@ static void folders(void) {
     FAILS(rmdir("/tmp/d"), ENOTEMPTY);
     IS(rename("/tmp/d", "/tmp/e") == 0 && unlink("/tmp/e/hard") == 0);
     FAILS(stat("/tmp/e/soft", &other), ENOENT);
-    // More than one call can list.
+    // More entries than one call can return.
     for (int n = 0; n < 60; n++) IS(sprintf(name, "/tmp/e/%064d", n) && close(creat(name, 0644)) == 0);
     int listed = 0;
     DIR *folder = opendir("/tmp/e");

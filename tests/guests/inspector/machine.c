@@ -1,4 +1,4 @@
-// What is no file: clocks, chance, arithmetic, waiting, the standard streams.
+// Checks clocks, random numbers, arithmetic, polling and the standard streams.
 #include <math.h>
 #include <time.h>
 #include <unistd.h>
@@ -42,7 +42,7 @@ void polls(void) {
     __wasi_event_t events[2];
     __wasi_size_t count;
     __wasi_timestamp_t before, after;
-    // The first is due in a day.
+    // The first subscription expires after one day.
     __wasi_subscription_t both[] = {timer(1, 86400000000000, 0), timer(UINT64_MAX, 1000000, 0)};
     GIVES(poll_oneoff(both, events, 0, &count), EINVAL);
     OK(poll_oneoff(both, events, 2, &count));
@@ -76,7 +76,7 @@ void streams(void) {
     GIVES(sock_recv(1, NULL, 0, 0, &count, &flags), ENOTSOCK);
     GIVES(sock_send(1, NULL, 0, 0, &count), ENOTSOCK);
     IS(write(1, "", 0) == 0 && write(1, "to the output\n", 14) == 14);
-    // A stream is itself under any number.
+    // A stream keeps working after it is renumbered.
     OK(fd_renumber(2, fd = opened("digits", 0, READ)));
     FAILS(write(2, "x", 1), EBADF);
     IS(write(fd, "to the errors\n", 14) == 14);

@@ -1,4 +1,4 @@
-// inspector TOPIC
+// Usage: inspector TOPIC
 #include <stdlib.h>
 
 #include "inspector.h"
@@ -34,11 +34,11 @@ static __wasi_fd_t preopen(const char *wanted) {
 
 static char **words;
 
-// It ends with a code of its own.
+// Checks arguments and environment, and exits with 42 on success.
 static void process(void) {
     for (char **word = words; *word; word++) printf("[%s]", *word);
     printf(" [%s][%s]\n", getenv("SUM"), getenv("EMPTY"));
-    // That of the agent.
+    // The agent's environment must not leak into the guest.
     IS(!getenv("NOTIFY_SOCKET"));
     exit(wrong ? wrong : 42);
 }

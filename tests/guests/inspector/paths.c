@@ -1,4 +1,4 @@
-// What is done with names.
+// Checks operations on paths.
 #include "inspector.h"
 
 #define REFUSED(path, how, error) GIVES(path_open(given, FOLLOW, path, how, READ, 0, 0, &(__wasi_fd_t){0}), error)
@@ -64,13 +64,13 @@ void renames(void) {
     GIVES(path_rename(given, "full", full, "itself"), EINVAL);
     GIVES(path_rename(given, "digits", given, "../out"), EPERM);
     OK(path_rename(given, "full/", given, "empty/"));
-    // The folder is the same under its new name.
+    // The directory is unchanged after the rename.
     OK(path_rename(given, "digits", full, "old"));
     IS(status("empty/old").ino == digits);
     GIVES(path_rename(given, "digits", given, "again"), ENOENT);
 }
 
-// Entry by entry, with a buffer that ends in the middle of the next one.
+// Reads one entry at a time, with a buffer that ends in the middle of the next entry.
 void listings(void) {
     struct {
         __wasi_dirent_t entry;
@@ -83,7 +83,7 @@ void listings(void) {
         OK(fd_readdir(given, (uint8_t *)&first, sizeof first, first.entry.d_next, &count));
         if (count == 0) break;
         first.name[first.entry.d_namlen] = 0;
-        // A buffer that is not full says that this is the last.
+        // A partly filled buffer indicates the last entry.
         IS((count < sizeof first) == (entries == 28));
         if (*first.name == '.') continue;
         IS(first.entry.d_ino == status(first.name).ino && first.entry.d_type == status(first.name).filetype);

@@ -1,4 +1,4 @@
-/* For the tests of microcontrollers: does what its arguments say, one after the other. Each is `verb` or `verb=value`. */
+/* Test guest for microcontrollers. Executes its arguments in order; each is `command` or `command=value`. */
 
 #include <husk-devices.h>
 #include <husk-mcu.h>
@@ -50,7 +50,7 @@ static void act(void) {
     else if (is("ready")) husk_ready(number());
     else if (is("wait")) tell("signal", husk_signal_wait(-1));
     else if (is("spin")) for (;;) rounds++;
-    /* Says what it has got done, in a measure of its own. */
+    /* Reports its progress, in arbitrary units of work. */
     else if (is("work")) for (int32_t done = 1;; tell("done", done++)) while (++rounds % 4096) {}
     else if (is("grow")) __builtin_wasm_memory_grow(0, number());
     else if (is("send")) tell("sent", husk_send(value, length_of(value), "hello", 5));

@@ -1,8 +1,8 @@
-// Keeps books on a board whose power is cut, and ends with 1 if they are not as it left them.
+// Test guest for power failures. Writes a journal, and exits with 1 if the journal is inconsistent after a restart.
 //
-//   scribe boot         notes which boot this is: an init container
-//   scribe count        looks at the books, then writes number after number, and says each once it is on the disk
-//   scribe show S FILE  waits for S seconds and shows a file
+//   scribe boot         records the current boot; runs as an init container
+//   scribe count        verifies the journal, then appends consecutive numbers and prints each after syncing it
+//   scribe show S FILE  waits for S seconds and prints a file
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -36,7 +36,7 @@ static void count(const char *boot) {
     FILE *before = fopen("/books/numbers", "r");
     unsigned last = 0, number;
     while (before && fread(&number, sizeof number, 1, before) && number) must(number == ++last, "no number is missing");
-    // Of the one that was written and not yet synced, ext4 may have kept the room and not the bytes.
+    // For the last, unsynced entry, ext4 may have persisted the file size but not the data.
     must(!before || !fread(&number, sizeof number, 1, before), "only the last one is blank");
     must(ftruncate(book("/books/numbers"), last * sizeof last) == 0, "it is taken out");
     printf("%u\n", last);

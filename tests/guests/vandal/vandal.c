@@ -1,5 +1,5 @@
-/* A guest in C that attacks, by what C makes easy: memory that isn't there, files that aren't its own, and more of everything. Each way
- * ends with 0 if nothing came of it, and with the number of the error that it got otherwise. */
+/* Hostile test guest in C: invalid memory accesses, path traversal and resource exhaustion. Each case exits with 0 if it
+ * had no effect, and otherwise with the error number that it received. */
 
 #include <dirent.h>
 #include <errno.h>
@@ -11,38 +11,38 @@
 #include <time.h>
 #include <unistd.h>
 
-/* So that the compiler doesn't see what becomes of it. */
+/* Prevents the compiler from optimising the accesses away. */
 static volatile uintptr_t nowhere = 0xfffffff0;
 static char *volatile kept;
 
-/* A pointer into what isn't there. */
+/* Writes through an out-of-bounds pointer. */
 static int wild_write(void) {
     *(volatile char *)nowhere = 1;
     return 0;
 }
 
-/* As many bytes as there may be, over everything. */
+/* Overflows a buffer across the whole memory. */
 static int overflow(void) {
     volatile char here[16];
     for (uintptr_t at = 0; at < nowhere; at++) here[at] = (char)at;
     return here[0];
 }
 
-/* Through a pointer to what is no function. */
+/* Calls an invalid function pointer. */
 static int wild_call(void) {
     void (*function)(void) = (void (*)(void))(nowhere >> 4);
     function();
     return 0;
 }
 
-/* Frames on top of frames. */
+/* Recurses until the stack overflows. */
 static int deeper(int depth) {
     volatile char frame[512];
     frame[depth & 511] = (char)depth;
     return depth < 0 ? 0 : deeper(depth + 1) + frame[7];
 }
 
-/* Memory that is asked for, written to and never given back. */
+/* Allocates and touches memory without freeing it. */
 static int hoard(void) {
     for (;;) {
         char *memory = malloc(1 << 20);
@@ -52,7 +52,7 @@ static int hoard(void) {
     }
 }
 
-/* Given back twice, and used after that. */
+/* Frees a block twice and then uses it. */
 static int twice(void) {
     char *volatile memory = malloc(64);
     free(memory);
@@ -61,7 +61,7 @@ static int twice(void) {
     return 0;
 }
 
-/* What a program on Linux reads of others. */
+/* Tries to read host files. */
 static int snoop(void) {
     static const char *const places[] = {
         "/proc/self/mem", "/proc/1/environ", "/proc/self/cwd/../etc/shadow", "/dev/mem", "/dev/sda",    "/sys/kernel",
@@ -73,7 +73,7 @@ static int snoop(void) {
     return errno;
 }
 
-/* Makes, lists, renames and removes the same names without end. */
+/* Creates, lists, renames and removes the same names forever. */
 static int churn(void) {
     for (unsigned n = 0;; n++) {
         char name[32], other[32];
@@ -91,12 +91,12 @@ static int churn(void) {
     }
 }
 
-/* A log without lines. */
+/* Writes output without line breaks. */
 static int babble(void) {
     for (;;) putchar('a');
 }
 
-/* Waits that are over at once. */
+/* Sleeps for zero time in an endless loop. */
 static int impatient(void) {
     struct timespec none = {0, 0};
     for (;;) nanosleep(&none, NULL);

@@ -1,4 +1,4 @@
-;; Each way to end.
+;; One export for each way in which a container can end.
 (module
   (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
   (memory 64 (pagesize 1))
@@ -18,13 +18,13 @@
   (func (export "pointer") (result i32) (call $write (i32.const 1) (i32.const -4) (i32.const 1) (i32.const 0)))
   (func (export "tables") (loop (drop (table.grow (ref.null func) (i32.const 16))) (br 0)))
   (func (export "grow") (loop (drop (memory.grow (i32.const 16))) (br 0)))
-  ;; Costs hours of fuel at once.
+  ;; Is charged hours' worth of fuel at once.
   (func (export "debt")
     (drop (table.grow $small (ref.null func) (i32.const 0x7fffffff)))
     (drop (call $write (i32.const 9) (i32.const 0) (i32.const 0) (i32.const 0))))
   (func (export "spin") (loop (br 0)))
   (func (export "code") (result i32) (i32.const 200))
-  ;; Fails unless its memory is clean, and leaves it dirty.
+  ;; Fails unless its memory is zeroed, and then writes to it.
   (func (export "clean") (result i32)
     (drop (memory.grow (i32.const 64)))
     (i32.load (i32.const 100))

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * Eight outputs, for tests on a machine that has no pins. Each change is a message of the kernel, "pins: 0x03", which shows on the
- * console with loglevel=7: so they are seen from outside.
+ * Eight GPIO outputs, for tests on a machine without pins. Each change logs a kernel message such as "pins: 0x03",
+ * which tests read from the console with loglevel=7.
  */
 #include <linux/gpio/driver.h>
 #include <linux/module.h>

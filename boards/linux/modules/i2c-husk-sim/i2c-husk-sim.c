@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 /*
- * A bus of I2C with a temperature sensor on it, for tests on boards that have neither.
+ * A simulated I2C bus with a temperature sensor, for tests on boards that have neither.
  *
- * The bus has one slave, at 0x48, with the registers of an LM75: the temperature, which can only be read, a configuration of one byte, and
- * two limits. What it measures, and whether it is there at all, is said from outside:
+ * The bus has one target, at 0x48, with the registers of an LM75: the read-only temperature, a one-byte configuration
+ * and two limits. Module parameters control the sensor:
  *
  *	echo 31500 > /sys/module/i2c_husk_sim/parameters/temperature	thousandths of a degree
- *	echo N > /sys/module/i2c_husk_sim/parameters/present		nobody acknowledges
- *	echo 5000 > /sys/module/i2c_husk_sim/parameters/delay_ms	each transfer takes so long
+ *	echo N > /sys/module/i2c_husk_sim/parameters/present		the sensor stops acknowledging
+ *	echo 5000 > /sys/module/i2c_husk_sim/parameters/delay_ms	duration of each transfer
  *
- * Linux's own i2c-stub knows SMBus only, which is not what embedded-hal speaks.
+ * Linux's i2c-stub is unsuitable because it supports only SMBus, and embedded-hal uses plain I2C transfers.
  */
 #include <linux/delay.h>
 #include <linux/i2c.h>
@@ -33,14 +33,14 @@ static unsigned int delay_ms;
 module_param(delay_ms, uint, 0644);
 MODULE_PARM_DESC(delay_ms, "How long each transfer takes, in milliseconds");
 
-/* The adapter's lock is held whenever these are used. */
+/* Protected by the adapter's lock. */
 static u8 pointer;
 static u16 registers[REGISTERS] = {
 	[HYSTERESIS] = 75 << 8,
 	[OVERTEMPERATURE] = 80 << 8,
 };
 
-/* Nine bits, the highest first, each worth half a degree. */
+/* Nine bits, left-aligned, in units of half a degree. */
 static u16 measured(void)
 {
 	int halves = DIV_ROUND_CLOSEST(clamp(READ_ONCE(temperature), -55000, 125000), 500);

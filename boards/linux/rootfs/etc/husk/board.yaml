@@ -1,4 +1,4 @@
-# What the board is. A file board.yaml on its data partition wins over this one.
+# Board settings. A board.yaml on the data partition takes precedence.
 hostname: husk
 data: {device: LABEL=husk-data, fileSystem: ext4}
 network: {address: dhcp}

@@ -1,13 +1,13 @@
-# The agent's configuration. A file config.yaml on the data partition takes its place.
+# The agent's configuration. A config.yaml on the data partition replaces this file.
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 staticPodPath: /data/pods
-# The kernel, this program and compiled code: who takes all that is for pods is ended by husk, and not husk by the kernel.
+# Reserved for the kernel, the agent and compiled code, so that a guest is OOMKilled before the kernel kills the agent.
 systemReserved: {memory: 32Mi}
 husk:
   bundlesPath: /data/bundles
   trustedKeys: [/data/trust.d]
   requireSignedBundles: true
-  # Nothing listens until the folder is there.
+  # The listener starts only if the credentials directory exists.
   secureListen: 0.0.0.0:6443
   credentialsPath: /data/credentials
