@@ -5,15 +5,14 @@ use bytes::Bytes;
 use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Streams, Target};
 use husk_core::io::PodUid;
 use husk_engine::{Container, Detached, Line};
+use husk_node::Metrics;
+use husk_node::container::instance;
+use husk_node::container::logs::{Instance, Instances, Logs, Output};
+use husk_node::stats::histories::Histories;
 use husk_timeline::Document;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
-
-use crate::histories::Histories;
-use crate::instance;
-use crate::logs::{Instance, Instances, Logs, Output};
-use crate::metrics::Metrics;
 
 /// Number of lines buffered for a client that follows a log. A slower client misses lines.
 const LINES: usize = 64;
@@ -71,7 +70,7 @@ impl Backend for Containers {
         let next = lines.last().map_or(instance.first, |line| line.seq + 1);
         let more = (follow && end.is_none()).then(|| {
             let (sender, receiver) = mpsc::channel(LINES);
-            crate::task::spawn(pass_on(output, instance, next, sender));
+            husk_engine::task::spawn(pass_on(output, instance, next, sender));
             receiver
         });
         Ok(LogSource { lines: lines.into_iter().map(log_line).collect(), more })

@@ -3,8 +3,8 @@
 
 mod bounds;
 mod check;
-mod devices;
 mod eviction;
+pub(crate) mod paths;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,6 +13,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use husk_api::duration::ConfigDuration;
 use husk_api::{Gate, Gates};
 use husk_core::backoff::BackoffConfig;
 use husk_core::eviction::Left;
@@ -20,22 +21,14 @@ use husk_core::memory::ReservationPolicy;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use husk_engine::{Compiler, EngineConfig};
-use jiff::SignedDuration;
-use serde::de::{Deserializer, Error};
-use serde::ser::Serializer;
+use husk_images::{CAN_PULL, ImageSource, ImagesConfig, Registries, RegistryConfig};
+use husk_node::host::machine;
+use husk_node::host::peripherals::config::NamedDevices;
+use husk_node::host::peripherals::device;
+use husk_node::security::users::IDS_PER_POD;
+use husk_node::{Devices, MemoryQos, NodeLimits};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-pub use self::devices::{
-    AdcChannel, DeviceConfiguration, Direction, GpioLine, I2cBus, LineId, NamedDevices, PinState, PwmChannel,
-    SerialPort, SpiChip,
-};
-use crate::devices::{Devices, device};
-use crate::images::{CAN_PULL, ImageSource, ImagesConfig, Registries, RegistryConfig};
-use crate::local::NodeLimits;
-use crate::machine;
-use crate::shares::MemoryQos;
-use crate::users::IDS_PER_POD;
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
 const COMPILE_TIME: Duration = Duration::from_secs(300);
@@ -82,11 +75,11 @@ pub struct AgentConfiguration {
     /// Directory with the manifests of static pods.
     pub static_pod_path: Option<PathBuf>,
     /// Interval at which that directory is scanned in the absence of a change notification (20s).
-    pub file_check_frequency: Option<Span>,
+    pub file_check_frequency: Option<ConfigDuration>,
     /// Time that pods have to terminate when the agent shuts down (30s). With 0, they resume when the agent restarts.
-    pub shutdown_grace_period: Option<Span>,
+    pub shutdown_grace_period: Option<ConfigDuration>,
     /// The part of the shutdown grace period that is reserved for critical pods (10s).
-    pub shutdown_grace_period_critical_pods: Option<Span>,
+    pub shutdown_grace_period_critical_pods: Option<ConfigDuration>,
     /// Maximum number of pods (1000).
     pub max_pods: Option<u32>,
     /// Resources reserved for the system, such as `memory: 64Mi`.
@@ -99,13 +92,13 @@ pub struct AgentConfiguration {
     /// Soft eviction thresholds, which trigger eviction after a grace period.
     pub eviction_soft: BTreeMap<String, String>,
     /// Grace period for each soft eviction threshold.
-    pub eviction_soft_grace_period: BTreeMap<String, Span>,
+    pub eviction_soft_grace_period: BTreeMap<String, ConfigDuration>,
     /// Amount to reclaim beyond each threshold before the pressure ends.
     pub eviction_minimum_reclaim: BTreeMap<String, String>,
     /// Maximum termination grace period, in seconds, of a pod evicted for an `evictionSoft` threshold (0).
     pub eviction_max_pod_grace_period: Option<i64>,
     /// Time for which the node keeps reporting a pressure condition after the pressure ends (5m).
-    pub eviction_pressure_transition_period: Option<Span>,
+    pub eviction_pressure_transition_period: Option<ConfigDuration>,
     /// Restart back-off settings for crashing containers.
     pub crash_loop_back_off: CrashLoopBackOff,
     /// Disk usage, in percent, above which images are garbage-collected (85).
@@ -116,10 +109,10 @@ pub struct AgentConfiguration {
     pub image_gc_low_threshold_percent: Option<u8>,
     /// Minimum age of an image before it can be garbage-collected (2m).
     #[serde(rename = "imageMinimumGCAge")]
-    pub image_minimum_gc_age: Option<Span>,
+    pub image_minimum_gc_age: Option<ConfigDuration>,
     /// Time after which an unused image is removed regardless of disk usage; 0 disables this (0).
     #[serde(rename = "imageMaximumGCAge")]
-    pub image_maximum_gc_age: Option<Span>,
+    pub image_maximum_gc_age: Option<ConfigDuration>,
     /// Whether images are pulled one at a time (true).
     pub serialize_image_pulls: Option<bool>,
     /// Maximum number of concurrent pulls if `serializeImagePulls` is false (unlimited).
@@ -144,7 +137,7 @@ pub struct AgentConfiguration {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CrashLoopBackOff {
     /// Maximum delay before a container is restarted, from 1s to 300s (300s).
-    pub max_container_restart_period: Option<Span>,
+    pub max_container_restart_period: Option<ConfigDuration>,
 }
 
 /// Settings for pods with their own user namespace (`hostUsers: false`).
@@ -210,7 +203,7 @@ pub struct HuskConfiguration {
     /// File with registry credentials, in the format that `docker login` writes.
     pub registry_credentials: Option<PathBuf>,
     /// Time without progress after which a pull is cancelled (1m).
-    pub image_pull_progress_timeout: Option<Span>,
+    pub image_pull_progress_timeout: Option<ConfigDuration>,
     /// Number of threads that run guests, at a lower priority than the agent's own threads (the number of CPUs).
     pub guest_threads: Option<NonZeroU32>,
     /// The mechanism that preempts running guests (Fuel).
@@ -228,7 +221,7 @@ pub struct HuskConfiguration {
     /// Maximum size of the compiled code cache, such as `256Mi` (256Mi).
     pub compiled_code_limit: Option<String>,
     /// Maximum CPU time for compiling one module, such as `5m` (5m).
-    pub compile_timeout: Option<Span>,
+    pub compile_timeout: Option<ConfigDuration>,
     /// Maximum memory for compiling one module, such as `512Mi` (half of the machine's memory divided among the
     /// concurrent compilations, at most 1Gi).
     pub compile_memory: Option<String>,
@@ -248,10 +241,6 @@ pub struct HuskConfiguration {
     /// Map from image names to module files, such as `redis: /usr/share/husk/redis.wasm`.
     pub images: BTreeMap<String, PathBuf>,
 }
-
-/// A duration in Go's notation, such as `1m30s`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span(pub Duration);
 
 /// An error from loading the configuration.
 #[derive(Debug, thiserror::Error)]
@@ -452,24 +441,7 @@ impl AgentConfiguration {
     }
 }
 
-impl Serialize for Span {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&format_args!("{:?}", self.0))
-    }
-}
-
-impl<'de> Deserialize<'de> for Span {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        if text == "0" {
-            return Ok(Self::default());
-        }
-        let span: SignedDuration = text
-            .parse()
-            .map_err(|_| D::Error::custom(format!("`{text}` is not a valid duration: use a form such as 1m30s")))?;
-        Duration::try_from(span).map(Self).map_err(|_| D::Error::custom(format!("`{text}` must not be negative")))
-    }
-}
-
+#[cfg(test)]
+mod peripheral_tests;
 #[cfg(test)]
 mod tests;

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_agent::{
-    AgentConfig, Devices, ImageTable, ImagesConfig, LocalNode, MemoryReferences, NodeLimits, Notice, StaticPods,
-    StaticPodsConfig,
-};
+use husk_agent::{LocalNode, StaticPods, StaticPodsConfig};
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, Phase};
+use husk_images::{ImageTable, ImagesConfig};
+use husk_node::{AgentConfig, Devices, MemoryReferences, NodeLimits, Notice};
 use tokio::sync::broadcast::Receiver;
 
 const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;

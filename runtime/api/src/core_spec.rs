@@ -3,6 +3,9 @@
 //! The conversion is lenient: it accepts specs that lack required fields and applies the Kubernetes defaults, so that
 //! the core can be queried with minimal pods.
 
+use std::hash::Hasher as _;
+
+use fnv::FnvHasher;
 use husk_core::spec::{
     ContainerSpec, ExitCodeOperator, Handler, PodMeta, PodSpec, Probe, PullPolicy, ResizeRestartPolicy, Resources,
     RestartAction, RestartPolicy, RestartRule,
@@ -138,11 +141,11 @@ pub fn as_container(written: &k8s::EphemeralContainer) -> k8s::Container {
 /// Hashes the fields whose change requires a container restart: all except the resources, which can be resized in
 /// place. Uses FNV-1a over the JSON form, which has a fixed field order.
 fn definition_hash(written: &k8s::Container) -> u64 {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x100_0000_01b3;
     let definition = k8s::Container { resources: None, resize_policy: None, ..written.clone() };
     let json = serde_json::to_vec(&definition).unwrap_or_default();
-    json.iter().fold(OFFSET, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
+    let mut hasher = FnvHasher::default();
+    hasher.write(&json);
+    hasher.finish()
 }
 
 fn restart_policy(written: Option<&str>) -> Option<RestartPolicy> {

@@ -8,9 +8,11 @@
 mod age;
 mod amount;
 mod check;
+mod containers;
 mod core_spec;
 mod decode;
 mod defaults;
+pub mod duration;
 mod env;
 mod field_table;
 mod gates;
@@ -25,6 +27,7 @@ mod raw;
 mod scalar;
 mod schema;
 mod settings;
+pub mod static_pod;
 mod status_object;
 mod strict;
 mod suggest;
@@ -36,6 +39,7 @@ mod yaml;
 
 pub use age::age;
 pub use check::{check, check_for_agent, check_with_others};
+pub use containers::{container_names, containers};
 pub use core_spec::{as_container, core_meta, core_spec};
 pub use decode::{Decoded, Document, decode, pod_from_json};
 pub use defaults::{default_json, default_object, default_pod, default_template};

@@ -1,71 +1,44 @@
-//! The Kubernetes API server of a Husk node. It serves the REST API for `kubectl` and other clients over a Unix socket
-//! and TCP.
+//! The Kubernetes API of one node: the REST paths that `kubectl` and other clients use, over a Unix socket and TCP.
 //!
-//! * [`RESOURCES`] lists the served resources. The handlers are generic, and this table holds all resource-specific
-//!   behaviour.
-//! * [`Storage`] stores objects, and [`Memory`] implements it for short-lived nodes. [`Backend`] provides access to
-//!   containers.
-//! * [`Api`] handles requests, and [`serve`] accepts connections.
+//! * [`RESOURCES`] lists the served resources. All resources share the same handlers and differ only by their entry.
+//! * [`Storage`] holds objects; [`Memory`] is an implementation without a disk. [`Objects`] selects the storage of each resource.
+//! * [`Registry`] creates, updates and deletes objects with defaults and validation. It can be called without a request.
+//! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets.
+//! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec` and `attach`.
 //!
-//! The component that runs the pods watches [`Objects`] as a kubelet watches its API server, and sees pods being
-//! created, modified, marked with a `deletionTimestamp` and deleted. It writes statuses with [`Objects::update`] and
-//! completes a graceful deletion with [`Objects::remove`].
+//! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with [`Objects::update`] and
+//! completes a graceful deletion with [`Objects::end`].
 
-mod api;
 mod backend;
-mod body;
-mod budgets;
-mod changes;
-mod container;
-mod create;
-mod credentials;
-mod delete;
-mod discovery;
-mod event_correlator;
-mod event_record;
-mod eviction;
-mod exec;
-mod health;
-mod incoming;
-mod lease;
-mod logs;
-mod memory;
-mod namespaces;
-mod negotiate;
-mod node_object;
+mod compat;
+pub mod controllers;
+mod http;
+mod metadata;
 mod objects;
-mod openapi;
-mod patch;
-mod protobuf;
-mod query;
-mod read;
+mod registry;
 mod resource;
 mod resources;
-mod respond;
-mod route;
-mod selection;
-mod serve;
 mod status;
 mod storage;
-mod stream;
-mod table;
-mod timeline;
-mod update;
-mod websocket;
+pub mod websocket;
 
-pub use api::{Api, Device};
 pub use backend::{Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Metrics, Streams, Target, TerminalSize};
-pub use changes::{Change, Changes, Feed, Watch};
-pub use credentials::Credentials;
-pub use event_record::{EventTimes, Involved};
-pub use health::Check;
-pub use memory::Memory;
-pub use node_object::NodeFacts;
+#[allow(deprecated)]
+pub use compat::*;
+pub use http::api::{Api, Check};
+pub use http::credentials::Credentials;
+pub use http::respond::{Payload, Response};
+pub use http::serve::{Listener, serve_connections, serve_one};
 pub use objects::Objects;
-pub use resource::{Column, Door, ListMerge, Reading, Removal, Resource, Strategy, Subresource};
+pub use objects::event_record::{EventTimes, Involved};
+pub use objects::node_object::NodeFacts;
+pub use registry::{
+    DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
+};
+pub use resource::{Column, Device, Door, ListMerge, Reading, Removal, Resource, Strategy, Subresource};
 pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
 pub use resources::{STATIC_POD_UID, node_pod_uid};
-pub use respond::{Payload, Response};
-pub use serve::{Listener, serve, serve_one};
 pub use status::{ApiError, Cause};
+pub use storage::changes::{Change, Changes, Feed, Watch};
+pub use storage::memory::Memory;
 pub use storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of, set_revision};

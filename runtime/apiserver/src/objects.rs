@@ -1,17 +1,19 @@
 //! The object store shared by the request handlers and the agent.
 
+mod event_correlator;
+pub(crate) mod event_record;
+mod lease;
+pub(crate) mod node_object;
+
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::changes::Watch;
-use crate::delete::is_over;
-use crate::event_correlator::Correlator;
-use crate::incoming::now;
-use crate::resource::Resource;
+use crate::metadata::{is_over, now};
+use crate::objects::event_correlator::Correlator;
 use crate::resources::EVENTS;
-use crate::status::ApiError;
+use crate::storage::changes::Watch;
 use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of};
 
 /// Maximum number of attempts for a write that conflicts with concurrent writes.
@@ -136,23 +138,5 @@ impl Objects {
 impl std::fmt::Debug for Objects {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Objects").finish_non_exhaustive()
-    }
-}
-
-/// Converts a storage error to an API error.
-pub(crate) fn api_error(error: StorageError, resource: &Resource, name: &str) -> ApiError {
-    match error {
-        StorageError::Conflict => ApiError::outdated(resource, name),
-        StorageError::Expired { .. } => ApiError::expired(error.to_string()),
-        StorageError::Future { .. } => {
-            let mut told = ApiError::new(504, "Timeout", error.to_string());
-            told.details.insert("retryAfterSeconds".into(), 1.into());
-            told.causes([crate::status::Cause {
-                reason: "ResourceVersionTooLarge",
-                message: "Too large resource version".into(),
-                field: String::new(),
-            }])
-        }
-        StorageError::Failed(message) => ApiError::internal(message),
     }
 }

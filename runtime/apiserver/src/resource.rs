@@ -2,12 +2,22 @@
 
 use std::sync::Arc;
 
-use husk_api::FieldError;
+use husk_api::{FieldError, Gates};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::api::Device;
 use crate::storage::{Key, Scope};
+
+/// Properties of the node that affect responses.
+#[derive(Clone, Debug, Default)]
+pub struct Device {
+    /// Name of the node that pods run on.
+    pub node_name: String,
+    /// Version of the agent.
+    pub agent_version: String,
+    /// Enabled feature gates.
+    pub gates: Gates,
+}
 
 /// Definition of one resource in [`crate::RESOURCES`].
 pub struct Resource {

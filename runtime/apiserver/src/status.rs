@@ -4,6 +4,7 @@ use husk_api::{ErrorKind, FieldError};
 use serde_json::{Map, Value, json};
 
 use crate::resource::Resource;
+use crate::storage::StorageError;
 
 /// An error that is returned to a client.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -185,5 +186,23 @@ const fn reason(kind: ErrorKind) -> &'static str {
         ErrorKind::Forbidden => "FieldValueForbidden",
         ErrorKind::TooLong => "FieldValueTooLong",
         ErrorKind::TooMany => "FieldValueTooMany",
+    }
+}
+
+/// Converts a storage error to an API error.
+pub(crate) fn api_error(error: StorageError, resource: &Resource, name: &str) -> ApiError {
+    match error {
+        StorageError::Conflict => ApiError::outdated(resource, name),
+        StorageError::Expired { .. } => ApiError::expired(error.to_string()),
+        StorageError::Future { .. } => {
+            let mut told = ApiError::new(504, "Timeout", error.to_string());
+            told.details.insert("retryAfterSeconds".into(), 1.into());
+            told.causes([Cause {
+                reason: "ResourceVersionTooLarge",
+                message: "Too large resource version".into(),
+                field: String::new(),
+            }])
+        }
+        StorageError::Failed(message) => ApiError::internal(message),
     }
 }

@@ -1,11 +1,14 @@
 //! The storage interface: compare-and-swap on `metadata.resourceVersion`, lists and watches.
 
+pub(crate) mod changes;
+pub(crate) mod memory;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde_json::Value;
 
-use crate::changes::Watch;
+use crate::storage::changes::Watch;
 
 /// An immutable, shared object.
 pub type Shared = Arc<Value>;
@@ -58,7 +61,7 @@ pub enum Expected {
 pub struct Page {
     /// Revision of the storage at the time of the listing.
     pub revision: u64,
-    /// The objects.
+    /// Returns the object store.
     pub items: Vec<Shared>,
 }
 

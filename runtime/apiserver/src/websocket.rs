@@ -1,173 +1,135 @@
-//! The server side of the WebSocket protocol (RFC 6455): the handshake and message framing.
+//! WebSocket connections (RFC 6455) for `exec` and `attach`, used by both the server and the command-line client.
+//!
+//! tungstenite does the framing. Each direction has its own instance, so that a blocked or failed write never keeps the reader from
+//! receiving the exit status. The caller therefore forwards pings from the [`Reader`] to the [`Writer`].
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use futures_util::{SinkExt as _, StreamExt as _};
 use sha1::{Digest, Sha1};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{self, AsyncRead, AsyncWrite, AsyncWriteExt as _, Join};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::{self, CloseFrame, WebSocketConfig};
 
-/// The handshake GUID from RFC 6455.
-const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Maximum message size. A longer message closes the connection. Kubernetes clients send less than 64 KiB.
-const MAX_MESSAGE: usize = 1 << 20;
-const MAX_CONTROL: usize = 125;
+pub use tokio_tungstenite::tungstenite::protocol::Role;
 
-const CONTINUATION: u8 = 0x0;
-const TEXT: u8 = 0x1;
-const BINARY: u8 = 0x2;
-const CLOSE: u8 = 0x8;
-const PING: u8 = 0x9;
-const PONG: u8 = 0xa;
+/// Constant of the opening handshake (RFC 6455, section 1.3).
+const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// Maximum size of a client's message. Kubernetes clients send less than 64 KiB.
+const MAX_CLIENT_MESSAGE: usize = 1 << 20;
+/// Maximum size of a server's message.
+const MAX_SERVER_MESSAGE: usize = 16 << 20;
+/// Size of the read buffer. The default of 128 KiB is too much for a small board.
+const READ_BUFFER: usize = 8 << 10;
 
-/// Computes `Sec-WebSocket-Accept` from a client's key.
+/// One direction of a connection. The transport is boxed so that the binary contains tungstenite's generic code only once.
+type Socket<'a> =
+    WebSocketStream<Join<Box<dyn AsyncRead + Send + Unpin + 'a>, Box<dyn AsyncWrite + Send + Unpin + 'a>>>;
+
+/// Returns the `Sec-WebSocket-Accept` header for a client's `Sec-WebSocket-Key`.
 pub(crate) fn accept(key: &str) -> String {
-    STANDARD.encode(Sha1::digest(format!("{key}{MAGIC}").as_bytes()))
+    STANDARD.encode(Sha1::digest(format!("{key}{HANDSHAKE_GUID}").as_bytes()))
 }
 
-/// A message from a client.
+/// A received message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Message {
+pub enum Message {
     /// A text or binary message.
     Data(Bytes),
-    /// A ping, whose payload the pong must echo.
+    /// A ping, to be answered with [`Writer::pong`].
     Ping(Bytes),
-    /// The client closes the connection.
+    /// The peer is closing the connection.
     Close,
 }
 
-/// An error that ends a connection.
+/// Reason why a connection ended. The connection cannot be used afterwards.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Broken {
+pub enum Error {
+    /// The peer closed the connection.
+    #[error("the peer closed the connection")]
+    Closed,
+    /// The transport failed.
     #[error("connection lost: {0}")]
-    Lost(#[from] std::io::Error),
-    #[error("WebSocket protocol error: {0}")]
-    Protocol(&'static str),
+    Io(#[from] io::Error),
+    /// The peer violated the protocol or exceeded the size limit.
+    #[error(transparent)]
+    Protocol(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Reads messages.
-#[derive(Debug)]
-pub(crate) struct Reader<R> {
-    input: R,
-    /// The fragments of an incomplete message. Control frames may arrive between them.
-    begun: Option<BytesMut>,
+impl From<tokio_tungstenite::tungstenite::Error> for Error {
+    fn from(error: tokio_tungstenite::tungstenite::Error) -> Self {
+        use tokio_tungstenite::tungstenite::Error::{AlreadyClosed, ConnectionClosed, Io, Protocol};
+        use tokio_tungstenite::tungstenite::error::ProtocolError::ResetWithoutClosingHandshake;
+        match error {
+            Io(error) => Self::Io(error),
+            AlreadyClosed | ConnectionClosed | Protocol(ResetWithoutClosingHandshake) => Self::Closed,
+            error => Self::Protocol(error.into()),
+        }
+    }
 }
 
-impl<R: AsyncRead + Unpin> Reader<R> {
-    pub(crate) fn new(input: R) -> Self {
-        Self { input, begun: None }
+/// The receiving half of a connection.
+pub struct Reader<'a>(Socket<'a>);
+
+impl<'a> Reader<'a> {
+    /// Wraps the read half of an upgraded connection. `role` is that of this side.
+    pub async fn new(input: impl AsyncRead + Send + Unpin + 'a, role: Role) -> Self {
+        Self(socket(Box::new(input), Box::new(io::sink()), role).await)
     }
 
-    /// Reads the next message. This method is not cancel-safe.
-    pub(crate) async fn next(&mut self) -> Result<Message, Broken> {
+    /// Waits for the next message.
+    pub async fn next(&mut self) -> Result<Message, Error> {
         loop {
-            let room = MAX_MESSAGE - self.begun.as_ref().map_or(0, BytesMut::len);
-            let (is_last, opcode, data) = self.frame(room).await?;
-            let message = match (opcode, self.begun.take()) {
-                (CLOSE, _) => return Ok(Message::Close),
-                (PING, begun) => {
-                    self.begun = begun;
-                    return Ok(Message::Ping(data.freeze()));
-                }
-                (PONG, begun) => {
-                    self.begun = begun;
-                    continue;
-                }
-                (TEXT | BINARY, None) => data,
-                (CONTINUATION, Some(mut message)) => {
-                    message.extend_from_slice(&data);
-                    message
-                }
-                (TEXT | BINARY, Some(_)) => return Err(Broken::Protocol("new message inside a fragmented one")),
-                (CONTINUATION, None) => return Err(Broken::Protocol("unexpected continuation frame")),
-                _ => return Err(Broken::Protocol("unknown opcode")),
-            };
-            if is_last {
-                return Ok(Message::Data(message.freeze()));
-            }
-            self.begun = Some(message);
-        }
-    }
-
-    async fn frame(&mut self, room: usize) -> Result<(bool, u8, BytesMut), Broken> {
-        let mut head = [0; 2];
-        self.input.read_exact(&mut head).await?;
-        let (is_last, opcode) = (head[0] & 0x80 != 0, head[0] & 0x0f);
-        if head[0] & 0x70 != 0 {
-            return Err(Broken::Protocol("reserved bits set without an extension"));
-        }
-        if head[1] & 0x80 == 0 {
-            return Err(Broken::Protocol("unmasked frame"));
-        }
-        let length = match head[1] & 0x7f {
-            126 => u64::from(self.input.read_u16().await?),
-            127 => self.input.read_u64().await?,
-            short => u64::from(short),
-        };
-        let length = usize::try_from(length).unwrap_or(usize::MAX);
-        let is_control = opcode & 0x8 != 0;
-        if is_control && (length > MAX_CONTROL || !is_last) {
-            return Err(Broken::Protocol("oversized or fragmented control frame"));
-        }
-        if !is_control && length > room {
-            return Err(Broken::Protocol("message too long"));
-        }
-        let mut mask = [0; 4];
-        self.input.read_exact(&mut mask).await?;
-        // Do not trust the declared length. Allocate as the bytes arrive.
-        let mut data = BytesMut::with_capacity(length.min(64 << 10));
-        let mut left = (&mut self.input).take(length as u64);
-        while data.len() < length {
-            if left.read_buf(&mut data).await? == 0 {
-                return Err(Broken::Lost(std::io::ErrorKind::UnexpectedEof.into()));
+            match self.0.next().await.ok_or(Error::Closed)?? {
+                protocol::Message::Binary(data) => return Ok(Message::Data(data)),
+                protocol::Message::Text(text) => return Ok(Message::Data(text.into())),
+                protocol::Message::Ping(data) => return Ok(Message::Ping(data)),
+                protocol::Message::Close(_) => return Ok(Message::Close),
+                protocol::Message::Pong(_) | protocol::Message::Frame(_) => {}
             }
         }
-        for (byte, mask) in data.iter_mut().zip(mask.iter().cycle()) {
-            *byte ^= mask;
-        }
-        Ok((is_last, opcode, data))
     }
 }
 
-/// Writes messages.
-#[derive(Debug)]
-pub(crate) struct Writer<W>(pub(crate) W);
+/// The sending half of a connection.
+pub struct Writer<'a>(Socket<'a>);
 
-impl<W: AsyncWrite + Unpin> Writer<W> {
-    /// Writes a message on a channel, prefixed with the channel number.
-    pub(crate) async fn channel(&mut self, channel: u8, data: &[u8]) -> std::io::Result<()> {
-        self.frame(BINARY, &[&[channel], data]).await
+impl<'a> Writer<'a> {
+    /// Wraps the write half of an upgraded connection. `role` is that of this side.
+    pub async fn new(output: impl AsyncWrite + Send + Unpin + 'a, role: Role) -> Self {
+        Self(socket(Box::new(io::empty()), Box::new(output), role).await)
     }
 
-    /// Writes a pong.
-    pub(crate) async fn pong(&mut self, data: &[u8]) -> std::io::Result<()> {
-        self.frame(PONG, &[data]).await
+    /// Sends data on a channel of the `channel.k8s.io` subprotocols, in which the first byte of a message is the channel number.
+    pub async fn channel(&mut self, channel: u8, data: &[u8]) -> Result<(), Error> {
+        self.send(protocol::Message::binary([&[channel], data].concat())).await
     }
 
-    /// Writes a close frame and shuts down the connection.
-    pub(crate) async fn close(&mut self, code: u16) -> std::io::Result<()> {
-        self.frame(CLOSE, &[&code.to_be_bytes()]).await?;
-        self.0.shutdown().await
+    /// Answers a ping.
+    pub async fn pong(&mut self, data: &[u8]) -> Result<(), Error> {
+        self.send(protocol::Message::Pong(Bytes::copy_from_slice(data))).await
     }
 
-    async fn frame(&mut self, opcode: u8, parts: &[&[u8]]) -> std::io::Result<()> {
-        let length: usize = parts.iter().map(|part| part.len()).sum();
-        let mut frame = Vec::with_capacity(length + 10);
-        frame.push(0x80 | opcode);
-        match length {
-            0..=125 => frame.push(length as u8),
-            126..=0xffff => {
-                frame.push(126);
-                frame.extend_from_slice(&(length as u16).to_be_bytes());
-            }
-            _ => {
-                frame.push(127);
-                frame.extend_from_slice(&(length as u64).to_be_bytes());
-            }
-        }
-        parts.iter().for_each(|part| frame.extend_from_slice(part));
-        self.0.write_all(&frame).await?;
-        self.0.flush().await
+    /// Sends a close frame with this status code and shuts down the write half.
+    pub async fn close(&mut self, code: u16) -> Result<(), Error> {
+        self.send(protocol::Message::Close(Some(CloseFrame { code: code.into(), reason: "".into() }))).await?;
+        Ok(self.0.get_mut().shutdown().await?)
     }
+
+    async fn send(&mut self, message: protocol::Message) -> Result<(), Error> {
+        Ok(self.0.send(message).await?)
+    }
+}
+
+async fn socket<'a>(
+    input: Box<dyn AsyncRead + Send + Unpin + 'a>,
+    output: Box<dyn AsyncWrite + Send + Unpin + 'a>,
+    role: Role,
+) -> Socket<'a> {
+    let limit = Some(if role == Role::Server { MAX_CLIENT_MESSAGE } else { MAX_SERVER_MESSAGE });
+    let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER).max_message_size(limit).max_frame_size(limit);
+    WebSocketStream::from_raw_socket(io::join(input, output), role, Some(config)).await
 }
 
 #[cfg(test)]
@@ -185,7 +147,7 @@ mod tests {
     }
 
     async fn read(bytes: &[u8]) -> Vec<Result<Message, String>> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = Reader::new(bytes, Role::Server).await;
         let mut messages = Vec::new();
         loop {
             let message = reader.next().await.map_err(|error| error.to_string());
@@ -241,5 +203,38 @@ mod tests {
             let messages = read(bytes).await;
             assert!(matches!(messages.as_slice(), [Err(_)]), "{bytes:?}: {messages:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn messages_round_trip() {
+        let mut sent = Vec::new();
+        for data in [vec![1; 5], vec![2; 300], vec![3; 70_000]] {
+            let mut written = Vec::new();
+            Writer::new(&mut written, Role::Client).await.channel(7, &data).await.expect("memory");
+            assert_eq!(written[1] & 0x80, 0x80, "clients mask");
+            // Rebuild the frame without the mask, as a server would send it.
+            let header = written.len() - data.len() - 1 - 4;
+            let mask: [u8; 4] = written[header..header + 4].try_into().expect("four bytes");
+            sent.extend_from_slice(&[written[0], written[1] & 0x7f]);
+            sent.extend_from_slice(&written[2..header]);
+            sent.extend(written[header + 4..].iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
+        }
+        sent.extend_from_slice(&[0x02, 1, b'a', 0x89, 0, 0x80, 1, b'b', 0x88, 0]);
+        let mut reader = Reader::new(sent.as_slice(), Role::Client).await;
+        for data in [vec![1; 5], vec![2; 300], vec![3; 70_000]] {
+            let wanted = Message::Data([vec![7], data].concat().into());
+            assert_eq!(reader.next().await.expect("a message"), wanted);
+        }
+        assert_eq!(reader.next().await.expect("a ping"), Message::Ping(Bytes::new()));
+        assert_eq!(reader.next().await.expect("in parts"), Message::Data("ab".into()));
+        assert_eq!(reader.next().await.expect("an end"), Message::Close);
+        assert!(reader.next().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn oversized_length_is_rejected_before_allocating() {
+        let mut huge = vec![0x82, 127];
+        huge.extend_from_slice(&u64::MAX.to_be_bytes());
+        assert!(Reader::new(huge.as_slice(), Role::Client).await.next().await.is_err());
     }
 }

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::bundle::{BundlesConfig, trusted_keys};
 use husk_agent::{
-    AgentConfig, AgentConfiguration, CAN_PULL, Device, DeviceConfig, ImageTable, ImagesConfig, LocalNode,
-    MemoryReferences, StaticPodsConfig, check_open_files, default_data_dir, default_socket,
+    AgentConfiguration, BundlesConfig, Device, DeviceConfig, LocalNode, StaticPodsConfig, default_data_dir,
+    default_socket,
 };
+use husk_images::bundle::trusted_keys;
+use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
+use husk_node::{AgentConfig, MemoryReferences, check_open_files};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::Targets;

@@ -7,12 +7,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use husk_agent::bundle::PublicKey;
+use husk_images::bundle::PublicKey;
 use husk_mcu_host::{Address, Link};
 use husk_mcu_wire::bundle::Bundle;
 
 use crate::bundle::mcu::{read, write};
-use crate::client::Span;
+use crate::client::DurationArg;
 use crate::out::{err, out, printable};
 
 pub(crate) const HELP: &str = "\
@@ -54,7 +54,7 @@ enum Verb {
         bundle: PathBuf,
         /// Roll back unless all pods are Ready or have Succeeded within this time; 0 disables rollback
         #[arg(long, value_name = "TIME", default_value = "1m")]
-        ready_within: Span,
+        ready_within: DurationArg,
     },
     /// Show a board's bundle and resource usage
     Status,

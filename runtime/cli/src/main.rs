@@ -235,8 +235,8 @@ fn main() -> ExitCode {
     #[cfg(all(feature = "tools", target_env = "gnu", target_feature = "crt-static"))]
     static_glibc::disable_nss_modules();
     #[cfg(feature = "builtin-images")]
-    husk_agent::BuiltinImage::register(builtin::IMAGES);
-    let done = if init::is_called() { init::Init::of_kernel().run() } else { run(Cli::parse()) };
+    husk_images::BuiltinImage::register(builtin::IMAGES);
+    let done = if husk_init::is_called() { init::Init::without_arguments().run() } else { run(Cli::parse()) };
     done.unwrap_or_else(|error| {
         out::err(format_args!("{}: {error:#}", style::red("error")));
         ExitCode::from(BAD_INPUT)
@@ -276,7 +276,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "compile")]
         Verb::CompileAsTold { bounds } => Ok(husk_engine::compile_as_told(&bounds)),
         #[cfg(feature = "pull")]
-        Verb::PullAsTold => Ok(husk_agent::pull_as_told()),
+        Verb::PullAsTold => Ok(husk_images::pull_as_told()),
         #[cfg(feature = "tools")]
         Verb::Completions { shell } => {
             let mut script = Vec::new();

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use husk_agent::Puller;
+use husk_images::Puller;
 
 /// First argument with which the pull worker is started.
 pub(crate) const VERB: &str = "pull-as-told";

@@ -26,6 +26,7 @@ pub mod conditions;
 pub mod cpu;
 pub mod deletion;
 pub mod disruption;
+pub mod duration;
 pub mod event;
 pub mod eviction;
 pub mod expansion;

@@ -63,6 +63,7 @@ mod sockets;
 mod split;
 mod stdio;
 mod target;
+pub mod task;
 mod terminal;
 mod threads;
 mod ticker;

@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use husk_agent::bundle::PodFile;
-use husk_agent::{ImageTable, Process, shares};
 use husk_api::{DEFAULT_NAMESPACE, Gates, Object, Problem, k8s};
 use husk_core::admission::FUEL;
 use husk_core::cpu::CpuShare;
 use husk_core::io::Hook;
 use husk_core::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec, ProbeKind, Resources};
 use husk_engine::Image;
+use husk_images::ImageTable;
+use husk_images::bundle::PodFile;
 use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::bundle::{self, Bundle, BundleError};
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::manifest::{Command, Container, Cpu, Kind, MAX_PODS, Manifest, Pod};
 use husk_mcu_wire::{Board, List, Slot};
+use husk_node::{Process, shares};
 use serde_json::json;
 
 use crate::modules::{Module, Modules, saturated};

@@ -73,7 +73,7 @@ impl Link {
                     Ok(OwnedFd::from(stream).into())
                 }
                 Address::Serial(path) => {
-                    let port = husk_agent::serial_port(path, BAUD)?;
+                    let port = husk_node::serial_port(path, BAUD)?;
                     port.try_lock().ok().context("in use by another program")?;
                     Ok(port)
                 }

@@ -17,7 +17,13 @@ pub struct Broken {
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "invariant violated at {}: {}: {}", crate::Span(self.at.since_epoch()), self.rule, self.seen)
+        write!(
+            f,
+            "invariant violated at {}: {}: {}",
+            husk_core::duration::HumanDuration(self.at.since_epoch()),
+            self.rule,
+            self.seen
+        )
     }
 }
 

@@ -14,10 +14,8 @@ pub mod report;
 pub mod run;
 pub mod scenario;
 pub mod shrink;
-pub mod span;
 mod world;
 
 pub use broken::Broken;
 pub use play::{Watch, play};
 pub use scenario::{Scenario, Subject};
-pub use span::Span;

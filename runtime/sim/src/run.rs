@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use husk_core::Instant;
+use husk_core::duration::HumanDuration;
 
 use crate::broken::Broken;
 use crate::counts::Counts;
 use crate::play::{End, play_out};
 use crate::random::{self, Case};
-use crate::span::Span;
 
 /// Result of a run.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +58,7 @@ pub fn run(first: u64, steps: u64, threads: usize, progress: impl Fn(&Counts) + 
 /// # Errors
 /// Returns the violated invariant.
 pub fn judge(case: &Case, counts: &mut Counts) -> Result<(), Broken> {
-    let until = case.scenario.until.unwrap_or(Span::secs(600));
+    let until = case.scenario.until.unwrap_or(HumanDuration::secs(600));
     let played = panic::catch_unwind(AssertUnwindSafe(|| {
         play_out(&case.subjects, &case.scenario, until.0, counts).map(drop_end(until))
     }));
@@ -72,7 +72,7 @@ pub fn judge(case: &Case, counts: &mut Counts) -> Result<(), Broken> {
 }
 
 /// Checks that the simulation ended before `until`. All pods are deleted well before then.
-fn drop_end(until: Span) -> impl Fn(End) -> Result<(), Broken> {
+fn drop_end(until: HumanDuration) -> impl Fn(End) -> Result<(), Broken> {
     move |end| match end {
         End::Over(_) => Ok(()),
         End::Cut(at) => {

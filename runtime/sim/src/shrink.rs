@@ -4,6 +4,7 @@
 //! violated. It first removes whole pods and events, by bisection. It then removes list elements, map entries and
 //! nullable values from the JSON form of the pods and the scenario.
 
+use husk_core::duration::HumanDuration;
 use husk_core::grace::DEFAULT_GRACE_SECONDS;
 use husk_core::spec::{ContainerSpec, Handler, RestartPolicy};
 use serde::Serialize;
@@ -13,7 +14,6 @@ use serde_json::Value;
 use crate::broken::Broken;
 use crate::random::Case;
 use crate::scenario::Subject;
-use crate::span::Span;
 
 /// Maximum number of candidate cases tried.
 const MOST_TRIES: u32 = 20_000;
@@ -57,7 +57,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
     /// Drops the events after the violation. This may fail, because invariants about the final state need them.
     fn cut(&mut self) {
         let mut smaller = self.case.clone();
-        let at = Span(self.broken.at.since_epoch());
+        let at = HumanDuration(self.broken.at.since_epoch());
         smaller.scenario.facts.retain(|fact| fact.at <= at);
         self.take(smaller);
     }

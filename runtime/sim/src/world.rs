@@ -5,19 +5,20 @@ mod facts;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use husk_core::duration::HumanDuration;
 use husk_core::group::{Group, GroupName};
 use husk_core::io::{Hook, InstanceRef, Outcome, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
 use husk_core::{Action, Input, Instant};
 
-pub(crate) use self::facts::Told;
 use crate::scenario::{Clock, NodeScript, Scenario, Script, SetUp, Subject, TearDown, Window};
-use crate::span::Span;
+
+pub(crate) use self::facts::Told;
 
 /// Time from SIGKILL to the exit.
 const KILL_TAKES: Duration = Duration::from_millis(1);
 /// Default duration of a probe.
-const PROBE_TAKES: Span = Span::millis(10);
+const PROBE_TAKES: HumanDuration = HumanDuration::millis(10);
 
 /// The simulated runtime. It responds to each action by scheduling an input.
 pub(crate) struct World<'a> {
@@ -107,7 +108,7 @@ impl<'a> World<'a> {
             world.plan(Instant::ZERO + at.0, Due::Look);
         }
         for (n, subject) in subjects.iter().enumerate() {
-            let applied = scenario.pods.get(&subject.id).map_or(Span::default(), |pod| pod.applied);
+            let applied = scenario.pods.get(&subject.id).map_or(HumanDuration::default(), |pod| pod.applied);
             world.plan(Instant::ZERO + applied.0, Due::Apply(n));
         }
         world.plan_deletions();
@@ -296,7 +297,7 @@ impl<'a> World<'a> {
         let takes = script.takes.unwrap_or(PROBE_TAKES).0;
         let message = || script.message.clone().unwrap_or_else(|| "as the scenario says".into());
         let (result, message) = match (takes > timeout, fails) {
-            (true, _) => (ProbeOutcome::Failure, format!("timed out after {}", Span(timeout))),
+            (true, _) => (ProbeOutcome::Failure, format!("timed out after {}", HumanDuration(timeout))),
             (false, Some(window)) => (window.says.unwrap_or(ProbeOutcome::Failure), message()),
             (false, None) => (ProbeOutcome::Success, String::new()),
         };

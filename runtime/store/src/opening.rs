@@ -1,9 +1,11 @@
 //! Opening a store: loading, quarantining an unusable file, and resuming node time.
 
 use std::collections::VecDeque;
+use std::hash::Hasher as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fnv::FnvHasher;
 use husk_core::Instant;
 use husk_core::record::{Interruption, PodRecord, RecordError};
 
@@ -181,9 +183,9 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
 /// Returns the offset from the stored version for a start that cannot write to disk. It depends on the boot ID and the
 /// uptime, so that each such start has its own range of versions although none is recorded.
 fn unwritten_versions(boot: &Boot) -> u64 {
-    // FNV-1a.
-    let hash = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let of_boot = 1 + boot.id.bytes().fold(0xcbf2_9ce4_8422_2325, hash) % UNWRITTEN_BOOTS;
+    let mut hasher = FnvHasher::default();
+    hasher.write(boot.id.as_bytes());
+    let of_boot = 1 + hasher.finish() % UNWRITTEN_BOOTS;
     let of_time = u64::try_from(boot.uptime.as_micros() / MICROS_PER_VERSION).unwrap_or(u64::MAX);
     of_boot.saturating_mul(GENERATION).saturating_add(of_time)
 }

@@ -3,7 +3,7 @@
 #[path = "../e2e/husk.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
-#[path = "../../../runtime/agent/tests/probes/servers.rs"]
+#[path = "../../../runtime/node/tests/probes/servers.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod servers;
 

@@ -1,6 +1,9 @@
 //! Parses mutant names and draws a deterministic sample.
 
 use std::collections::BTreeMap;
+use std::hash::Hasher as _;
+
+use fnv::FnvHasher;
 
 /// One mutation of one source location.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,9 +53,10 @@ pub(super) fn sample(all: &[Mutant], seed: u64, size: usize) -> Vec<Mutant> {
 
 /// FNV-1a with a final mixing step, so that the last bytes also affect the high bits.
 fn lot(seed: u64, text: &str) -> u64 {
-    let bytes = seed.to_le_bytes().into_iter().chain(text.bytes());
-    let hash =
-        bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    let mut hasher = FnvHasher::default();
+    hasher.write(&seed.to_le_bytes());
+    hasher.write(text.as_bytes());
+    let hash = hasher.finish();
     let stirred = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     stirred ^ (stirred >> 29)
 }

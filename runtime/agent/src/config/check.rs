@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use husk_api::{Gate, Gates};
 use husk_core::quantity::Quantity;
+use husk_node::security::users::IDS_PER_POD;
 
 use super::AgentConfiguration;
-use crate::users::IDS_PER_POD;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 const KIND: &str = "KubeletConfiguration";

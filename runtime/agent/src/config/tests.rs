@@ -21,7 +21,7 @@ husk:
 ",
     )
     .expect("valid");
-    assert_eq!(read.shutdown_grace_period, Some(Span(Duration::from_secs(90))));
+    assert_eq!(read.shutdown_grace_period, Some(ConfigDuration(Duration::from_secs(90))));
     assert_eq!(read.reserved()["memory"], Quantity::parse("96Mi").expect("a quantity"));
     assert_eq!(read.husk.node_name.as_deref(), Some("gateway-7"));
     assert_eq!(AgentConfiguration::parse("# nothing\n").expect("valid"), AgentConfiguration::default());

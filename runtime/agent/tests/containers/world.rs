@@ -6,11 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use husk_agent::{AgentConfig, Devices, ImageTable, ImagesConfig, LocalNode, MemoryReferences, NodeLimits, Notice};
+use husk_agent::LocalNode;
 use husk_api::{Wall, status_object};
-use husk_apiserver::{Api, Device, Key, Listener, Memory, Objects, RESOURCES, Resource, Shared, serve};
+use husk_apiserver::{
+    Api, Device, Key, Listener, Memory, Objects, RESOURCES, Resource, Shared, controllers, serve_connections,
+};
 use husk_core::backoff::BackoffConfig;
 use husk_core::io::PodUid;
+use husk_images::{ImageTable, ImagesConfig};
+use husk_node::{AgentConfig, Devices, MemoryReferences, NodeLimits, Notice};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -55,7 +59,13 @@ impl World {
         let unix = Listener::unix(&folder.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
         let served = api.clone();
-        let serving = tokio::spawn(async move { serve(served, vec![tcp, unix]).await.expect("the server runs") });
+        let serving = tokio::spawn(async move {
+            served.registry().create_default_namespaces().await.expect("created");
+            tokio::select! {
+                                () = controllers::run(served.registry().clone()) => {}
+                                () = serve_connections(served.clone(), vec![tcp, unix]) => {}
+            }
+        });
         let keys = Keys::default();
         let statuses = tokio::spawn(report(node.clone(), objects.clone(), keys.clone()));
         let pods = tokio::spawn(apply(node, objects, keys, folder.path().to_owned()));

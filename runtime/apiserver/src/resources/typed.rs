@@ -6,8 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::api::Device;
-use crate::resource::{Door, Reading, Removal, Strategy};
+use crate::resource::{Device, Door, Reading, Removal, Strategy};
 
 /// Returns the strategy for a kind without special behaviour.
 pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {

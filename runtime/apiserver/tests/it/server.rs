@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use husk_apiserver::{Api, Device, Listener, Memory, NodeFacts, Objects, serve};
+use husk_apiserver::{Api, Device, Listener, Memory, NodeFacts, Objects, controllers, serve_connections};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -55,7 +55,13 @@ impl Server {
         objects.report_node(&facts).await.expect("the write succeeds");
         let serving = {
             let api = api.clone();
-            tokio::spawn(async move { serve(api, vec![tcp, unix]).await.expect("the server runs") })
+            tokio::spawn(async move {
+                api.registry().create_default_namespaces().await.expect("created");
+                tokio::select! {
+                                    () = controllers::run(api.registry().clone()) => {}
+                                    () = serve_connections(api.clone(), vec![tcp, unix]) => {}
+                }
+            })
         };
         let running = tokio::spawn(processes.run());
         let server = Self { address, api, folder, serving, running };

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use husk_agent::ImageTable;
-use husk_agent::bundle::{self, BundleError, Plan, PodFile, Trust};
 use husk_api::{Gates, Problem};
 use husk_engine::{Metering, Target};
+use husk_images::ImageTable;
+use husk_images::bundle::{self, BundleError, Plan, PodFile, Trust};
 
 use super::text;
 use crate::compile::Meter;

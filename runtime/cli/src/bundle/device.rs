@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use husk_agent::AgentConfiguration;
-use husk_agent::bundle::{BundleError, ForNode, Trust, trusted_keys};
+use husk_images::bundle::{BundleError, ForNode, Trust, trusted_keys};
 
 use crate::out::err;
 use crate::style;

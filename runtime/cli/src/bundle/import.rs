@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use husk_agent::bundle::{TakenBundle, installed, remove, take};
+use husk_images::bundle::{TakenBundle, installed, remove, take};
 use jiff::Timestamp;
 
 use super::NO_NAME;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use husk_agent::bundle::{Bundle, Summary};
+use husk_images::bundle::{Bundle, Summary};
 
 use super::device::Device;
 use super::text;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use husk_agent::bundle::{PrivateKey, sign};
+use husk_images::bundle::{PrivateKey, sign};
 
 use super::device::with_ending;
 use crate::out::out;

@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use husk_agent::Digest;
-use husk_agent::bundle::{PrivateKey, Trust};
+use husk_images::Digest;
+use husk_images::bundle::{PrivateKey, Trust};
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
 
 /// Maximum number of bytes read from a file. Larger than any board's flash.

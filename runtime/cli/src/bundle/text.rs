@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_agent::bundle::{CodeSummary, ImageSummary, Summary};
+use husk_images::bundle::{CodeSummary, ImageSummary, Summary};
 use serde_json::{Value, json};
 
 use crate::cells::bytes;

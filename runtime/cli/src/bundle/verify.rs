@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use husk_agent::bundle::{Bundle, Signed};
+use husk_images::bundle::{Bundle, Signed};
 
 use super::device::Device;
 use crate::out::out;

@@ -2,17 +2,18 @@
 
 use clap::Args;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::connection::{Ask, Connection};
+use super::containers;
 use super::exec::{attach, over, path, prompt_hint};
 use super::failure::Failure;
 use super::follow::until;
 use super::output::line;
 use super::process::Manner;
+use super::query::Query;
 use super::resources::Resources;
 use super::target::{Namespace, Target, pod_named};
-use super::websocket::random;
-use super::{containers, query::Query};
 
 const PATCH: &str = "application/strategic-merge-patch+json";
 /// Alphabet of Kubernetes' generated names: no vowels and no easily confused characters.
@@ -168,5 +169,10 @@ impl Debug {
 }
 
 fn suffix() -> String {
-    random().iter().take(5).map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()])).collect()
+    Uuid::new_v4()
+        .into_bytes()
+        .iter()
+        .take(5)
+        .map(|byte| char::from(LETTERS[usize::from(*byte) % LETTERS.len()]))
+        .collect()
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::choice::{Choice, Placed};
 use super::connection::{Agent, Ask, Connection};
-use super::duration::{Span, within};
+use super::duration::{DurationArg, within};
 use super::failure::{Failure, each};
 use super::files::named;
 use super::follow::until_gone;
@@ -35,7 +35,7 @@ pub(crate) struct Delete {
     wait: Option<bool>,
     /// Maximum time to wait; 0 waits indefinitely
     #[arg(long, value_name = "TIME", default_value = "0s", hide_default_value = true, allow_hyphen_values = true)]
-    timeout: Span,
+    timeout: DurationArg,
     /// Treat "not found" as success
     #[arg(long)]
     ignore_not_found: bool,

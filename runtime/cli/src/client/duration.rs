@@ -3,15 +3,16 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use husk_api::duration::{InvalidDuration, parse_signed};
 use jiff::SignedDuration;
 
 use super::failure::Failure;
 
 /// A duration given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span(pub(crate) SignedDuration);
+pub(crate) struct DurationArg(pub(crate) SignedDuration);
 
-impl Span {
+impl DurationArg {
     /// Returns the duration in seconds, rounded up.
     pub(crate) fn seconds(self) -> i64 {
         let whole = self.0.as_secs();
@@ -24,15 +25,11 @@ impl Span {
     }
 }
 
-impl FromStr for Span {
-    type Err = String;
+impl FromStr for DurationArg {
+    type Err = InvalidDuration;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        if text == "0" {
-            return Ok(Self(SignedDuration::ZERO));
-        }
-        let parsed = text.parse::<SignedDuration>();
-        parsed.map(Self).map_err(|_| format!("invalid duration {text:?}: use a format such as 30s, 5m or 1h30m"))
+    fn from_str(text: &str) -> Result<Self, InvalidDuration> {
+        parse_signed(text).map(Self)
     }
 }
 
@@ -57,8 +54,8 @@ mod tests {
         for (text, seconds) in
             [("30s", 30), ("5m", 300), ("1h30m", 5400), ("-1s", -1), ("0", 0), ("500ms", 1), ("0s", 0)]
         {
-            assert_eq!(text.parse::<Span>().map(Span::seconds), Ok(seconds), "{text}");
+            assert_eq!(text.parse::<DurationArg>().map(DurationArg::seconds).ok(), Some(seconds), "{text}");
         }
-        assert!("soon".parse::<Span>().is_err() && "5".parse::<Span>().is_err());
+        assert!("soon".parse::<DurationArg>().is_err() && "5".parse::<DurationArg>().is_err());
     }
 }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use husk_agent::ImageTable;
 use husk_api::{Problem, Written};
+use husk_images::ImageTable;
 use serde_json::Value;
 
 /// The container lists of a pod spec.

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::connection::{Agent, Ask, Connection};
 use super::containers;
-use super::duration::Span;
+use super::duration::DurationArg;
 use super::exec::path;
 use super::failure::Failure;
 use super::output::{self, name_of};
@@ -46,7 +46,7 @@ pub(crate) struct Logs {
     tail: Option<i64>,
     /// Show only lines newer than this duration, such as 5m
     #[arg(long, value_name = "TIME", conflicts_with = "since_time")]
-    since: Option<Span>,
+    since: Option<DurationArg>,
     /// Show only lines written after this time, such as 2026-11-30T06:00:00Z
     #[arg(long, value_name = "TIME")]
     since_time: Option<String>,
@@ -166,7 +166,7 @@ impl Logs {
             .flag("previous", self.previous)
             .flag("timestamps", self.timestamps)
             .maybe("tailLines", (tail != ALL).then_some(tail))
-            .maybe("sinceSeconds", self.since.map(Span::seconds))
+            .maybe("sinceSeconds", self.since.map(DurationArg::seconds))
             .maybe("sinceTime", self.since_time.as_deref())
             .maybe("limitBytes", self.limit_bytes);
         let ask = Ask::get(path(self.namespace.name(), &log.pod, "log")).query(query).accept("*/*");

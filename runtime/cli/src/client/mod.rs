@@ -36,14 +36,13 @@ mod top;
 #[cfg(feature = "tools")]
 mod version;
 mod wait;
-mod websocket;
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
 #[cfg(feature = "mcu")]
-pub(crate) use self::duration::Span;
+pub(crate) use self::duration::DurationArg;
 use self::failure::Failure;
 
 /// Subcommands that use the agent's API.

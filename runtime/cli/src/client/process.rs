@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::Full;
+use husk_apiserver::websocket::{self, Message, Reader, Role, Writer};
 use hyper::header::{CONNECTION, HOST, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -13,13 +14,13 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+use uuid::Uuid;
 
 use super::connection::{Agent, refusal};
 use super::failure::{Failure, Status};
 use super::output;
 use super::query::Query;
 use super::terminal::{RawMode, size_message, stdin};
-use super::websocket::{Message, Reader, Writer, random};
 use crate::out::err;
 
 const PROTOCOL: &str = "v5.channel.k8s.io";
@@ -68,7 +69,7 @@ pub(crate) async fn converse(
         .header(CONNECTION, "Upgrade")
         .header(UPGRADE, "websocket")
         .header(SEC_WEBSOCKET_VERSION, "13")
-        .header(SEC_WEBSOCKET_KEY, STANDARD.encode(random()))
+        .header(SEC_WEBSOCKET_KEY, STANDARD.encode(Uuid::new_v4().as_bytes()))
         .header(SEC_WEBSOCKET_PROTOCOL, PROTOCOL)
         .body(Full::<Bytes>::default())
         .map_err(Failure::other)?;
@@ -87,28 +88,29 @@ pub(crate) async fn converse(
 }
 
 /// Relays data in both directions until the process exits, and returns its `Status`.
-async fn carry<C: AsyncRead + AsyncWrite>(connection: C, manner: Manner) -> Result<Value, Failure> {
+async fn carry<C: AsyncRead + AsyncWrite + Send>(connection: C, manner: Manner) -> Result<Value, Failure> {
     let (reader, writer) = tokio::io::split(connection);
+    let (reader, writer) = (Reader::new(reader, Role::Client).await, Writer::new(writer, Role::Client).await);
     let (pings, pongs) = mpsc::channel(PINGS);
     let input = if manner.stdin { Some(stdin()?) } else { None };
     // Handle SIGTERM, so that the terminal is restored before exiting.
     let mut ending = signal(SignalKind::terminate())?;
     tokio::select! {
-        status = receive(Reader::new(reader), pings) => status,
+        status = receive(reader, pings) => status,
         // A send error is ignored: the process may exit before its input ends, and its output must still be read.
         // `receive` detects a broken connection.
-        Ok(never) = send(Writer(writer), input, pongs, manner.tty) => match never {},
+        Ok(never) = send(writer, input, pongs, manner.tty) => match never {},
         Some(()) = ending.recv() => Err(Failure::Exit(TERMINATED)),
     }
 }
 
-async fn receive<R: AsyncRead + Unpin>(mut reader: Reader<R>, pings: mpsc::Sender<Bytes>) -> Result<Value, Failure> {
+async fn receive(mut reader: Reader<'_>, pings: mpsc::Sender<Bytes>) -> Result<Value, Failure> {
     let mut status = None;
     loop {
         let message = match reader.next().await {
             Ok(message) => message,
             // An error after the final status does not matter.
-            Err(error) => return status.ok_or(error),
+            Err(error) => return status.ok_or_else(|| Failure::other(error)),
         };
         let data = match message {
             Message::Data(data) => data,
@@ -136,12 +138,12 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: Reader<R>, pings: mpsc::Sende
 }
 
 /// Sends input, terminal sizes and pongs. Returns only on error; the end of the session is detected by `receive`.
-async fn send<W: AsyncWrite + Unpin>(
-    mut writer: Writer<W>,
+async fn send(
+    mut writer: Writer<'_>,
     mut input: Option<mpsc::Receiver<Bytes>>,
     mut pongs: mpsc::Receiver<Bytes>,
     tty: bool,
-) -> std::io::Result<std::convert::Infallible> {
+) -> Result<std::convert::Infallible, websocket::Error> {
     let mut resized = if tty { signal(SignalKind::window_change()).ok() } else { None };
     if tty && let Some(size) = size_message() {
         writer.channel(RESIZE, size.as_bytes()).await?;

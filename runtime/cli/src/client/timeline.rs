@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use husk_sim::Span as Shown;
+use husk_core::duration::HumanDuration;
 use husk_timeline::{Document, Timeline};
 
 use super::connection::{Ask, Connection};
-use super::duration::Span;
+use super::duration::DurationArg;
 use super::exec::path;
 use super::failure::Failure;
 use super::output;
@@ -27,7 +27,7 @@ pub(crate) struct Show {
     previous: bool,
     /// Show only changes newer than this duration, such as 5m
     #[arg(long, value_name = "TIME")]
-    since: Option<Span>,
+    since: Option<DurationArg>,
     /// Write an SVG diagram with one lane per container
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -75,7 +75,7 @@ impl Show {
 fn about(timeline: &Timeline) -> String {
     let mut parts = Vec::new();
     parts.extend(timeline.start.map(|start| format!("from {}", local(start))));
-    parts.push(format!("{} of real time", Shown(timeline.duration())));
+    parts.push(format!("{} of real time", HumanDuration(timeline.duration())));
     let restarts: u32 = timeline.lanes.iter().map(|lane| lane.restarts).sum();
     parts.push(format!("{restarts} restart{}", if restarts == 1 { "" } else { "s" }));
     parts.join("  ·  ")

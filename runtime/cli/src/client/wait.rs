@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::choice::{Choice, Placed};
 use super::connection::{Agent, Connection};
-use super::duration::{Span, within};
+use super::duration::{DurationArg, within};
 use super::failure::{Failure, each};
 use super::files::named;
 use super::follow::{until, until_gone};
@@ -33,7 +33,7 @@ pub(crate) struct Wait {
     all: bool,
     /// Maximum time to wait; 0 checks once, and a negative value means one week
     #[arg(long, value_name = "TIME", default_value = "30s", allow_hyphen_values = true)]
-    timeout: Span,
+    timeout: DurationArg,
     #[command(flatten)]
     connection: Connection,
 }

@@ -1,7 +1,7 @@
 //! Built-in images in the output of `husk image`.
 
 use anyhow::Result;
-use husk_agent::{BuiltinImage, ImageStore, ImageTable, StoreError};
+use husk_images::{BuiltinImage, ImageStore, ImageTable, StoreError};
 use serde_json::{Value, json};
 
 use super::list;

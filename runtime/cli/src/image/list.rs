@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use anyhow::Result;
-use husk_agent::{ImageStore, StoredImage};
+use husk_images::{ImageStore, StoredImage};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

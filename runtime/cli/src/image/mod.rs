@@ -9,8 +9,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
-use husk_agent::{Collected, ImageStore, ImagesConfig};
-use husk_sim::Span;
+use husk_core::duration::HumanDuration;
+use husk_images::{Collected, ImageStore, ImagesConfig};
 
 use crate::cells::{NO_NAME, bytes};
 use crate::out::{err, out};
@@ -92,10 +92,10 @@ struct Gc {
     low: u8,
     /// Keep images that were added more recently than this (imageMinimumGCAge)
     #[arg(long, value_name = "TIME", default_value = "2m")]
-    minimum_age: Span,
+    minimum_age: HumanDuration,
     /// Remove images unused for longer than this, regardless of disk usage (imageMaximumGCAge)
     #[arg(long, value_name = "TIME")]
-    maximum_age: Option<Span>,
+    maximum_age: Option<HumanDuration>,
 }
 
 /// Output format of `husk image ls`.

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use husk_agent::{AgentConfiguration, ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
+use husk_agent::AgentConfiguration;
+use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
 use crate::cells::bytes;
 use crate::out::{err, out};
@@ -60,7 +61,7 @@ impl Pull {
     }
 
     fn one(&self, store: &ImageStore, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Imported> {
-        let pull = husk_agent::Pull::new(store, name, registries, keys)?;
+        let pull = husk_images::Pull::new(store, name, registries, keys)?;
         let mut shown = Shown::new(name);
         let mut progress = |progress| shown.progress(progress);
         let pulled = match puller() {

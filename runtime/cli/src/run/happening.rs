@@ -4,17 +4,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_agent::ContainerView;
 use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
 use husk_engine::Line;
+use husk_node::ContainerView;
 
 /// Identifies a pod of the run.
 #[derive(Clone, Debug)]
 pub(crate) struct Who {
     /// Zero-based index among the run's pods.
     pub(crate) place: usize,
-    /// `namespace/name`.
+    /// Pods in the file, as `namespace/name`.
     pub(crate) name: Arc<str>,
 }
 
@@ -23,7 +23,7 @@ pub(crate) struct Who {
 pub(crate) enum What {
     /// An event was recorded.
     Event(Arc<Event>),
-    /// The status changed.
+    /// A pod's status changed.
     Status(Arc<PodStatus>, Arc<[ContainerView]>),
     /// A container wrote a line.
     Log(Arc<str>, Line),

@@ -4,9 +4,9 @@ use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
-use husk_agent::ContainerView;
 use husk_api::{Wall, status_object};
 use husk_core::event::EventKind;
+use husk_node::ContainerView;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -5,10 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use husk_agent::ContainerView;
 use husk_api::k8s;
 use husk_core::Instant;
+use husk_core::duration::HumanDuration;
 use husk_core::status::{ContainerState, ContainerStatus, Phase, PodStatus};
+use husk_node::ContainerView;
 use ratatui::backend::CrosstermBackend;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -146,7 +147,7 @@ impl Live {
         };
         let bold = Style::new().add_modifier(Modifier::BOLD);
         let ip = pod.status.pod_ips.first().map(|ip| format!("  {ip}")).unwrap_or_default();
-        let seconds = husk_sim::Span(Duration::from_secs(after.as_secs()));
+        let seconds = HumanDuration(Duration::from_secs(after.as_secs()));
         let word = if pod.gone { format!("{}, gone", phase.as_str()) } else { phase.as_str().to_owned() };
         Line::from(vec![
             Span::styled("● ", color),
@@ -309,9 +310,9 @@ fn wrapped(line: &Line<'_>, width: usize) -> Vec<Line<'static>> {
     rows
 }
 
-fn left(at: Instant, now: Duration) -> husk_sim::Span {
+fn left(at: Instant, now: Duration) -> HumanDuration {
     let left = at.since_epoch().saturating_sub(now);
-    husk_sim::Span(Duration::from_secs(left.as_secs_f64().ceil() as u64))
+    HumanDuration(Duration::from_secs(left.as_secs_f64().ceil() as u64))
 }
 
 fn faint() -> Style {

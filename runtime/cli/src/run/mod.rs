@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::{
-    AgentConfig, AgentConfiguration, AgentError, Devices, ImageTable, ImagesConfig, LocalNode, MemoryReferences,
-    NodeLimits, Trouble,
-};
+use husk_agent::{AgentConfiguration, LocalNode};
 use husk_core::backoff::BackoffConfig;
+use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
+use husk_images::{ImageTable, ImagesConfig};
+use husk_node::{AgentConfig, AgentError, Devices, MemoryReferences, NodeLimits, Trouble};
 
 use self::data::Data;
 use self::happening::Reporter;
@@ -34,7 +34,6 @@ use self::session::{Ending, Session};
 use crate::manifest::{self, Found, Manifests};
 use crate::out::err;
 use crate::{BAD_INPUT, INTERNAL, check, compile, style};
-use husk_sim::Span;
 
 /// Exit code after a timeout, as in `timeout(1)`.
 const TIMED_OUT: u8 = 124;
@@ -56,15 +55,15 @@ pub(crate) struct Run {
     config: Option<PathBuf>,
     /// Delete the pods after this time, such as 90s or 1h, and exit with 124
     #[arg(short, long, value_name = "TIME")]
-    timeout: Option<Span>,
+    timeout: Option<HumanDuration>,
     /// Output format (default: live on a terminal, otherwise lines)
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     output: Option<Output>,
     /// Maximum delay before a container is restarted, from 1s to 300s
     #[arg(long, value_name = "TIME", value_parser = restart_period)]
-    max_container_restart_period: Option<Span>,
+    max_container_restart_period: Option<HumanDuration>,
     /// Directory for emptyDir volumes (default: a temporary directory)
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
     /// Directory for compiled modules (default: husk's directory in the user's cache)
     #[arg(long, value_name = "DIR", env = "HUSK_CACHE")]
@@ -211,9 +210,9 @@ fn cache_folder() -> Option<PathBuf> {
     cache.map(|cache| cache.join("husk/modules"))
 }
 
-fn restart_period(text: &str) -> Result<Span, String> {
-    let span: Span = text.parse()?;
-    if (Span::secs(1)..=Span::secs(300)).contains(&span) {
+fn restart_period(text: &str) -> Result<HumanDuration, String> {
+    let span: HumanDuration = text.parse()?;
+    if (HumanDuration::secs(1)..=HumanDuration::secs(300)).contains(&span) {
         return Ok(span);
     }
     Err("must be from 1s to 300s".into())

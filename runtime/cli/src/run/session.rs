@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_agent::{LocalNode, Notice, PodHandle};
+use husk_agent::LocalNode;
+use husk_core::duration::HumanDuration;
 use husk_core::io::PodUid;
 use husk_core::status::Phase;
 use husk_engine::{Follower, Line, Log};
+use husk_node::{Notice, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
 
@@ -18,7 +20,6 @@ use super::interrupts::Interrupts;
 use super::printer::{Passed, Printer};
 use crate::manifest::Found;
 use crate::out::err;
-use husk_sim::Span;
 
 /// Interval at which the live view is refreshed while nothing happens.
 const TICK: Duration = Duration::from_millis(200);
@@ -98,7 +99,7 @@ impl Session {
         found: Vec<Found>,
         printer: Printer,
         interrupts: Interrupts,
-        timeout: Option<Span>,
+        timeout: Option<HumanDuration>,
     ) -> Self {
         let notices = node.watch();
         let offset = SystemTime::now().duration_since(node.epoch()).unwrap_or_default();
@@ -294,7 +295,7 @@ impl Session {
             return;
         }
         self.timed_out = true;
-        let after = Span(self.timeout.unwrap_or_default());
+        let after = HumanDuration(self.timeout.unwrap_or_default());
         self.note(&format!("timed out after {after}: stopping gracefully"));
         self.delete_all(None);
     }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use husk_core::duration::HumanDuration;
 use husk_sim::play::End;
-use husk_sim::{Scenario, Span, Subject};
+use husk_sim::{Scenario, Subject};
 use husk_timeline::{Document, Timeline};
 
 use self::recorders::Recorders;
@@ -19,7 +20,7 @@ use crate::timeline::{Output, svg, table};
 use crate::{BAD_INPUT, INTERNAL, check, style};
 
 /// Simulated time if neither the command line nor the scenario specifies one.
-const UNTIL: Span = Span::secs(600);
+const UNTIL: HumanDuration = HumanDuration::secs(600);
 
 /// Arguments of `husk simulate`.
 #[derive(Args)]
@@ -32,7 +33,7 @@ pub(crate) struct Simulate {
     scenario: Option<PathBuf>,
     /// Maximum virtual time to simulate, such as 90s or 1h
     #[arg(short, long, value_name = "TIME")]
-    until: Option<Span>,
+    until: Option<HumanDuration>,
     /// Write an SVG diagram with one lane per container
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -111,7 +112,7 @@ impl Simulate {
         }
         let end = timeline.duration();
         let end = if end.as_secs() < 10 { end } else { Duration::from_secs_f64(end.as_secs_f64().round()) };
-        parts.push(format!("{} of virtual time", Span(end)));
+        parts.push(format!("{} of virtual time", HumanDuration(end)));
         parts.join("  ·  ")
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use husk_core::Instant;
-use husk_sim::Span;
+use husk_core::duration::HumanDuration;
 use husk_timeline::{Kind, Row, Timeline, rows};
 
 use super::clock::local;
@@ -15,7 +15,7 @@ pub(crate) fn table(timeline: &Timeline) -> String {
     let width = |cell: fn(&Row) -> &str, title: &str| {
         rows.iter().map(|row| cell(row).chars().count()).max().unwrap_or(0).max(title.len())
     };
-    let after = |row: &Row| Span(timeline.after(row.at)).to_string();
+    let after = |row: &Row| HumanDuration(timeline.after(row.at)).to_string();
     let t = rows.iter().map(|row| after(row).len()).max().unwrap_or(0).max("AFTER".len());
     let (w, x) = (width(who, "CONTAINER"), width(|row| &row.what, "WHAT"));
     let mut out = String::new();
@@ -59,7 +59,7 @@ fn who(row: &Row) -> &str {
 /// Returns a short summary of the outcome.
 fn summary(timeline: &Timeline) -> String {
     let mut out = String::new();
-    let end = Span(timeline.duration());
+    let end = HumanDuration(timeline.duration());
     let verb = if timeline.gone.is_some() { "gone" } else { timeline.last_phase().as_str() };
     let _ = write!(out, "\n{} is {verb} after {end}.", timeline.pod);
     let restarts: Vec<_> =
@@ -76,7 +76,7 @@ fn summary(timeline: &Timeline) -> String {
 
 /// Explains why the history before `since` is incomplete.
 fn what_is_missing(timeline: &Timeline, since: Instant) -> String {
-    let time = timeline.wall(since).map_or_else(|| Span(timeline.after(since)).to_string(), local);
+    let time = timeline.wall(since).map_or_else(|| HumanDuration(timeline.after(since)).to_string(), local);
     match timeline.interruptions.iter().any(|(at, _)| *at == since) {
         true => format!("The agent restarted at {time}: earlier history comes from the pod's checkpoint."),
         false => format!("History before {time} exceeded the agent's buffer: only states that lasted are shown."),

@@ -1,7 +1,9 @@
 //! Schedules a container's probes and applies their results (PROBE-03 to PROBE-07, PROBE-15).
 
 use alloc::format;
+use core::hash::Hasher as _;
 
+use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 
 use super::{Out, Pod};
@@ -246,10 +248,12 @@ impl Pod {
 
 /// Returns a fraction of `period` that is deterministic for `names` and evenly distributed across different names.
 fn part_of(period: Duration, names: &[&str]) -> Duration {
-    // FNV-1a.
-    let bytes = names.iter().flat_map(|name| name.bytes().chain([0]));
-    let hash =
-        bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    let mut hasher = FnvHasher::default();
+    for name in names {
+        hasher.write(name.as_bytes());
+        hasher.write_u8(0);
+    }
+    let hash = hasher.finish();
     // The low bits are the best mixed.
     let part = (period.as_nanos() * u128::from(hash as u32)) >> 32;
     Duration::from_nanos(u64::try_from(part).unwrap_or(u64::MAX))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::span::Span;
+use husk_core::duration::HumanDuration;
 
 /// Durations to draw from, in milliseconds. They are few and round, so that events often coincide.
 const MILLIS: [u64; 14] = [0, 0, 1, 50, 500, 1000, 1000, 2000, 5000, 10_000, 30_000, 61_000, 300_000, 660_000];
@@ -46,20 +46,20 @@ impl Dice {
     }
 
     /// Returns a random duration.
-    pub(super) fn span(&mut self) -> Span {
-        Span::millis(*self.pick(&MILLIS))
+    pub(super) fn span(&mut self) -> HumanDuration {
+        HumanDuration::millis(*self.pick(&MILLIS))
     }
 
     /// Returns a random duration of at most `seconds`.
-    pub(super) fn span_up_to(&mut self, seconds: u64) -> Span {
-        Span(self.span().0.min(Duration::from_secs(seconds)))
+    pub(super) fn span_up_to(&mut self, seconds: u64) -> HumanDuration {
+        HumanDuration(self.span().0.min(Duration::from_secs(seconds)))
     }
 
     /// Returns a random time in the first `within` seconds, usually a whole second.
-    pub(super) fn time(&mut self, within: u64) -> Span {
+    pub(super) fn time(&mut self, within: u64) -> HumanDuration {
         match self.one_in(3) {
-            true => Span::millis(self.below(within * 1000)),
-            false => Span::secs(self.below(within)),
+            true => HumanDuration::millis(self.below(within * 1000)),
+            false => HumanDuration::secs(self.below(within)),
         }
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use husk_core::disruption::Disruption;
+use husk_core::duration::HumanDuration;
 use husk_core::eviction::Pressure;
 
 use super::dice::Dice;
 use super::pods::{CODES, CPU, MEMORY};
 use crate::scenario::{Amounts, Cause, Change, Fact, NodeScript, Scenario, Subject, TrapName, Trials, What};
-use crate::span::Span;
 
 /// Seconds allowed for termination after the last pod is deleted.
 const AFTERWARDS: u64 = 100_000;
@@ -19,8 +19,8 @@ impl Dice {
         let pods = subjects.iter().map(|subject| (subject.id.clone(), self.pod_script(subject, seconds))).collect();
         let bounded = self.one_in(2);
         let mut scenario = Scenario {
-            until: Some(Span::secs(seconds + AFTERWARDS)),
-            max_container_restart_period: self.maybe(4, &[1, 15, 60]).map(Span::secs),
+            until: Some(HumanDuration::secs(seconds + AFTERWARDS)),
+            max_container_restart_period: self.maybe(4, &[1, 15, 60]).map(HumanDuration::secs),
             terminated_pod_gc_threshold: self.maybe(6, &[1, 3]),
             node: if bounded { self.node(subjects.len()) } else { NodeScript::default() },
             pods,
@@ -30,7 +30,7 @@ impl Dice {
         };
         for subject in subjects {
             let what = What::Delete { pod: subject.id.clone(), grace_period_seconds: self.grace() };
-            scenario.facts.push(Fact { at: Span::secs(seconds), what });
+            scenario.facts.push(Fact { at: HumanDuration::secs(seconds), what });
         }
         scenario.facts.sort_by_key(|fact| fact.at);
         scenario
@@ -83,7 +83,7 @@ impl Dice {
         }
         if self.one_in(8) {
             let grace = self.span_up_to(100);
-            let critical = Span::secs(grace.0.as_secs() / 3);
+            let critical = HumanDuration::secs(grace.0.as_secs() / 3);
             facts.push(Fact { at: self.time(seconds), what: What::ShutDown { grace, critical } });
         }
         facts

@@ -1,5 +1,6 @@
 //! Random container scripts.
 
+use husk_core::duration::HumanDuration;
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{ContainerKind, ContainerSpec};
 
@@ -9,7 +10,6 @@ use crate::scenario::{
     Clock, HookScript, Hooks, ImageScript, PodScript, ProbeScript, Probes, ResizeScript, Run, Script, SetUp,
     StartScript, StopScript, Subject, TearDown, TrapName, Window,
 };
-use crate::span::Span;
 
 const TRAPS: [TrapName; 5] =
     [TrapName::Unreachable, TrapName::Arithmetic, TrapName::Fault, TrapName::OutOfMemory, TrapName::OutOfFuel];
@@ -20,7 +20,7 @@ impl Dice {
         let containers = subject.spec.all_containers().map(|(kind, spec)| (spec.name.clone(), self.script(kind, spec)));
         PodScript {
             containers: containers.collect(),
-            applied: if self.one_in(2) { Span::default() } else { self.time(within.div_ceil(2)) },
+            applied: if self.one_in(2) { HumanDuration::default() } else { self.time(within.div_ceil(2)) },
             set_up: Some(SetUp { takes: self.span_up_to(5), fails: *self.pick(&[0, 0, 0, 0, 1, 3]) }),
             tear_down: Some(TearDown { takes: self.span_up_to(5) }),
         }
@@ -79,7 +79,7 @@ impl Dice {
     fn probe_script(&mut self) -> ProbeScript {
         let windows = *self.pick(&[0, 0, 1, 2, 4]);
         ProbeScript {
-            takes: self.maybe(3, &[0, 1, 500, 1000, 3000, 20_000]).map(Span::millis),
+            takes: self.maybe(3, &[0, 1, 500, 1000, 3000, 20_000]).map(HumanDuration::millis),
             fails: (0..windows).map(|_| self.window()).collect(),
             message: None,
         }
@@ -90,7 +90,7 @@ impl Dice {
         let outcomes = [ProbeOutcome::Warning, ProbeOutcome::Unknown, ProbeOutcome::Error, ProbeOutcome::Success];
         Window {
             from,
-            to: (!self.one_in(4)).then(|| Span(from.0 + self.span().0 + Span::millis(1).0)),
+            to: (!self.one_in(4)).then(|| HumanDuration(from.0 + self.span().0 + HumanDuration::millis(1).0)),
             since: *self.pick(&[Clock::Beginning, Clock::Start, Clock::Start]),
             attempt: self.maybe(3, &[0, 1, 2]),
             says: self.maybe(4, &outcomes),
@@ -98,7 +98,7 @@ impl Dice {
     }
 
     fn hook_script(&mut self) -> HookScript {
-        let takes = if self.one_in(8) { Span::secs(100_000) } else { self.span_up_to(61) };
+        let takes = if self.one_in(8) { HumanDuration::secs(100_000) } else { self.span_up_to(61) };
         HookScript { takes, fails: self.maybe(5, &["it failed"]).map(String::from) }
     }
 }

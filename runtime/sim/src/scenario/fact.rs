@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use husk_core::disruption::Disruption;
+use husk_core::duration::HumanDuration;
 use husk_core::eviction::Pressure;
 use husk_core::io::Outcome;
 use husk_core::quantity::{Quantity, QuantityError};
@@ -12,14 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::is_default;
 use super::script::TrapName;
-use crate::span::Span;
 
 /// An event and its time. Pods are identified by `metadata.name`; the second pod with the same name is `NAME#2`.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fact {
-    /// Time since the start of the simulation.
-    pub at: Span,
+    /// Node time of the update.
+    pub at: HumanDuration,
     /// The event.
     pub what: What,
 }
@@ -101,9 +101,9 @@ pub enum What {
     /// The node shuts down.
     ShutDown {
         /// `shutdownGracePeriod`. With zero the containers stop and the pods are kept.
-        grace: Span,
+        grace: HumanDuration,
         /// The part of the grace period that is reserved for critical pods.
-        critical: Span,
+        critical: HumanDuration,
     },
     /// A `PodGroup` is created or updated.
     Group {
@@ -123,12 +123,12 @@ pub enum What {
         /// Whether only the agent restarts or the node reboots.
         after: Cause,
         /// Duration of the outage.
-        takes: Span,
+        takes: HumanDuration,
     },
     /// The node is suspended, so that time passes while nothing runs.
     Sleep {
         /// Duration of the suspension.
-        takes: Span,
+        takes: HumanDuration,
     },
 }
 

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
+use husk_core::duration::HumanDuration;
 use husk_core::spec::{ContainerKind, PodMeta, PodSpec, RestartPolicy};
 use serde::{Deserialize, Serialize};
 
 pub use self::fact::*;
 pub use self::script::*;
-use crate::span::Span;
 
 /// A scenario file.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
@@ -23,13 +23,13 @@ use crate::span::Span;
 pub struct Scenario {
     /// Time at which the simulation stops, even if pods are still running. `--until` takes precedence.
     #[serde(skip_serializing_if = "is_default")]
-    pub until: Option<Span>,
+    pub until: Option<HumanDuration>,
     /// Deletions, each of which applies to all pods.
     #[serde(skip_serializing_if = "is_default")]
     pub delete: Vec<Delete>,
     /// The node's `crashLoopBackOff.maxContainerRestartPeriod`.
     #[serde(skip_serializing_if = "is_default")]
-    pub max_container_restart_period: Option<Span>,
+    pub max_container_restart_period: Option<HumanDuration>,
     /// The node's `terminated-pod-gc-threshold`.
     #[serde(skip_serializing_if = "is_default")]
     pub terminated_pod_gc_threshold: Option<usize>,
@@ -62,7 +62,7 @@ pub struct Scenario {
 pub struct PodScript {
     /// Time at which the pod is created.
     #[serde(skip_serializing_if = "is_default")]
-    pub applied: Span,
+    pub applied: HumanDuration,
     /// Behaviour of sandbox setup.
     #[serde(skip_serializing_if = "is_default")]
     pub set_up: Option<SetUp>,
@@ -135,8 +135,8 @@ impl Subject {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Delete {
-    /// Time of the deletion.
-    pub at: Span,
+    /// Node time of the update.
+    pub at: HumanDuration,
     /// Requested grace period in seconds. Defaults to the pod's.
     #[serde(skip_serializing_if = "is_default")]
     pub grace_period_seconds: Option<i64>,
@@ -147,14 +147,14 @@ pub struct Delete {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct SetUp {
     /// Duration of each attempt.
-    pub takes: Span,
+    pub takes: HumanDuration,
     /// Number of attempts that fail before one succeeds.
     pub fails: u32,
 }
 
 impl Default for SetUp {
     fn default() -> Self {
-        Self { takes: Span::millis(100), fails: 0 }
+        Self { takes: HumanDuration::millis(100), fails: 0 }
     }
 }
 
@@ -162,13 +162,13 @@ impl Default for SetUp {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TearDown {
-    /// Duration of the teardown.
-    pub takes: Span,
+    /// Duration of each attempt.
+    pub takes: HumanDuration,
 }
 
 impl Default for TearDown {
     fn default() -> Self {
-        Self { takes: Span::millis(50) }
+        Self { takes: HumanDuration::millis(50) }
     }
 }
 
@@ -235,7 +235,7 @@ impl Scenario {
     }
 
     /// Returns the time of the last deletion.
-    pub(crate) fn last_deletion(&self) -> Option<Span> {
+    pub(crate) fn last_deletion(&self) -> Option<HumanDuration> {
         let facts = self.facts.iter().filter(|fact| matches!(fact.what, What::Delete { .. })).map(|fact| fact.at);
         self.delete.iter().map(|delete| delete.at).chain(facts).max()
     }
@@ -294,7 +294,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// Returns the run for a container whose script specifies none.
 fn calm_run(pod: &PodSpec, name: &str) -> Run {
-    let ends_after = |secs| Run { duration: Some(Span::secs(secs)), ..Run::default() };
+    let ends_after = |secs| Run { duration: Some(HumanDuration::secs(secs)), ..Run::default() };
     match pod.container(name) {
         Some((ContainerKind::Init, container)) if !container.is_sidecar() => ends_after(2),
         Some((ContainerKind::App, container))
@@ -351,7 +351,7 @@ facts:
         assert_eq!(app.run(1).outcome(), Outcome::Trap(Trap::OutOfMemory));
         assert_eq!(app.run(7).duration, None);
         assert_eq!(app.probes.of(ProbeKind::Readiness).fails.len(), 2);
-        assert_eq!(scenario.script(&pods()[0], "prepare").run(0).duration, Some(Span::secs(2)));
+        assert_eq!(scenario.script(&pods()[0], "prepare").run(0).duration, Some(HumanDuration::secs(2)));
         assert_eq!(Scenario::parse(&scenario.to_yaml(), &pods()).expect("round trip"), scenario);
     }
 
@@ -374,11 +374,14 @@ pods:
         let pods = pods();
         let scenario = Scenario::parse(text, &pods).expect("valid");
         let of_pod = scenario.pods.get("web");
-        assert_eq!(scenario.set_up(of_pod).takes, Span::secs(3));
-        assert_eq!((scenario.tear_down(of_pod).takes, scenario.tear_down(None).takes), (Span::secs(9), Span::secs(4)));
-        assert_eq!(scenario.script(&pods[0], "prepare").run(0).duration, Some(Span::secs(5)));
+        assert_eq!(scenario.set_up(of_pod).takes, HumanDuration::secs(3));
+        assert_eq!(
+            (scenario.tear_down(of_pod).takes, scenario.tear_down(None).takes),
+            (HumanDuration::secs(9), HumanDuration::secs(4))
+        );
+        assert_eq!(scenario.script(&pods[0], "prepare").run(0).duration, Some(HumanDuration::secs(5)));
         let app = scenario.script(&pods[0], "app");
-        assert_eq!((app.run(0).duration, app.run(0).exit), (Some(Span::secs(7)), None));
+        assert_eq!((app.run(0).duration, app.run(0).exit), (Some(HumanDuration::secs(7)), None));
         assert_eq!(app.image, ImageScript::default(), "a pod's script replaces the whole default script");
     }
 

@@ -1,12 +1,12 @@
 //! The script of one container: its image pulls, starts, runs, probes and hooks.
 
 use anyhow::{Result, bail};
+use husk_core::duration::HumanDuration;
 use husk_core::io::{Outcome, ProbeOutcome, Trap};
 use husk_core::spec::ProbeKind;
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
-use crate::span::Span;
 
 /// Simulated behaviour of one container.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
@@ -39,9 +39,9 @@ pub struct Script {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ImageScript {
-    /// Duration of each pull.
-    pub takes: Span,
-    /// Number of pulls that fail before one succeeds.
+    /// Duration of each attempt.
+    pub takes: HumanDuration,
+    /// Number of attempts that fail before one succeeds.
     pub fails: u32,
     /// Reason reported for a failure, such as `InvalidImageName`.
     pub reason: String,
@@ -52,7 +52,7 @@ pub struct ImageScript {
 impl Default for ImageScript {
     fn default() -> Self {
         let (reason, message) = ("ErrImagePull".into(), "image not found".into());
-        Self { takes: Span::millis(500), fails: 0, reason, message }
+        Self { takes: HumanDuration::millis(500), fails: 0, reason, message }
     }
 }
 
@@ -60,9 +60,9 @@ impl Default for ImageScript {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct StartScript {
-    /// Duration of each start.
-    pub takes: Span,
-    /// Number of starts that fail before one succeeds.
+    /// Duration of each attempt.
+    pub takes: HumanDuration,
+    /// Number of attempts that fail before one succeeds.
     pub fails: u32,
     /// Reason reported for a failure, such as `CreateContainerConfigError`.
     pub reason: String,
@@ -73,7 +73,7 @@ pub struct StartScript {
 impl Default for StartScript {
     fn default() -> Self {
         let (reason, message) = ("RunContainerError".into(), "the module has no entry".into());
-        Self { takes: Span::millis(50), fails: 0, reason, message }
+        Self { takes: HumanDuration::millis(50), fails: 0, reason, message }
     }
 }
 
@@ -83,8 +83,8 @@ impl Default for StartScript {
 pub struct ResizeScript {
     /// Duration of each resize.
     #[serde(skip_serializing_if = "is_default")]
-    pub takes: Span,
-    /// Number of resizes that fail before one succeeds.
+    pub takes: HumanDuration,
+    /// Number of attempts that fail before one succeeds.
     #[serde(skip_serializing_if = "is_default")]
     pub fails: u32,
 }
@@ -95,7 +95,7 @@ pub struct ResizeScript {
 pub struct Run {
     /// Run time. If omitted, the instance runs until it is stopped.
     #[serde(rename = "for", skip_serializing_if = "is_default")]
-    pub duration: Option<Span>,
+    pub duration: Option<HumanDuration>,
     /// Exit code. Defaults to 0.
     #[serde(skip_serializing_if = "is_default")]
     pub exit: Option<i32>,
@@ -154,7 +154,7 @@ pub struct StopScript {
     /// Time that the signal handler takes before the container exits. If omitted, there is no handler and it exits
     /// immediately.
     #[serde(skip_serializing_if = "is_default")]
-    pub takes: Option<Span>,
+    pub takes: Option<HumanDuration>,
     /// Exit code. Defaults to 0 if the signal is handled.
     #[serde(skip_serializing_if = "is_default")]
     pub exit: Option<i32>,
@@ -192,7 +192,7 @@ impl Probes {
 pub struct ProbeScript {
     /// Duration of each run. Exceeding the probe's timeout is a failure.
     #[serde(skip_serializing_if = "is_default")]
-    pub takes: Option<Span>,
+    pub takes: Option<HumanDuration>,
     /// Time windows in which the probe fails. It succeeds at all other times.
     #[serde(skip_serializing_if = "is_default")]
     pub fails: Vec<Window>,
@@ -207,10 +207,10 @@ pub struct ProbeScript {
 pub struct Window {
     /// Start, inclusive. Defaults to 0.
     #[serde(skip_serializing_if = "is_default")]
-    pub from: Span,
+    pub from: HumanDuration,
     /// End, exclusive. If omitted, the window never ends.
     #[serde(skip_serializing_if = "is_default")]
-    pub to: Option<Span>,
+    pub to: Option<HumanDuration>,
     /// Reference point for `from` and `to`.
     #[serde(skip_serializing_if = "is_default")]
     pub since: Clock,
@@ -251,7 +251,7 @@ pub struct Hooks {
 pub struct HookScript {
     /// Duration of the hook.
     #[serde(skip_serializing_if = "is_default")]
-    pub takes: Span,
+    pub takes: HumanDuration,
     /// If set, the hook fails with this message.
     #[serde(skip_serializing_if = "is_default")]
     pub fails: Option<String>,

@@ -1,7 +1,9 @@
 //! Converts scenario events to inputs for the core.
 
+use std::hash::Hasher as _;
 use std::time::Duration;
 
+use fnv::FnvHasher;
 use husk_core::admission::NodeState;
 use husk_core::eviction::{PodUsage, Shortage};
 use husk_core::group::{Group, GroupKind, GroupName};
@@ -209,7 +211,9 @@ fn container_mut<'s>(spec: &'s mut PodSpec, name: &str) -> Option<&'s mut Contai
 
 /// Derives a new container hash for a changed image.
 fn hash(before: u64, image: &str) -> u64 {
-    image.bytes().fold(before, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+    let mut hasher = FnvHasher::with_key(before);
+    hasher.write(image.as_bytes());
+    hasher.finish()
 }
 
 /// Parses quantities, which scenario validation has already checked.

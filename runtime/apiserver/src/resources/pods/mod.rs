@@ -13,8 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
-use crate::api::Device;
-use crate::resource::{ALL_VERBS, Column, Door, ListMerge, Reading, Removal, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, Device, Door, ListMerge, Reading, Removal, Resource, Strategy, Subresource};
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
 const TIMELINE: (&str, &str, &str) = ("husk.dev", "v1", "Timeline");

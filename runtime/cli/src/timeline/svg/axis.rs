@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use husk_core::Instant;
-use husk_sim::Span;
+use husk_core::duration::HumanDuration;
 use husk_timeline::Timeline;
 
 use super::canvas::{Canvas, Text};
@@ -68,7 +68,7 @@ impl Axis {
         canvas.line(self.left, y, self.right, y, "axis");
         for (x, seconds) in self.ticks() {
             canvas.line(x, y, x, y + 4.0, "axis");
-            let label = Span(Duration::from_millis((seconds * 1000.0).round() as u64)).to_string();
+            let label = HumanDuration(Duration::from_millis((seconds * 1000.0).round() as u64)).to_string();
             canvas.text(x, y + 17.0, &label, Text::class("tick").middle());
         }
     }

@@ -11,8 +11,8 @@ mod legend;
 mod palette;
 
 use husk_core::Instant;
+use husk_core::duration::HumanDuration;
 use husk_core::status::{ConditionStatus, Phase};
-use husk_sim::Span;
 use husk_timeline::Timeline;
 
 use self::axis::Axis;
@@ -112,7 +112,7 @@ fn draw_interruptions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bot
 
 /// Formats an instant as elapsed time, followed by the wall-clock time if it is known.
 fn at(timeline: &Timeline, instant: Instant) -> String {
-    let after = Span(timeline.after(instant));
+    let after = HumanDuration(timeline.after(instant));
     timeline.wall(instant).map_or_else(|| after.to_string(), |time| format!("{after} ({})", local(time)))
 }
 

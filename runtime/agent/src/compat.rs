@@ -1,0 +1,3 @@
+//! Placeholder.
+#[doc(hidden)]
+pub use husk_api::duration::ConfigDuration as Span;

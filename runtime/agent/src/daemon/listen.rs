@@ -1,0 +1,32 @@
+//! Opens the sockets of the API server.
+
+use std::os::unix::fs::DirBuilderExt;
+
+use husk_apiserver::Listener;
+
+use super::{DeviceConfig, DeviceError};
+
+/// Binds the Unix socket and the configured TCP addresses.
+pub(super) async fn listen(config: &DeviceConfig) -> Result<Vec<Listener>, DeviceError> {
+    let socket = &config.socket;
+    if let Some(folder) = socket.parent() {
+        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+        made.map_err(|error| DeviceError::Listen { place: socket.display().to_string(), error })?;
+    }
+    let unix = Listener::unix(socket);
+    let mut listeners = vec![unix.map_err(|error| DeviceError::Listen { place: socket.display().to_string(), error })?];
+    if let Some(address) = config.listen {
+        let tcp = Listener::tcp(address).await;
+        listeners.push(tcp.map_err(|error| DeviceError::Listen { place: address.to_string(), error })?);
+    }
+    if let Some((address, credentials)) = &config.secure_listen {
+        // Pods do not need the network, so a failure here is not fatal (NODE-05).
+        match Listener::tls(*address, credentials).await {
+            Ok(listener) => listeners.push(listener),
+            Err(error) => {
+                tracing::warn!("the API does not listen on {address}: {error}; `husk kubeconfig` makes credentials")
+            }
+        }
+    }
+    Ok(listeners)
+}

@@ -1,0 +1,142 @@
+//! The running agent: its start, reconfiguration and shutdown.
+
+mod config;
+mod error;
+mod listen;
+mod start;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use husk_apiserver::Api;
+use husk_core::Input;
+use husk_core::event::EventKind;
+use husk_core::node::MAX_SUSPEND_DURATION;
+use husk_node::Notice;
+use husk_node::host::clock::Clock;
+use husk_store::Store;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::health::Health;
+use crate::node::LocalNode;
+use crate::node_events;
+use crate::sources::bundles::inbox::Reminder;
+use crate::sources::static_pods::StaticPods;
+use crate::state::records::Records;
+
+pub use self::config::{DeviceConfig, Reconfiguration};
+pub use self::error::DeviceError;
+
+/// Time that a shutdown waits beyond the pods' grace period.
+const FAREWELL: Duration = Duration::from_secs(5);
+
+/// A running agent. Dropping it is equivalent to a crash: all pods resume at the next start.
+pub struct Device {
+    node: Arc<LocalNode>,
+    api: Api,
+    static_pods: Option<StaticPods>,
+    inbox: Option<Reminder>,
+    records: Arc<Records>,
+    store: Arc<Store>,
+    clock: Clock,
+    tasks: JoinSet<&'static str>,
+    grace: (Duration, Duration),
+    max_pods: watch::Sender<u32>,
+    health: Arc<Health>,
+}
+
+impl Device {
+    /// Returns the node.
+    pub fn node(&self) -> &Arc<LocalNode> {
+        &self.node
+    }
+
+    /// Returns the API server.
+    pub fn api(&self) -> &Api {
+        &self.api
+    }
+
+    /// Triggers an immediate scan of the static pod and bundle directories.
+    pub fn look(&self) {
+        if let Some(inbox) = &self.inbox {
+            inbox.look();
+        }
+        if let Some(static_pods) = &self.static_pods {
+            static_pods.look();
+        }
+    }
+
+    /// Applies a new configuration. Running pods are not affected.
+    pub fn reconfigure(&mut self, new: Reconfiguration) {
+        self.node.images().set(new.images, new.images_config);
+        self.node.collect_images();
+        self.node.machine().reserve(new.reserved, new.evictions.clone());
+        self.node.set_evictions(new.evictions);
+        self.grace = grace(new.shutdown_grace, new.shutdown_grace_critical);
+        // This also signals that the other settings have changed.
+        self.max_pods.send_replace(new.max_pods);
+    }
+
+    /// Resolves with a description when a background task exits, which should never happen.
+    pub async fn broken(&mut self) -> String {
+        match self.tasks.join_next().await {
+            Some(Ok(name)) => format!("{name} ended"),
+            Some(Err(error)) => error.to_string(),
+            None => "all background tasks have exited".into(),
+        }
+    }
+
+    /// Returns the maximum time that [`shut_down`](Self::shut_down) gives the pods.
+    pub fn shutdown_timeout(&self) -> Duration {
+        Some(self.grace.0).filter(|grace| !grace.is_zero()).unwrap_or(MAX_SUSPEND_DURATION)
+    }
+
+    /// Shuts the node down gracefully (TERM-10): stops the pods, critical ones last, and writes all state to the disk.
+    pub async fn shut_down(self) -> Result<(), DeviceError> {
+        let timeout = self.shutdown_timeout() + FAREWELL;
+        let Self { node, api, static_pods, inbox: _, records, store, clock, mut tasks, grace, max_pods: _, health } =
+            self;
+        let (grace, critical) = grace;
+        health.is_ending.store(true, Ordering::Relaxed);
+        let remark = (EventKind::Normal, "Shutdown", "Shutdown manager detected shutdown event".to_owned());
+        node_events::record(api.objects(), node.node_name(), vec![remark]).await;
+        if let Some(static_pods) = static_pods {
+            static_pods.stop().await;
+        }
+        let mut notices = node.watch();
+        node.tell(Input::Shutdown { grace, critical });
+        let stopped =
+            async { while !matches!(notices.recv().await, Ok(Notice::ShutDown { .. }) | Err(RecvError::Closed)) {} };
+        if tokio::time::timeout(timeout, stopped).await.is_err() {
+            tracing::warn!("pods remain after the shutdown grace period");
+        }
+        api.end();
+        tasks.shutdown().await;
+        drop(api);
+        records.write_pending().await;
+        // Stop the guests and put their peripherals in the safe state, even if another reference to the node exists.
+        node.end().await;
+        if let Some(node) = Arc::into_inner(node) {
+            node.shutdown().await?;
+        }
+        drop(records);
+        // If a reader still holds the store, it stays open. No data is lost.
+        if let Some(store) = Arc::into_inner(store) {
+            let closed = husk_engine::task::spawn_blocking(move || store.close(clock.now())).await;
+            match closed {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::warn!(%error, "cannot close the store cleanly"),
+                Err(error) => return Err(DeviceError::Lost(error.to_string())),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the total grace period and the critical pods' part, capped at the total.
+fn grace(all: Duration, critical: Duration) -> (Duration, Duration) {
+    (all, critical.min(all))
+}

@@ -1,0 +1,273 @@
+//! Starts the agent: opens the store, restores the pods, and spawns the background tasks.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use husk_apiserver::{Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, controllers, serve_connections};
+use husk_core::event::EventKind;
+use husk_core::record::Interruption;
+use husk_images::bundle::{ForNode, pods_folder};
+use husk_node::host::clock::Clock;
+use husk_node::pod::directory::remove;
+use husk_node::{AgentConfig, Continuation, volumes};
+use husk_store::{Opened, Options, Store};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::listen::listen;
+use super::{Device, DeviceConfig, DeviceError, grace};
+use crate::health::Health;
+use crate::node::LocalNode;
+use crate::node_events;
+use crate::pod_sync::Pods;
+use crate::sources::bundles;
+use crate::sources::bundles::inbox::Reminder;
+use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
+use crate::state::before::{self, Bases, Before};
+use crate::state::boot::boot;
+use crate::state::records::Records;
+use crate::state::references::StoredReferences;
+use crate::state::storage::StoreStorage;
+use crate::status::disk_full::DiskMonitor;
+use crate::status::manifests;
+use crate::status::measured::MeasuredObjects;
+use crate::status::node_facts::NodeFactsKeeper;
+use crate::status::wall::WallClock;
+
+/// Number of lease changes that are retained for watches.
+const LEASES: usize = 16;
+/// Name of the store's file in the data directory.
+const STATE: &str = "state.redb";
+
+/// The open store, and the interfaces through which the rest of the agent uses it.
+struct State {
+    store: Arc<Store>,
+    /// Latest version of the store.
+    version: watch::Receiver<u64>,
+    objects: Objects,
+    records: Arc<Records>,
+    references: Arc<StoredReferences>,
+    clock: Clock,
+    wall: Arc<WallClock>,
+    health: Arc<Health>,
+}
+
+/// Background tasks. Each returns its name if it ends.
+type Tasks = JoinSet<&'static str>;
+
+impl Device {
+    /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
+    pub async fn start(config: DeviceConfig) -> Result<Self, DeviceError> {
+        let (on_change, version) = watch::channel(0);
+        let opened = open_store(&config.node, on_change).await?;
+        let mut events = node_events::of_start(&opened, &config.node.node_name, &boot().id);
+        let (mut state, continuation, mut recovery) = recover(&config, opened, version).await;
+
+        let node_config = AgentConfig { references: state.references.clone(), ..config.node.clone() };
+        let node = Arc::new(LocalNode::go_on(node_config, continuation)?);
+        state.objects = with_resource_metrics(state.objects, &node);
+        let api = new_api(&config, &state, &node);
+        let listeners = listen(&config).await?;
+
+        let max_pods = watch::Sender::new(config.max_pods);
+        let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
+        let node_status = NodeFactsKeeper::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk);
+        node_status.report().await;
+        let name = node.node_name();
+        events.push((EventKind::Normal, "NodeReady", format!("Node {name} status is now: NodeReady")));
+        node_events::record(&state.objects, name, events).await;
+
+        let pod_sync = start_pod_sync(&config, &state, &node, &mut recovery).await;
+        node.set_evictions(config.node.limits.evictions.clone());
+
+        let mut tasks = Tasks::new();
+        tasks.spawn(named("the API", serve_api(api.clone(), listeners)));
+        tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
+        tasks.spawn(named("the pods", pod_sync.run()));
+        tasks.spawn(named("the node's state", node_status.keep()));
+        tasks.spawn(named("the devices", node.devices().clone().keep()));
+        tasks.spawn(named("the records", state.records.clone().write(state.version.clone())));
+        tasks.spawn(named("the references", state.references.clone().follow(state.objects.clone())));
+        let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
+        let static_pods = start_static_pods(&config, &state.objects, &node, recovery, &mut tasks);
+
+        let State { store, records, clock, health, .. } = state;
+        let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
+        Ok(Self { node, api, static_pods, inbox, records, store, clock, tasks, grace, max_pods, health })
+    }
+}
+
+/// Puts the peripherals into their safe state and opens the store.
+async fn open_store(config: &AgentConfig, on_change: watch::Sender<u64>) -> Result<Opened, DeviceError> {
+    // A crash may have left an output active, so peripherals are reset before anything that can fail or be slow. If another agent
+    // is still running, they belong to it until it releases the store.
+    let is_alone = !Store::is_in_use(&config.data_dir.join(STATE));
+    if is_alone {
+        config.devices.look().await;
+    }
+    let opened = open(&config.data_dir, on_change).await?;
+    if !is_alone {
+        config.devices.look().await;
+    }
+    if let Some(set_aside) = &opened.set_aside {
+        tracing::error!("{set_aside}");
+    }
+    for unreadable in &opened.unreadable {
+        tracing::error!(pod = unreadable.uid, error = %unreadable.error, "cannot read a pod's record");
+    }
+    if let Some(error) = &opened.degraded {
+        tracing::error!(%error, "the disk is full: changes are kept in memory until there is space");
+    }
+    Ok(opened)
+}
+
+/// Reads the pods of the previous run from the store. Returns the part that the kubelet restores and the rest separately.
+async fn recover(
+    config: &DeviceConfig,
+    opened: Opened,
+    version: watch::Receiver<u64>,
+) -> (State, Continuation, Before) {
+    let Opened { store, now, interruption, records, unreadable, degraded, .. } = opened;
+    let state = State::new(store, Clock::starting_at(now), version);
+    if let Some(error) = &degraded {
+        state.health.store.failed(error);
+    }
+    let data_dir = &config.node.data_dir;
+    // The store is locked by now, so no other agent uses this directory.
+    let memory = volumes::Memory::of(data_dir);
+    let manifests = config.static_pods.as_ref().and_then(|source| source.folder.as_deref());
+    let bases = Bases { data_dir, manifests, bundles: &pods_folder(data_dir), memory: &memory };
+    let wall = state.wall.now();
+    let mut recovery = before::gather(&state.objects, &state.store, now, records, &unreadable, bases, &wall).await;
+    let continuation = Continuation {
+        now,
+        after: interruption.unwrap_or(Interruption::Reboot),
+        pods: std::mem::take(&mut recovery.restored),
+        deferred: std::mem::take(&mut recovery.deferred),
+        keeper: state.records.clone(),
+        memory,
+    };
+    (state, continuation, recovery)
+}
+
+impl State {
+    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>) -> Self {
+        let (store, health) = (Arc::new(store), Arc::new(Health::default()));
+        let storage = StoreStorage::new(store.clone(), clock, version.clone(), health.clone());
+        // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in memory.
+        let objects = Objects::new(Arc::new(storage))
+            .with("events", Arc::new(Memory::default()))
+            .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASES)));
+        let records = Arc::new(Records::new(store.clone(), clock, health.clone()));
+        let references = Arc::new(StoredReferences::new(store.clone()));
+        Self { store, version, objects, records, references, clock, wall: Arc::new(WallClock::new(clock)), health }
+    }
+}
+
+/// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
+fn with_resource_metrics(objects: Objects, node: &LocalNode) -> Objects {
+    let metrics =
+        Arc::new(MeasuredObjects { measures: node.measures().clone(), node_name: node.node_name().to_owned() });
+    objects.with(&NODE_METRICS.qualified(), metrics.clone()).with(&POD_METRICS.qualified(), metrics)
+}
+
+fn new_api(config: &DeviceConfig, state: &State, node: &Arc<LocalNode>) -> Api {
+    let info = husk_apiserver::Device {
+        node_name: node.node_name().to_owned(),
+        agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+        gates: config.gates,
+    };
+    let checks = state.health.checks(node, &state.store, state.clock);
+    Api::new(state.objects.clone(), Arc::new(node.containers()), info).checked(checks)
+}
+
+/// Applies the pods that were created again, and writes every pod's status so that no client sees a pod without one.
+async fn start_pod_sync(config: &DeviceConfig, state: &State, node: &Arc<LocalNode>, recovery: &mut Before) -> Pods {
+    let mut pod_sync = Pods::new(
+        node.clone(),
+        state.objects.clone(),
+        state.wall.clone(),
+        config.node.data_dir.clone(),
+        state.records.clone(),
+        &recovery.objects,
+        state.health.clone(),
+    );
+    for (pod, base) in std::mem::take(&mut recovery.recreated) {
+        node.apply(pod, base);
+    }
+    pod_sync.begin().await;
+    pod_sync
+}
+
+async fn serve_api(api: Api, listeners: Vec<Listener>) {
+    match api.registry().create_default_namespaces().await {
+        Ok(()) => serve_connections(api, listeners).await,
+        Err(error) => tracing::error!(%error, "cannot create the default namespaces"),
+    }
+}
+
+/// Starts importing bundles, if a directory is configured for them.
+async fn start_bundles(
+    config: &DeviceConfig,
+    objects: &Objects,
+    node: &LocalNode,
+    tasks: &mut Tasks,
+) -> Option<Reminder> {
+    let source = config.bundles.clone()?;
+    let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
+    let target = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
+    let (inbox, importer) = bundles::begin(source, &config.node.data_dir, target, objects).await;
+    tasks.spawn(named("the bundles", importer));
+    Some(inbox)
+}
+
+/// Starts running the pods of manifest files and bundles. If neither is configured, deletes the static pods of the previous run.
+fn start_static_pods(
+    config: &DeviceConfig,
+    objects: &Objects,
+    node: &Arc<LocalNode>,
+    recovery: Before,
+    tasks: &mut Tasks,
+) -> Option<StaticPods> {
+    let bundles = config.bundles.as_ref().map(|_| pods_folder(&config.node.data_dir));
+    if config.static_pods.is_none() && bundles.is_none() {
+        for pod in &recovery.from_files {
+            node.delete(&pod.metadata.uid.as_deref().unwrap_or_default().into(), None);
+        }
+        node.forget_unclaimed();
+        recovery.leftovers.iter().for_each(|directory| remove(directory));
+        return None;
+    }
+    let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
+    let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
+    let static_pods = StaticPods::go_on(source, node.clone(), recovery.from_files, recovery.leftovers);
+    let reporter = manifests::tell(static_pods.problems(), objects.clone(), node.node_name().to_owned());
+    tasks.spawn(named("the manifests", reporter));
+    Some(static_pods)
+}
+
+fn named(
+    name: &'static str,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> husk_apiserver::BoxFuture<&'static str> {
+    Box::pin(async move {
+        work.await;
+        name
+    })
+}
+
+/// Opens the store, creating the data directory with access for this user only.
+async fn open(data_dir: &Path, told: watch::Sender<u64>) -> Result<Opened, DeviceError> {
+    let path = data_dir.to_owned();
+    let opening = husk_engine::task::spawn_blocking(move || {
+        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        made.map_err(|error| DeviceError::Data { path: path.clone(), error })?;
+        let options = Options {
+            on_change: Box::new(move |version| told.send_modify(|known| *known = version)),
+            ..Options::new(boot())
+        };
+        Ok(Store::open(&path.join(STATE), options)?)
+    });
+    opening.await.map_err(|error| DeviceError::Lost(error.to_string()))?
+}

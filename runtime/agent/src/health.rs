@@ -1,0 +1,155 @@
+//! The agent's health checks, which back `/livez` and `/readyz`.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use husk_apiserver::Check;
+use husk_core::event::EventKind;
+use husk_node::host::clock::Clock;
+use husk_node::volumes::is_read_only;
+use husk_store::{Batch, CommitError, DiskError, Store};
+use tokio::sync::Notify;
+
+use crate::node::LocalNode;
+use crate::node_events::Remark;
+
+/// Time without a response after which the node's event loop is considered hung.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Minimum interval between test writes after a disk error.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Key of the test write that checks whether the disk is writable.
+const TRY: &str = "health.try";
+
+/// Tracks whether the store can be written.
+#[derive(Debug, Default)]
+pub(crate) struct StoreHealth {
+    trouble: Mutex<Option<Trouble>>,
+    /// Whether the current failure has been reported as a node event.
+    is_told: AtomicBool,
+    /// Notified when a write fails because the disk is full.
+    pub(crate) filled: Notify,
+}
+
+#[derive(Clone, Debug)]
+struct Trouble {
+    reason: String,
+    is_full: bool,
+    tried: Instant,
+}
+
+/// The mutable health state of the agent.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) store: StoreHealth,
+    /// Whether the pods of the previous run have been restored and their statuses published.
+    pub(crate) is_restored: AtomicBool,
+    /// Whether the agent is shutting down.
+    pub(crate) is_ending: AtomicBool,
+}
+
+impl StoreHealth {
+    /// Records a failed write.
+    pub(crate) fn failed(&self, error: &DiskError) {
+        let was_full = self.is_full();
+        self.set(Some(error.to_string()), error.is_full());
+        if error.is_full() && !was_full {
+            self.filled.notify_one();
+        }
+    }
+
+    /// Returns true if the last write failed because the disk was full.
+    pub(crate) fn is_full(&self) -> bool {
+        self.trouble().is_some_and(|trouble| trouble.is_full)
+    }
+
+    fn set(&self, reason: Option<String>, is_full: bool) {
+        let trouble = reason.map(|reason| Trouble { reason, is_full, tried: Instant::now() });
+        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+    }
+
+    /// Returns a node event for a new failure, once per failure. Also detects a read-only disk while nothing is being
+    /// written.
+    pub(crate) fn remark(&self, data_dir: &Path) -> Option<Remark> {
+        if self.trouble().is_none() && is_read_only(data_dir).unwrap_or(false) {
+            self.set(Some(format!("{}: {}", data_dir.display(), rustix::io::Errno::ROFS)), false);
+        }
+        let trouble = self.trouble();
+        let was_told = self.is_told.swap(trouble.is_some(), Ordering::Relaxed);
+        let Trouble { reason, .. } = trouble.filter(|_| !was_told)?;
+        Some((EventKind::Warning, "StateNotWritten", reason))
+    }
+
+    fn trouble(&self) -> Option<Trouble> {
+        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Health {
+    /// Returns the health checks. They hold weak references, because they may outlive the store and the node.
+    pub(crate) fn checks(self: &Arc<Self>, node: &Arc<LocalNode>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
+        let (node, store) = (Arc::downgrade(node), Arc::downgrade(store));
+        let (health, of_restored, of_ending) = (self.clone(), self.clone(), self.clone());
+        vec![
+            Check {
+                name: "syncloop",
+                is_vital: true,
+                look: Box::new(move || {
+                    let node = node.clone();
+                    Box::pin(async move {
+                        let node = node.upgrade().ok_or("the node has ended")?;
+                        match tokio::time::timeout(PATIENCE, node.answers()).await {
+                            Ok(true) => Ok(()),
+                            Ok(false) => Err("the node has ended".into()),
+                            Err(_) => Err(format!("the node has not answered for {} seconds", PATIENCE.as_secs())),
+                        }
+                    })
+                }),
+            },
+            Check {
+                name: "store",
+                is_vital: false,
+                look: Box::new(move || {
+                    let (health, store) = (health.clone(), store.clone());
+                    Box::pin(async move { health.look_at(store, clock).await })
+                }),
+            },
+            Check {
+                name: "restore",
+                is_vital: false,
+                look: Box::new(move || {
+                    let is_restored = of_restored.is_restored.load(Ordering::Relaxed);
+                    let reason = "pods of the previous run are being restored";
+                    Box::pin(async move { if is_restored { Ok(()) } else { Err(reason.into()) } })
+                }),
+            },
+            Check {
+                name: "shutdown",
+                is_vital: false,
+                look: Box::new(move || {
+                    let is_ending = of_ending.is_ending.load(Ordering::Relaxed);
+                    Box::pin(async move { if is_ending { Err("the node is shutting down".into()) } else { Ok(()) } })
+                }),
+            },
+        ]
+    }
+
+    /// Checks the store. After a failure it retries with a test write, so that the check passes as soon as the disk
+    /// recovers.
+    pub(crate) async fn look_at(&self, store: Weak<Store>, clock: Clock) -> Result<(), String> {
+        let Some(Trouble { reason, tried, .. }) = self.store.trouble() else { return Ok(()) };
+        let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= PAUSE) else { return Err(reason) };
+        let now = clock.now();
+        let batch = Batch::new().fact(TRY, now.as_nanos().to_le_bytes().to_vec());
+        let tried = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
+        let is_full = matches!(&tried, Ok(Err(CommitError::Disk(error))) if error.is_full());
+        let reason = match tried {
+            Ok(Ok(_)) => None,
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        self.store.set(reason.clone(), is_full);
+        reason.map_or(Ok(()), Err)
+    }
+}

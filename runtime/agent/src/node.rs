@@ -1,0 +1,40 @@
+//! The kubelet as the API server and the pod sources use it.
+
+use std::ops::Deref;
+
+use husk_node::{AgentConfig, AgentError, Continuation, Kubelet};
+
+use crate::backend::Containers;
+
+/// A [`Kubelet`] whose containers can be served by an API server. It dereferences to the kubelet.
+pub struct LocalNode(Kubelet);
+
+impl LocalNode {
+    /// Starts a kubelet without pods, as [`Kubelet::start`] does.
+    pub fn start(config: AgentConfig) -> Result<Self, AgentError> {
+        Kubelet::start(config).map(Self)
+    }
+
+    /// Starts a kubelet with the pods of its previous run, as [`Kubelet::go_on`] does.
+    pub fn go_on(config: AgentConfig, state: Continuation) -> Result<Self, AgentError> {
+        Kubelet::go_on(config, state).map(Self)
+    }
+
+    /// Returns the API server's backend for logs, `exec` and `attach`.
+    pub fn containers(&self) -> Containers {
+        Containers::new(self.logs().clone(), self.metrics().clone(), self.histories().clone())
+    }
+
+    /// Kills all containers and waits until the kubelet has stopped.
+    pub async fn shutdown(self) -> Result<(), AgentError> {
+        self.0.shutdown().await
+    }
+}
+
+impl Deref for LocalNode {
+    type Target = Kubelet;
+
+    fn deref(&self) -> &Kubelet {
+        &self.0
+    }
+}

@@ -1,0 +1,136 @@
+//! From the kubelet to the API: writes statuses and events, and removes the objects of terminated pods.
+
+use husk_api::static_pod::FILE;
+use husk_apiserver::{EventTimes, Key, StorageError};
+use husk_core::event::Event;
+use husk_core::io::PodUid;
+use serde_json::{Value, json};
+
+use super::Pods;
+use super::mirrors::Attempt;
+use crate::node_events;
+use crate::pod_sync::news::OfPod;
+use crate::status::pod_object::{self, State, uid_of};
+
+impl Pods {
+    /// Publishes the updates of pods whose records are on disk, so that a power cut never reverts what a client has
+    /// seen. While the disk rejects records, updates are published anyway. A failed write for one pod is retried
+    /// without delaying the others.
+    pub(super) async fn write(&mut self) {
+        let records = self.records.clone();
+        self.write_if(move |uid| records.is_refused() || !records.is_pending(uid)).await;
+    }
+
+    pub(super) async fn write_if(&mut self, is_durable: impl Fn(&PodUid) -> bool) {
+        let of_node = std::mem::take(&mut self.heard.of_node);
+        node_events::record(&self.objects, self.node.node_name(), of_node).await;
+        let ready = self.heard.take_ready(is_durable);
+        let mut refused = None;
+        for (uid, mut news) in ready {
+            if refused.is_some() && news.needs_disk() {
+                self.heard.put_back(uid, news);
+            } else if let Err(error) = self.write_news(&uid, &mut news).await {
+                refused = Some(error);
+                self.heard.put_back(uid, news);
+            }
+        }
+        match &refused {
+            Some(error) if !self.refused => {
+                tracing::warn!(%error, "cannot remove terminated pods yet; retrying")
+            }
+            None if self.refused && self.heard.is_empty() => tracing::info!("terminated pods can be removed again"),
+            Some(_) | None => {}
+        }
+        self.refused = refused.is_some() || self.refused && !self.heard.is_empty();
+    }
+
+    /// Writes a pod's pending updates, clearing each one that succeeds.
+    async fn write_news(&mut self, uid: &PodUid, news: &mut OfPod) -> Result<(), StorageError> {
+        if news.replaces_predecessor {
+            self.gone(uid).await?;
+            self.known.remove(uid);
+            news.replaces_predecessor = false;
+        }
+        if std::mem::take(&mut news.needs_mirror) {
+            self.make_mirror(uid, Attempt::Retry).await?;
+        }
+        if let Some(state) = news.state.take() {
+            self.write_status(uid, &state).await?;
+        }
+        if let Some(file) = &news.file {
+            self.write_file(uid, file).await?;
+            news.file = None;
+        }
+        // Write the events first, because the pod may be removed next.
+        for event in std::mem::take(&mut news.events) {
+            self.write_event(&event).await?;
+        }
+        if news.is_gone {
+            self.gone(uid).await?;
+            news.is_gone = false;
+        }
+        if news.is_forgotten {
+            self.forgotten(uid).await?;
+        }
+        Ok(())
+    }
+
+    /// Handles a pod that the node has forgotten and whose object may remain. The record is removed last, because it
+    /// holds the pod's outcome.
+    async fn forgotten(&mut self, uid: &PodUid) -> Result<(), StorageError> {
+        if let Some(known) = self.known.get_mut(uid).filter(|known| !known.is_static)
+            && self.objects.get(&known.key).await?.is_some_and(|object| uid_of(&object) == *uid)
+        {
+            known.is_over = true;
+            return Ok(());
+        }
+        self.known.remove(uid);
+        self.records.forget(uid);
+        Ok(())
+    }
+
+    async fn write_status(&mut self, uid: &PodUid, state: &State) -> Result<(), StorageError> {
+        if !self.known.contains_key(uid) && !self.make_mirror(uid, Attempt::First).await? {
+            return Ok(());
+        }
+        let Some(known) = self.known.get(uid) else { return Ok(()) };
+        let wall = self.wall.now();
+        let written = self.objects.update(&known.key, |object| {
+            uid_of(object) == *uid && pod_object::show(object, state, known.is_static, &wall)
+        });
+        written.await.map(drop)
+    }
+
+    /// Records the manifest's file name in the mirror pod. After a restart, this identifies the pod of a file that
+    /// cannot be read.
+    async fn write_file(&self, uid: &PodUid, file: &str) -> Result<(), StorageError> {
+        let Some(known) = self.known.get(uid).filter(|known| known.is_static) else { return Ok(()) };
+        let is_new = |object: &mut Value| {
+            let known = &mut object["metadata"]["annotations"][FILE];
+            let is_new = *known != file;
+            *known = file.into();
+            is_new
+        };
+        let written = self.objects.update(&known.key, |object| uid_of(object) == *uid && is_new(object));
+        written.await.map(drop)
+    }
+
+    async fn write_event(&self, event: &Event) -> Result<(), StorageError> {
+        let Some(known) = self.known.get(&event.pod) else { return Ok(()) };
+        let Key { namespace, name, .. } = &known.key;
+        let pod = json!({"metadata": {"namespace": namespace, "name": name, "uid": *event.pod.0}});
+        let wall = self.wall.now();
+        let times = EventTimes { first: wall.timestamp(event.first_seen), last: wall.timestamp(event.last_seen) };
+        self.objects.record_event(&pod, event, times, self.node.node_name()).await
+    }
+
+    /// Removes the object of a pod that the node has terminated.
+    async fn gone(&mut self, uid: &PodUid) -> Result<(), StorageError> {
+        let Some(known) = self.known.get(uid) else { return Ok(()) };
+        if known.is_static {
+            self.remove_mirror(&known.key, uid).await
+        } else {
+            self.objects.end(&known.key, &uid.0).await
+        }
+    }
+}

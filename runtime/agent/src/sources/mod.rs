@@ -1,0 +1,5 @@
+//! Sources of pods other than the API: manifest files and bundles.
+
+pub(crate) mod bundles;
+mod hints;
+pub(crate) mod static_pods;

@@ -1,0 +1,299 @@
+//! Static pods: the manifests in a directory run for as long as they exist (META-12).
+//!
+//! The directory's content is authoritative. It is scanned on every change notification, and periodically. A file is
+//! read only after it has stopped changing, and counts as removed only after it has been absent for a while, so an
+//! editor's writes and renames neither create nor terminate pods. An invalid manifest is reported, and the pods of its
+//! last valid version keep running.
+//!
+//! A pod's UID is derived from its node, namespace, name and content, so it does not depend on the file name, the
+//! formatting or agent restarts. A changed manifest yields a new pod, which starts after the old one has terminated
+//! with its own grace period.
+
+mod folder;
+mod problem;
+
+use std::collections::{BTreeMap, HashSet};
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use husk_api::Gates;
+use husk_api::k8s::Pod;
+use husk_api::static_pod::{Identity, OF_BUNDLES, StaticPod};
+use husk_core::io::PodUid;
+use husk_node::Notice;
+use husk_node::pod::directory::remove;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use self::folder::Folder;
+use crate::node::LocalNode;
+use crate::sources::hints::Hints;
+
+pub use self::problem::ManifestProblem;
+
+/// Maximum number of problems that are logged at once. [`StaticPods::problems`] has all of them.
+const MOST_LOGGED: usize = 20;
+/// Maximum debounce time, as a multiple of the settle time. After it, a directory is scanned even if it keeps changing.
+const MOST_UNREST: u32 = 10;
+
+/// The sources of static pods.
+#[derive(Clone, Debug)]
+pub struct StaticPodsConfig {
+    /// `staticPodPath`: the manifest directory. Manifests are the files that end in `.yaml`, `.yml` or `.json` and do
+    /// not start with a dot.
+    pub folder: Option<PathBuf>,
+    /// The directory with the pods from bundles, if any. It need not exist.
+    pub bundles: Option<PathBuf>,
+    /// `fileCheckFrequency`: the interval between scans in the absence of change notifications.
+    pub check: Duration,
+    /// Time for which a file must be unchanged before it is read, or absent before it counts as removed.
+    pub settle: Duration,
+    /// The enabled feature gates.
+    pub gates: Gates,
+}
+
+impl StaticPodsConfig {
+    /// Creates a configuration for one directory, with upstream's default frequency.
+    pub fn new(folder: PathBuf) -> Self {
+        Self { folder: Some(folder), ..Self::default() }
+    }
+
+    fn places(&self) -> Vec<Place> {
+        let own = self.folder.iter().map(|path| Place { mark: "", path: path.clone(), may_be_missing: false });
+        let of_bundles = |path: &PathBuf| Place { mark: OF_BUNDLES, path: path.clone(), may_be_missing: true };
+        own.chain(self.bundles.iter().map(of_bundles)).collect()
+    }
+}
+
+impl Default for StaticPodsConfig {
+    fn default() -> Self {
+        let (check, settle) = (Duration::from_secs(20), Duration::from_millis(500));
+        Self { folder: None, bundles: None, check, settle, gates: Gates::default() }
+    }
+}
+
+/// A directory with manifests.
+#[derive(Clone, Debug)]
+struct Place {
+    /// The prefix for the names of its files.
+    mark: &'static str,
+    path: PathBuf,
+    may_be_missing: bool,
+}
+
+/// Returns the directory of a manifest, given the file name from a pod's `husk.dev/config.file` annotation.
+pub(crate) fn folder_of<'a>(file: &str, own: Option<&'a Path>, bundles: &'a Path) -> Option<&'a Path> {
+    if file.starts_with(OF_BUNDLES) { Some(bundles) } else { own }
+}
+
+/// A handle to the task that reconciles a node's static pods. The pods keep running when it is dropped.
+#[derive(Debug)]
+pub struct StaticPods {
+    task: JoinHandle<()>,
+    look: Arc<Notify>,
+    problems: watch::Receiver<Vec<ManifestProblem>>,
+}
+
+impl StaticPods {
+    /// Starts running the directory's manifests on a node.
+    pub fn start(config: StaticPodsConfig, node: Arc<LocalNode>) -> Self {
+        Self::go_on(config, node, Vec::new(), Vec::new())
+    }
+
+    /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
+    /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
+    pub fn go_on(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
+        let look = Arc::new(Notify::new());
+        let (report, problems) = watch::channel(Vec::new());
+        let running: BTreeMap<Identity, StaticPod> =
+            pods.into_iter().filter_map(StaticPod::of_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
+        let folder = Folder::new(config.clone(), node.node_name().to_owned(), running.values());
+        let keeper = Keeper {
+            hints: config.places().into_iter().map(|place| Hints::new(place.path, look.clone())).collect(),
+            config,
+            node,
+            look: look.clone(),
+            report,
+            folder: Some(folder),
+            running,
+            listed: false,
+            leaving: HashSet::new(),
+            leftovers,
+        };
+        Self { task: husk_engine::task::spawn(keeper.keep()), look, problems }
+    }
+
+    /// Triggers a scan, as a change notification does.
+    pub fn look(&self) {
+        self.look.notify_one();
+    }
+
+    /// Returns a receiver for the current problems with the manifests.
+    pub fn problems(&self) -> watch::Receiver<Vec<ManifestProblem>> {
+        self.problems.clone()
+    }
+
+    /// Stops reconciling and releases the node. The pods keep running.
+    pub async fn stop(mut self) {
+        self.task.abort();
+        // The task was aborted just now or had already ended.
+        let _ = (&mut self.task).await;
+    }
+}
+
+impl Drop for StaticPods {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+struct Keeper {
+    config: StaticPodsConfig,
+    node: Arc<LocalNode>,
+    hints: Vec<Hints>,
+    look: Arc<Notify>,
+    report: watch::Sender<Vec<ManifestProblem>>,
+    /// The scan state. It is `None` while a scan is running.
+    folder: Option<Folder>,
+    running: BTreeMap<Identity, StaticPod>,
+    /// Whether the first scan has completed.
+    listed: bool,
+    /// Pods that are terminating. Their UIDs cannot be reused until they are gone.
+    leaving: HashSet<PodUid>,
+    /// Pod directories from the previous run that no manifest has claimed yet.
+    leftovers: Vec<PathBuf>,
+}
+
+impl Keeper {
+    async fn keep(mut self) {
+        let mut notices = self.node.watch();
+        // Scan immediately, because there is no notification after a restart. Files that are still being written are
+        // debounced as usual.
+        let mut next_look = self.look_at_folder().await;
+        loop {
+            tokio::select! {
+                () = self.look.notified() => {
+                    self.rest().await;
+                    next_look = self.look_at_folder().await;
+                }
+                () = sleep_until(next_look) => next_look = self.look_at_folder().await,
+                notice = notices.recv() => match notice {
+                    Ok(Notice::Forgotten { pod, .. }) => self.forgotten(&pod),
+                    Ok(_) => {}
+                    // Updates were lost, so it is unknown which pods are gone. Reapplying an existing pod is harmless.
+                    Err(RecvError::Lagged(_)) => {
+                        self.leaving.clear();
+                        self.running.clear();
+                        self.reconcile();
+                    }
+                    Err(RecvError::Closed) => return,
+                },
+            }
+        }
+    }
+
+    /// Waits until no notification has arrived for the settle time, up to a maximum.
+    async fn rest(&self) {
+        let latest = Instant::now() + self.config.settle * MOST_UNREST;
+        while Instant::now() < latest && timeout(self.config.settle, self.look.notified()).await.is_ok() {}
+    }
+
+    /// Scans the directories and returns the time of the next scan.
+    async fn look_at_folder(&mut self) -> Instant {
+        self.hints.iter_mut().for_each(Hints::renew);
+        let Some(mut folder) = self.folder.take() else { return Instant::now() + self.config.check };
+        let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
+        let listed = husk_engine::task::spawn_blocking(move || {
+            let settled = folder.list(std::time::Instant::now(), SystemTime::now());
+            let problems = folder.choose(&running);
+            (folder, settled, problems)
+        });
+        // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
+        let Ok((folder, settled, problems)) = listed.await else { return Instant::now() + self.config.check };
+        (self.folder, self.listed) = (Some(folder), true);
+        self.tell(problems);
+        self.reconcile();
+        if settled {
+            self.remove_leftovers().await;
+        }
+        Instant::now() + if settled { self.config.check } else { self.config.settle }
+    }
+
+    /// Removes the directories of pods that no manifest names. This waits until all manifests are known, so that a pod
+    /// keeps its volumes even if the store was lost. No such pod can start meanwhile, because this task starts them.
+    async fn remove_leftovers(&mut self) {
+        let Some(folder) = self.folder.as_ref().filter(|folder| folder.is_known()) else { return };
+        self.node.forget_unclaimed();
+        let mut leftovers = std::mem::take(&mut self.leftovers);
+        if leftovers.is_empty() {
+            return;
+        }
+        let named: HashSet<&OsStr> = folder.wanted().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
+        leftovers.retain(|left| left.file_name().is_none_or(|name| !named.contains(name)));
+        // If this is interrupted, the next start removes the rest.
+        let _ = husk_engine::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
+    }
+
+    fn tell(&self, problems: Vec<ManifestProblem>) {
+        self.report.send_if_modified(|known| {
+            let old: HashSet<&ManifestProblem> = known.iter().collect();
+            let mut new = problems.iter().filter(|problem| !old.contains(problem));
+            new.by_ref().take(MOST_LOGGED).for_each(|problem| tracing::warn!(%problem, "static pod"));
+            let more = new.count();
+            if more > 0 {
+                tracing::warn!(
+                    more,
+                    "more problems with static pods; move files that are not manifests out of the directory"
+                );
+            }
+            let changed = *known != problems;
+            *known = problems;
+            changed
+        });
+    }
+
+    /// Reconciles the running pods with the manifests.
+    fn reconcile(&mut self) {
+        let Some(folder) = self.folder.as_ref().filter(|_| self.listed) else { return };
+        let wanted = folder.wanted();
+        let ended: Vec<_> = self
+            .running
+            .iter()
+            .filter(|(identity, pod)| wanted.get(*identity).is_none_or(|wanted| !pod.goes_on_as(wanted)))
+            .map(|(identity, pod)| (identity.clone(), pod.uid.clone()))
+            .collect();
+        for (identity, uid) in ended {
+            // The pod gets its own grace period. A replacement with the same name waits for it.
+            self.node.delete(&uid, None);
+            self.leaving.insert(uid);
+            self.running.remove(&identity);
+        }
+        for (identity, pod) in wanted {
+            let pod = match self.running.get(identity).filter(|running| running.content == pod.content) {
+                Some(running) if running.file() == pod.file() => continue,
+                // Only the file was renamed. The pod keeps running and now belongs to the new file.
+                Some(running) => running.clone().moved(pod),
+                None => pod.clone(),
+            };
+            if !self.leaving.contains(&pod.uid) {
+                self.node.apply(pod.pod.clone(), folder.base_of(&pod));
+                self.running.insert(identity.clone(), pod);
+            }
+        }
+    }
+
+    /// Handles the complete removal of a pod. It can then be created again, even if something else requested its
+    /// deletion.
+    fn forgotten(&mut self, uid: &PodUid) {
+        let left = self.leaving.remove(uid);
+        let before = self.running.len();
+        self.running.retain(|_, pod| pod.uid != *uid);
+        if left || self.running.len() < before {
+            self.reconcile();
+        }
+    }
+}

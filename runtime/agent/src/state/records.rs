@@ -1,0 +1,105 @@
+//! Writes pod records to the store, on the store's batching schedule (TERM-11, NODE-04).
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use husk_core::Instant;
+use husk_core::io::{PodUid, Urgency};
+use husk_core::record::PodRecord;
+use husk_node::Keeper;
+use husk_node::host::clock::Clock;
+use husk_store::{DiskError, Store};
+use tokio::sync::{Mutex, Notify, watch};
+
+use crate::health::Health;
+
+/// Persists the node's pod records.
+pub(crate) struct Records {
+    store: Arc<Store>,
+    clock: Clock,
+    health: Arc<Health>,
+    marked: Notify,
+    /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
+    writing: Mutex<()>,
+    /// A counter that is incremented whenever records may have been written.
+    written: watch::Sender<u64>,
+}
+
+impl Keeper for Records {
+    fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency) {
+        self.store.persist(now, &record.uid().0, record.to_bytes(), urgency);
+        self.marked.notify_one();
+    }
+
+    fn flush(&self) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
+        Box::pin(self.blocking(Store::flush))
+    }
+}
+
+impl Records {
+    pub(crate) fn new(store: Arc<Store>, clock: Clock, health: Arc<Health>) -> Self {
+        Self { store, clock, health, marked: Notify::new(), writing: Mutex::new(()), written: watch::Sender::new(0) }
+    }
+
+    /// Returns whether a pod has a change that must be durable and is not on disk yet.
+    pub(crate) fn is_pending(&self, pod: &PodUid) -> bool {
+        self.store.is_pending(&pod.0)
+    }
+
+    /// Removes the record of a pod whose containers and object are both gone.
+    pub(crate) fn forget(&self, pod: &PodUid) {
+        self.store.forget(self.clock.now(), &pod.0);
+        self.marked.notify_one();
+    }
+
+    /// Returns whether writes to the disk are currently failing.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.store.is_refused()
+    }
+
+    /// Returns a receiver that is notified whenever records may have been written.
+    pub(crate) fn written(&self) -> watch::Receiver<u64> {
+        self.written.subscribe()
+    }
+
+    /// Writes records as they become due, for the lifetime of the agent. `version` signals writes by the API server.
+    pub(crate) async fn write(self: Arc<Self>, mut version: watch::Receiver<u64>) {
+        loop {
+            let wait = self.store.next_wake().map(|at| self.clock.until(at));
+            let due = async {
+                match wait {
+                    Some(wait) => tokio::time::sleep(wait).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = self.marked.notified() => {}
+                // The sender is owned by the store, which `self` keeps alive, so this cannot fail.
+                _ = version.changed() => {}
+                () = due => log_failure(self.blocking(Store::advance).await),
+            }
+            self.written.send_modify(|times| *times += 1);
+        }
+    }
+
+    /// Writes all pending records. A failure is logged.
+    pub(crate) async fn write_pending(&self) {
+        log_failure(self.blocking(Store::flush).await);
+    }
+
+    async fn blocking(&self, work: fn(&Store, Instant) -> Result<(), DiskError>) -> io::Result<()> {
+        let _writing = self.writing.lock().await;
+        let (store, now) = (self.store.clone(), self.clock.now());
+        let written = husk_engine::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
+        // Wakes `write`, which reports the write to the pods' statuses and schedules a retry.
+        self.marked.notify_one();
+        written.inspect_err(|error| self.health.store.failed(error)).map_err(io::Error::other)
+    }
+}
+
+fn log_failure(written: io::Result<()>) {
+    if let Err(error) = written {
+        tracing::warn!(%error, "pod records cannot be written; they are kept in memory and the write is retried");
+    }
+}

@@ -1,0 +1,109 @@
+//! Reports errors in static pod manifests as events (META-12). The event is on the pod, which keeps running unchanged,
+//! or on the node if the file's pod is unknown. There is one event per pod and one for all unattributed files; the log
+//! has the details.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use husk_api::static_pod::PodName;
+use husk_apiserver::{Involved, Objects};
+use husk_core::event::EventKind;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::{Instant, interval_at};
+
+use crate::sources::static_pods::ManifestProblem;
+
+/// The reason that upstream uses for an invalid static pod.
+const REASON: &str = "FailedValidation";
+/// Interval at which a persistent error is reported again, because events are kept for only an hour.
+const AGAIN: Duration = Duration::from_mins(30);
+
+/// The event message for each pod. The key `None` stands for the node.
+type Complaints = BTreeMap<Option<PodName>, String>;
+
+/// Records events for manifest errors for as long as the agent runs. No event is recorded when an error is fixed.
+pub(crate) async fn tell(mut problems: watch::Receiver<Vec<ManifestProblem>>, objects: Objects, node: String) {
+    let mut again = interval_at(Instant::now() + AGAIN, AGAIN);
+    let mut told = Complaints::new();
+    loop {
+        tokio::select! {
+            changed = problems.changed() => match changed {
+                Ok(()) => {}
+                // The static pod reconciler has stopped.
+                Err(_) => std::future::pending().await,
+            },
+            _ = again.tick() => told.clear(),
+        }
+        let complaints = complaints(&problems.borrow_and_update());
+        for (pod, message) in &complaints {
+            if told.get(pod) != Some(message) {
+                record(&objects, &node, pod.as_ref(), message).await;
+            }
+        }
+        told = complaints;
+    }
+}
+
+/// Returns one message per pod, with its first error and the number of further errors.
+fn complaints(problems: &[ManifestProblem]) -> Complaints {
+    let mut by_pod: BTreeMap<Option<&PodName>, Vec<&ManifestProblem>> = BTreeMap::new();
+    for problem in problems {
+        for pod in problem.pods.iter() {
+            by_pod.entry(Some(pod)).or_default().push(problem);
+        }
+        if problem.pods.is_empty() {
+            by_pod.entry(None).or_default().push(problem);
+        }
+    }
+    by_pod.into_iter().map(|(pod, problems)| (pod.cloned(), message(pod, &problems))).collect()
+}
+
+fn message(pod: Option<&PodName>, problems: &[&ManifestProblem]) -> String {
+    let files = problems.iter().map(|problem| &problem.problem.file).collect::<HashSet<_>>().len();
+    let what = match (pod, files) {
+        (Some(PodName { name, .. }), _) => format!("Error validating pod {name} from file, ignoring"),
+        (None, 1) => "Error in a file of static pods, ignoring".into(),
+        (None, files) => format!("Errors in {files} files of static pods, ignoring; the first"),
+    };
+    let first = problems.first().map(|problem| problem.to_string()).unwrap_or_default();
+    match problems.len() {
+        1 => format!("{what}: {first}"),
+        all => format!("{what}: {first} (and {} more)", all - 1),
+    }
+}
+
+async fn record(objects: &Objects, node: &str, pod: Option<&PodName>, message: &str) {
+    let object = pod.map(
+        |PodName { namespace, name, uid }| json!({"metadata": {"namespace": namespace, "name": name, "uid": uid}}),
+    );
+    let about = object.as_ref().map_or(Involved::Node, Involved::Pod);
+    if let Err(error) = objects.record_remark(about, node, EventKind::Warning, REASON, message).await {
+        tracing::warn!(%error, message, "cannot record an event for a static pod");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_event_per_pod_and_one_for_node() {
+        let problem = |n: usize| husk_api::Problem {
+            file: format!("{n}.yaml"),
+            document: 1,
+            line: None,
+            path: String::new(),
+            message: "is no manifest".into(),
+        };
+        let web = PodName { namespace: "default".into(), name: "web".into(), uid: "u".into() };
+        let mut problems: Vec<_> =
+            (0..10_000).map(|n| ManifestProblem { problem: problem(n), pods: [].into() }).collect();
+        problems.push(ManifestProblem { problem: problem(0), pods: [web.clone()].into() });
+        let said: Vec<_> = complaints(&problems).into_iter().collect();
+        let of_node = "Errors in 10000 files of static pods, ignoring; the first: 0.yaml, document 1: is no manifest (and 9999 more)";
+        let of_pod = "Error validating pod web from file, ignoring: 0.yaml, document 1: is no manifest";
+        assert_eq!(said, [(None, of_node.to_owned()), (Some(web), of_pod.to_owned())]);
+        assert_eq!(complaints(&[]), Complaints::new());
+    }
+}

@@ -1,0 +1,175 @@
+//! Operations on Pod objects, which separate the fields that the node owns from those that clients own.
+
+use std::sync::Arc;
+
+use husk_api::{Wall, status_object};
+use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
+use husk_core::deletion::Deletion;
+use husk_core::disruption::Disruption;
+use husk_core::io::PodUid;
+use husk_core::status::{Condition, ConditionStatus, PodStatus};
+use husk_core::{Input, reasons};
+use husk_node::{ContainerView, PodState};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::{Value, json};
+
+/// The annotation that marks a static pod.
+const FROM_FILE: &str = "kubernetes.io/config.source";
+
+/// The state of a pod as reported by the node.
+pub(crate) struct State {
+    pub(crate) status: Arc<PodStatus>,
+    /// Per-container details that the status does not contain.
+    pub(crate) views: Arc<[ContainerView]>,
+    pub(crate) deletion: Option<Deletion>,
+}
+
+impl State {
+    /// Returns the pod's state, or `None` if watchers have already seen the pod as gone.
+    pub(crate) fn of(pod: &PodState) -> Option<Self> {
+        Some(Self { status: pod.status.clone()?, views: pod.views.clone(), deletion: pod.deletion })
+    }
+}
+
+/// Returns the storage key of a pod's object.
+pub(crate) fn key_of(object: &Value) -> Key {
+    let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+    PODS.key(text("namespace"), text("name"))
+}
+
+/// Returns the uid under which the node runs the object's pod.
+pub(crate) fn uid_of(object: &Value) -> PodUid {
+    PodUid::from(node_pod_uid(object))
+}
+
+/// Returns `metadata.uid`, which for a mirror pod may differ from [`uid_of`].
+pub(crate) fn object_uid(object: &Value) -> &str {
+    object["metadata"]["uid"].as_str().unwrap_or_default()
+}
+
+/// Returns the pod that the node runs for an object, or `None` if the object is not a valid pod.
+pub(crate) fn pod_of(object: &Value) -> Option<Pod> {
+    let mut pod: Pod = husk_api::from_json(object).ok()?;
+    if is_from_file(object) {
+        pod.metadata.uid = Some(node_pod_uid(object).to_owned());
+        pod.metadata.annotations.as_mut()?.remove(STATIC_POD_UID);
+    }
+    Some(pod)
+}
+
+/// Gives an object the status of a newly created pod.
+pub(crate) fn set_initial_status(object: &mut Value) {
+    let mut created = object.clone();
+    (PODS.strategy.prepare_create)(&mut created);
+    object["status"] = created["status"].take();
+}
+
+/// Returns whether the object is the mirror of a static pod.
+pub(crate) fn is_from_file(object: &Value) -> bool {
+    object["metadata"]["annotations"][FROM_FILE].is_string()
+}
+
+/// Returns whether a client changed the desired pod. Changes to the status and the resource version are ignored.
+pub(crate) fn asks_otherwise(before: &Value, after: &Value) -> bool {
+    let metadata = ["annotations", "generation", "labels"];
+    before["spec"] != after["spec"]
+        || metadata.iter().any(|field| before["metadata"][field] != after["metadata"][field])
+}
+
+/// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
+pub(crate) fn conditions_of_clients(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
+    let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    let known = before.map(|before| conditions(before)).unwrap_or_default();
+    let said = conditions(after).into_iter().filter(|condition| is_of_client(condition) && !known.contains(condition));
+    said.map(|condition| {
+        let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
+        Condition {
+            kind: text("type").into(),
+            status: match condition["status"].as_str() {
+                Some("True") => ConditionStatus::True,
+                Some("False") => ConditionStatus::False,
+                _ => ConditionStatus::Unknown,
+            },
+            reason: text("reason").into(),
+            message: text("message"),
+            last_transition_time: None,
+            observed_generation: condition["observedGeneration"].as_i64().unwrap_or(0),
+        }
+    })
+    .collect()
+}
+
+/// Returns whether the pod was evicted through the Eviction API, which marks it with a condition.
+fn is_evicted(object: &Value) -> bool {
+    let conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    conditions
+        .filter(|condition| condition["type"] == reasons::DISRUPTION_TARGET)
+        .any(|condition| condition["reason"] == "EvictionByEvictionAPI")
+}
+
+/// Returns whether the object is being deleted.
+pub(crate) fn is_leaving(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+/// Returns the input that terminates a pod that is being deleted. It carries the full grace period even for an old
+/// deletion, because the node tracks how much has elapsed.
+pub(crate) fn deletion(object: &Value) -> Input {
+    let (pod, grace_seconds) = (uid_of(object), object["metadata"]["deletionGracePeriodSeconds"].as_i64());
+    match is_evicted(object) {
+        true => Input::Evict { pod, disruption: Disruption::EvictionByEvictionApi, grace_seconds },
+        false => Input::DeleteRequested { pod, grace_seconds },
+    }
+}
+
+/// Writes the node's state into an object. Returns `false` if the object was already up to date.
+pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wall) -> bool {
+    let State { status, views, deletion } = state;
+    let mut new = status_object(status, wall);
+    ContainerView::complete(views, &mut new);
+    let Ok(mut new) = serde_json::to_value(new) else { return false };
+    let old = &object["status"];
+    let conditions = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
+    let of_clients: Vec<Value> = conditions(old).into_iter().filter(is_of_client).collect();
+    if let Some(shown) = new["conditions"].as_array_mut() {
+        // A condition in the object is newer than the node's copy of it.
+        shown.retain(|condition| of_clients.iter().all(|theirs| theirs["type"] != condition["type"]));
+        shown.extend(of_clients);
+    }
+    if status.start_time.is_some() {
+        new["hostIP"] = "127.0.0.1".into();
+        new["hostIPs"] = json!([{"ip": "127.0.0.1"}]);
+    }
+    let is_new_deletion = deletion.is_some() && !is_static && object["metadata"]["deletionTimestamp"].is_null();
+    if let Some(deletion) = deletion.filter(|_| is_new_deletion) {
+        // The node itself initiated the deletion, for example because of a taint.
+        let metadata = &mut object["metadata"];
+        metadata["deletionTimestamp"] = wall.timestamp(deletion.timestamp).to_string().into();
+        metadata["deletionGracePeriodSeconds"] = deletion.grace_seconds.into();
+    }
+    if object["status"] == new && !is_new_deletion {
+        return false;
+    }
+    object["status"] = new;
+    true
+}
+
+/// Returns the mirror pod for a static pod, or `None` for any other pod.
+pub(crate) fn mirror(pod: &Pod) -> Option<Value> {
+    let annotations = pod.metadata.annotations.as_ref()?;
+    annotations.get(FROM_FILE)?;
+    let mut pod = pod.clone();
+    pod.status = None;
+    pod.metadata.creation_timestamp.get_or_insert_with(|| {
+        k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(
+            Timestamp::from_second(Timestamp::now().as_second()).unwrap_or(Timestamp::UNIX_EPOCH),
+        )
+    });
+    serde_json::to_value(pod).ok()
+}
+
+fn is_of_client(condition: &Value) -> bool {
+    let kind = condition["type"].as_str().unwrap_or_default();
+    !reasons::is_owned_by_node(kind) && !reasons::is_shared_by_node(kind)
+}

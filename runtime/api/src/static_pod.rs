@@ -1,0 +1,376 @@
+//! Conversion of a manifest's text to static pods.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::Path;
+
+use husk_core::io::PodUid;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::k8s::{Pod, Toleration};
+use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem};
+
+/// Maximum number of warnings that are logged per file. `husk check` shows all of them.
+const MOST_WARNINGS: usize = 20;
+
+/// Begins the name of a file of the directory of bundle pods where it has to be told from one of the other folder: no file is called so.
+pub const OF_BUNDLES: &str = "bundles/";
+
+/// The identity of a pod.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PodName {
+    /// `metadata.namespace`.
+    pub namespace: String,
+    /// `metadata.name`.
+    pub name: String,
+    /// The pod's `metadata.uid`.
+    pub uid: String,
+}
+
+/// The namespace and name of a static pod, including the node suffix.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Identity {
+    namespace: String,
+    name: String,
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// A static pod from a manifest.
+#[derive(Clone, Debug)]
+pub struct StaticPod {
+    /// Namespace and name of the pod on this node.
+    pub identity: Identity,
+    /// The UID from the manifest or, if it has none, the content digest.
+    pub uid: PodUid,
+    /// A digest of the node name, the identity and the content.
+    pub content: String,
+    /// The defaulted and validated pod, with the static pod annotations.
+    pub pod: Pod,
+}
+
+impl StaticPod {
+    /// Returns the pod's namespace, name and UID.
+    pub fn name(&self) -> PodName {
+        let Identity { namespace, name } = self.identity.clone();
+        PodName { namespace, name, uid: self.uid.0.to_string() }
+    }
+
+    /// Returns the pod's manifest file, from its annotation.
+    pub fn file(&self) -> Option<OsString> {
+        Some(self.pod.metadata.annotations.as_ref()?.get(FILE)?.into())
+    }
+
+    /// Returns whether this pod can keep running as `other`. The images are compared too, because an explicit UID does
+    /// not reflect them.
+    pub fn goes_on_as(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(IMAGES));
+        self.uid == other.uid && own == others
+    }
+
+    /// Returns the same pod with the manifest file of `to`.
+    pub fn moved(mut self, to: &Self) -> Self {
+        let file = to.pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(FILE));
+        if let Some(file) = file {
+            self.pod.metadata.annotations.get_or_insert_default().insert(FILE.into(), file.clone());
+        }
+        self
+    }
+
+    /// Recovers a static pod from its stored mirror pod.
+    pub fn of_mirror(pod: Pod) -> Option<Self> {
+        let meta = &pod.metadata;
+        let identity = Identity { namespace: meta.namespace.clone()?, name: meta.name.clone()? };
+        let content = meta.annotations.as_ref()?.get(CONTENT)?.clone();
+        Some(Self { identity, uid: PodUid::from(meta.uid.as_deref()?), content, pod })
+    }
+}
+
+/// Returns the pods of a manifest, or all its problems. `file` is the name that is recorded in the pods' annotation.
+pub fn read(
+    text: &str,
+    path: &Path,
+    file: &str,
+    node_name: &str,
+    gates: &Gates,
+) -> Result<Vec<StaticPod>, Vec<Problem>> {
+    let decoded = crate::check_for_agent(text, &path.display().to_string(), gates);
+    let (mut pods, mut problems) = (Vec::new(), decoded.errors);
+    let head = if file.starts_with(OF_BUNDLES) { text.split("\n---").next().unwrap_or_default() } else { "" };
+    for document in &decoded.documents {
+        match of(document, head, node_name, gates) {
+            Ok(mut pod) => {
+                pod.pod.metadata.annotations.get_or_insert_default().insert(FILE.into(), file.into());
+                pods.push(pod);
+            }
+            Err(errors) => {
+                for (field, message) in errors {
+                    // Skip the problems that decoding has already reported.
+                    if !problems.iter().any(|known| (known.document, &known.path) == (document.index, &field)) {
+                        let line = Some(document.line_of(&field));
+                        problems.push(Problem {
+                            document: document.index,
+                            line,
+                            path: field,
+                            ..problem(path, message)
+                        });
+                    }
+                }
+            }
+        }
+    }
+    if !problems.is_empty() {
+        return Err(problems);
+    }
+    decoded.warnings.iter().take(MOST_WARNINGS).for_each(|warning| tracing::warn!(%warning, "static pod"));
+    Ok(pods)
+}
+
+/// Returns the name and the content digest of each pod in a manifest. The digest does not depend on which file holds
+/// the pod.
+pub fn identities(
+    text: &str,
+    path: &Path,
+    node_name: &str,
+    gates: &Gates,
+) -> Result<Vec<(String, String)>, Vec<Problem>> {
+    let pods = read(text, path, "", node_name, gates)?;
+    Ok(pods.into_iter().map(|pod| (pod.identity.to_string(), pod.content)).collect())
+}
+
+/// Returns the manifest file of a static pod, or `None` for any other pod.
+pub fn file(pod: &Pod) -> Option<&str> {
+    pod.metadata.annotations.as_ref()?.get(FILE).map(String::as_str)
+}
+
+/// Returns a problem that concerns a whole file.
+pub fn problem(path: &Path, message: String) -> Problem {
+    Problem { file: path.display().to_string(), document: 1, line: None, path: String::new(), message }
+}
+
+/// The field path and the message of a problem.
+type FieldProblem = (String, String);
+
+/// Converts a document to a static pod. `head` is the header that a bundle writes before its pods.
+fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result<StaticPod, Vec<FieldProblem>> {
+    let failed = |field: &str, message: String| vec![(field.to_owned(), message)];
+    let Object::Pod(pod) = &document.object else {
+        let kind = document.object.kind();
+        return Err(failed("kind", format!("a {kind} needs a controller: write its Pod into the file")));
+    };
+    let mut pod = (**pod).clone();
+    let meta = &mut pod.metadata;
+    let Some(name) = meta.name.clone().filter(|name| !name.is_empty()) else {
+        return Err(failed("metadata.name", "a static pod must have a name".into()));
+    };
+    let namespace = meta.namespace.take().filter(|namespace| !namespace.is_empty());
+    let namespace = namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
+    meta.namespace = Some(namespace.clone());
+    let line = images_line(&format!("{namespace}/{name}"), "");
+    if let Some(images) = head.lines().find_map(|known| known.strip_prefix(&line)) {
+        meta.annotations.get_or_insert_default().insert(IMAGES.into(), images.into());
+    }
+    let name = format!("{name}-{}", node_name.to_lowercase());
+    meta.name = Some(name.clone());
+    let own_uid = meta.uid.take();
+    if own_uid.as_deref().is_some_and(|uid| !is_uid(uid)) {
+        return Err(failed("metadata.uid", "may have letters, digits and `-` only; leave it out".into()));
+    }
+    pod.status = None;
+    for (field, gate) in crate::drop_disabled_fields(&mut pod, gates) {
+        let gate = gate.name();
+        tracing::warn!(pod = name, field, gate, "static pod: ignoring a field whose feature gate is off");
+    }
+    crate::default_pod(&mut pod);
+    let errors = crate::validate_pod_with(&pod, gates);
+    if !errors.is_empty() {
+        return Err(errors.into_iter().map(|error| (error.field.clone(), error.message())).collect());
+    }
+    let json = serde_json::to_value(&pod).map_err(|error| failed("", error.to_string()))?;
+    let references = references(&json["spec"], "spec");
+    if !references.is_empty() {
+        let message = "a static pod may not refer to other objects: there may be no API server to get them from";
+        return Err(references.into_iter().map(|field| (field, message.to_owned())).collect());
+    }
+    let content = digest(node_name, &namespace, &name, &json);
+    let uid = own_uid.unwrap_or_else(|| content.clone());
+    mark(&mut pod, &uid, &content);
+    Ok(StaticPod { identity: Identity { namespace, name }, uid: PodUid::from(uid.as_str()), content, pod })
+}
+
+/// Returns whether a UID is safe to use as a directory name.
+fn is_uid(uid: &str) -> bool {
+    !uid.is_empty() && uid.len() <= 128 && uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}
+
+/// Returns a digest of the pod that is independent of its file name and formatting. The JSON has a fixed field order.
+fn digest(node_name: &str, namespace: &str, name: &str, pod: &Value) -> String {
+    let mut digest = Sha256::new();
+    for part in [node_name, namespace, name, &pod.to_string()] {
+        digest.update((part.len() as u64).to_le_bytes());
+        digest.update(part);
+    }
+    digest.finalize()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The annotation that holds the content digest.
+const CONTENT: &str = "kubernetes.io/config.hash";
+
+/// The annotation that holds the file name. After a restart, it identifies the pod of a file that cannot be read.
+pub const FILE: &str = "husk.dev/config.file";
+
+/// The annotation that holds a digest of a bundle pod's images. Different content under the same image names makes it a
+/// different pod.
+const IMAGES: &str = "husk.dev/config.images";
+
+/// Returns the comment line with which a bundle sets that annotation on the pod `namespace/name` without changing its
+/// manifest.
+pub fn images_line(pod: &str, digest: &str) -> String {
+    format!("# {IMAGES} {pod} {digest}")
+}
+
+/// Marks a pod as static with upstream's annotations.
+fn mark(pod: &mut Pod, uid: &str, content: &str) {
+    let seen = jiff::Timestamp::now().to_string();
+    let meta = &mut pod.metadata;
+    meta.uid = Some(uid.to_owned());
+    meta.generation = Some(1);
+    let marks =
+        [("config.hash", content), ("config.mirror", content), ("config.seen", &seen), ("config.source", "file")];
+    let annotations = meta.annotations.get_or_insert_default();
+    annotations.extend(marks.map(|(name, value)| (format!("kubernetes.io/{name}"), value.to_owned())));
+    // A static pod is never evicted by node taints.
+    let stays =
+        Toleration { operator: Some("Exists".into()), effect: Some("NoExecute".into()), ..Toleration::default() };
+    let tolerations = pod.spec.get_or_insert_default().tolerations.get_or_insert_default();
+    if !tolerations.contains(&stays) {
+        tolerations.push(stays);
+    }
+}
+
+/// The fields that refer to objects in an API server.
+const REFERENCES: [&str; 12] = [
+    "configMap",
+    "configMapKeyRef",
+    "configMapRef",
+    "ephemeralContainers",
+    "imagePullSecrets",
+    "persistentVolumeClaim",
+    "resourceClaims",
+    "secret",
+    "secretKeyRef",
+    "secretRef",
+    "serviceAccountName",
+    "serviceAccountToken",
+];
+
+/// Returns the paths of such fields. User-chosen keys, such as label names, have string values and are therefore not
+/// matched.
+fn references(value: &Value, path: &str) -> Vec<String> {
+    match value {
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(name, value)| {
+                let path = format!("{path}.{name}");
+                let names = match value {
+                    Value::Object(_) => true,
+                    Value::Array(items) => !items.is_empty(),
+                    Value::String(text) => name == "serviceAccountName" && !text.is_empty(),
+                    _ => false,
+                };
+                if names && REFERENCES.contains(&name.as_str()) { vec![path] } else { references(value, &path) }
+            })
+            .collect(),
+        Value::Array(items) => {
+            items.iter().enumerate().flat_map(|(n, item)| references(item, &format!("{path}[{n}]"))).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_one(text: &str) -> Result<StaticPod, Vec<Problem>> {
+        read(text, Path::new("a.yaml"), "a.yaml", "Edge-7", &Gates::default()).map(|mut pods| pods.remove(0))
+    }
+
+    fn pod(spec: &str) -> String {
+        format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: web}}\nspec: {spec}\n")
+    }
+
+    #[test]
+    fn static_pod_has_upstream_annotations() {
+        let pod = read_one(&pod("{containers: [{name: app, image: x}]}")).expect("valid");
+        assert_eq!(pod.identity.to_string(), "default/web-edge-7");
+        let meta = &pod.pod.metadata;
+        let annotations = meta.annotations.as_ref().expect("some");
+        let of = |name: &str| annotations[&format!("kubernetes.io/config.{name}")].as_str();
+        assert_eq!((of("source"), of("hash"), of("mirror")), ("file", &*pod.content, &*pod.content));
+        assert!(of("seen").parse::<jiff::Timestamp>().is_ok());
+        assert_eq!((meta.uid.as_deref(), pod.content.len()), (Some(&*pod.content), 32));
+        assert!(crate::core_meta(&pod.pod).is_static);
+        let tolerations = pod.pod.spec.and_then(|spec| spec.tolerations).expect("some");
+        assert_eq!(tolerations[0].effect.as_deref(), Some("NoExecute"));
+    }
+
+    #[test]
+    fn uid_is_derived_from_node_and_content() {
+        let uid = |text: &str, node: &str| {
+            read(text, Path::new("x.yaml"), "x.yaml", node, &Gates::default()).expect("valid")[0].uid.clone()
+        };
+        let plain = pod("{containers: [{name: app, image: x}]}");
+        let defaults_written = pod("{restartPolicy: Always, containers: [{image: x, name: app}]}");
+        assert_eq!(uid(&plain, "a"), uid(&defaults_written, "a"));
+        assert_ne!(uid(&plain, "a"), uid(&plain, "b"));
+        assert_ne!(uid(&plain, "a"), uid(&plain.replace("web", "wob"), "a"));
+        assert_ne!(uid(&plain, "a"), uid(&plain.replace("image: x", "image: z"), "a"));
+        assert_eq!(uid(&plain.replace("name: web", "name: web, uid: my-own"), "a"), PodUid::from("my-own"));
+    }
+
+    #[test]
+    fn references_to_api_objects_are_rejected() {
+        for (spec, field) in [
+            ("{serviceAccountName: robot, containers: [{name: app, image: x}]}", "spec.serviceAccountName"),
+            ("{imagePullSecrets: [{name: key}], containers: [{name: app, image: x}]}", "spec.imagePullSecrets"),
+            (
+                "{containers: [{name: app, image: x}], volumes: [{name: v, secret: {secretName: s}}]}",
+                "spec.volumes[0].secret",
+            ),
+        ] {
+            let problems = read_one(&pod(spec)).expect_err(spec);
+            assert!(problems.iter().any(|problem| problem.path == field), "{problems:?}");
+        }
+        let labelled = "{nodeSelector: {secret: x}, containers: [{name: app, image: x}]}";
+        assert!(read_one(&pod(labelled)).is_ok());
+    }
+
+    #[test]
+    fn validation_depends_on_feature_gates() {
+        let text = pod("{tolerations: [{key: k, operator: Lt, value: '5'}], containers: [{name: app, image: x}]}");
+        let read = |gates: &Gates| read(&text, Path::new("a.yaml"), "a.yaml", "node", gates).map(|pods| pods.len());
+        assert!(read(&Gates::default()).is_err());
+        assert_eq!(read(&Gates::ALL).expect("valid"), 1);
+    }
+
+    #[test]
+    fn each_error_is_reported_once() {
+        let problems =
+            read_one(&pod("{restartPolicy: Often, containers: [{name: app, image: x}]}")).expect_err("wrong");
+        assert_eq!(problems.iter().map(|problem| &*problem.path).collect::<Vec<_>>(), ["spec.restartPolicy"]);
+    }
+
+    #[test]
+    fn static_pod_requires_a_name() {
+        let nameless =
+            "apiVersion: v1\nkind: Pod\nmetadata: {generateName: web-}\nspec: {containers: [{name: a, image: x}]}";
+        let problems = read_one(nameless).expect_err("nameless");
+        assert_eq!(problems[0].path, "metadata.name");
+    }
+}

@@ -1,0 +1,52 @@
+//! The disruption controller: keeps the status of every PodDisruptionBudget up to date (DISR-02).
+
+use husk_core::selector::Labels;
+use serde_json::Value;
+
+use crate::metadata::labels;
+use crate::objects::Objects;
+use crate::registry::budgets::{has_ended, is_ready, key_of, refresh, selector};
+use crate::resources::{BUDGETS, PODS};
+use crate::storage::{Shared, StorageError};
+
+/// Keeps the statuses of all budgets up to date until the future is dropped.
+pub(crate) async fn look_after(objects: &Objects) -> Result<(), StorageError> {
+    let (pods, budgets) = (PODS.scope(None), BUDGETS.scope(None));
+    let mut pods = objects.watch(pods.clone(), objects.storage(&pods.resource).revision())?;
+    let mut changes = objects.watch(budgets.clone(), objects.storage(&budgets.resource).revision())?;
+    for budget in objects.list(&budgets).await?.items {
+        refresh(objects, &key_of(&budget)).await?;
+    }
+    loop {
+        tokio::select! {
+            change = changes.next() => {
+                let change = change?;
+                if change.after.is_some() {
+                    refresh(objects, &change.key).await?;
+                }
+            }
+            change = pods.next() => {
+                let change = change?;
+                let touched: Vec<&Shared> = change.before.iter().chain(&change.after).collect();
+                if let [before, after] = touched.as_slice()
+                    && counts(before) == counts(after)
+                {
+                    continue;
+                }
+                let scope = BUDGETS.scope(Some(&change.key.namespace));
+                let touched: Vec<Labels> = touched.into_iter().map(|pod| labels(pod)).collect();
+                for budget in objects.list(&scope).await?.items {
+                    let selector = selector(&budget);
+                    if touched.iter().any(|labels| selector.matches(labels)) {
+                        refresh(objects, &key_of(&budget)).await?;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the properties of a pod that affect a budget.
+fn counts(pod: &Value) -> (bool, bool, bool, &Value) {
+    (has_ended(pod), is_ready(pod), pod["metadata"]["deletionTimestamp"].is_null(), &pod["metadata"]["labels"])
+}

@@ -1,0 +1,81 @@
+//! State that all requests share.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::watch;
+
+use crate::backend::{Backend, BoxFuture};
+use crate::objects::Objects;
+use crate::registry::Registry;
+use crate::resource::Device;
+
+/// The Kubernetes API of a node. Clones share the same state.
+#[derive(Clone)]
+pub struct Api(Arc<Inner>);
+
+struct Inner {
+    registry: Registry,
+    backend: Arc<dyn Backend>,
+    ending: watch::Sender<bool>,
+    checks: OnceLock<Vec<Check>>,
+}
+
+impl Api {
+    /// Creates the API over an object store and the backend that runs the pods.
+    pub fn new(objects: Objects, backend: Arc<dyn Backend>, device: Device) -> Self {
+        let registry = Registry::new(objects, device);
+        Self(Arc::new(Inner { registry, backend, ending: watch::Sender::new(false), checks: OnceLock::new() }))
+    }
+
+    /// Adds checks to the health endpoints. Only the first call has an effect.
+    #[must_use]
+    pub fn checked(self, checks: Vec<Check>) -> Self {
+        // Later calls are ignored.
+        let _ = self.0.checks.set(checks);
+        self
+    }
+
+    pub(crate) fn checks(&self) -> &[Check] {
+        self.0.checks.get().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Returns the object store.
+    pub fn objects(&self) -> &Objects {
+        self.0.registry.objects()
+    }
+
+    /// Returns the properties of the node.
+    pub fn device(&self) -> &Device {
+        self.0.registry.device()
+    }
+
+    /// Returns the registry, which writes objects with the same defaults and validation as a request.
+    pub fn registry(&self) -> &Registry {
+        &self.0.registry
+    }
+
+    pub(crate) fn backend(&self) -> &Arc<dyn Backend> {
+        &self.0.backend
+    }
+
+    /// Ends all long-running requests: watches and followed logs.
+    pub fn end(&self) {
+        self.0.ending.send_replace(true);
+    }
+
+    /// Resolves when the server shuts down.
+    pub(crate) async fn ended(&self) {
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.0.ending.subscribe().wait_for(|ending| *ending).await;
+    }
+}
+
+/// A named health check.
+pub struct Check {
+    /// Name of the check, as in `[+]NAME ok`.
+    pub name: &'static str,
+    /// Whether a restart could fix a failure. If so, the check is part of `/livez` and `/healthz` as well as `/readyz`.
+    pub is_vital: bool,
+    /// Runs the check and returns the reason if it fails.
+    pub look: Box<dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync>,
+}

@@ -1,0 +1,126 @@
+//! Routes a request to its handler.
+
+use hyper::body::Incoming;
+use hyper::header::{ACCEPT, CONTENT_TYPE};
+use hyper::{Method, Request};
+use serde_json::json;
+
+use crate::backend::Metrics;
+use crate::http::api::Api;
+use crate::http::body::Body;
+use crate::http::negotiate::form;
+use crate::http::query::Query;
+use crate::http::request::Ask;
+use crate::http::respond::{self, Response};
+use crate::http::route::{Place, Route, route};
+use crate::http::{discovery, exec, health, logs, openapi, read, stream, timeline, write};
+use crate::resource::Door;
+use crate::status::ApiError;
+
+impl Api {
+    /// Handles a request.
+    pub(crate) async fn handle(&self, request: &mut Request<Incoming>) -> Response {
+        let answer = match route(request.uri().path()) {
+            Some(Route::Objects(place)) => self.objects_request(place, request).await,
+            Some(Route::Health { question, check }) if request.method() == Method::GET => {
+                let query = Query::parse(request.uri().query().unwrap_or_default());
+                let answer = health::answer(self, question, check.as_deref(), &query).await;
+                answer.ok_or_else(ApiError::no_such_path)
+            }
+            Some(route) if request.method() == Method::GET => Ok(self.fixed(&route, request)),
+            Some(_) => Err(ApiError::method_not_allowed()),
+            None => Err(ApiError::no_such_path()),
+        };
+        answer.unwrap_or_else(|error| respond::error(&error))
+    }
+
+    /// Serves the routes that do not depend on stored objects.
+    fn fixed(&self, route: &Route, request: &Request<Incoming>) -> Response {
+        let accept = header(request, &ACCEPT);
+        match route {
+            Route::Version => respond::json(200, &self.version()),
+            Route::Metrics => match self.backend().metrics() {
+                Some(Metrics { content_type, text }) => respond::bytes(200, content_type, text.into()),
+                None => respond::error(&ApiError::no_such_path()),
+            },
+            Route::CoreVersions => discovery::core(accept),
+            Route::Groups => discovery::groups(accept),
+            Route::Group(group) => discovery::group(group),
+            Route::Resources { group, version } => discovery::resources(group, version),
+            Route::OpenApiIndex => openapi::index(),
+            Route::OpenApi { group, version } => openapi::document(group, version),
+            Route::OpenApiV2 => openapi::v2(),
+            Route::Objects(_) | Route::Health { .. } => respond::error(&ApiError::no_such_path()),
+        }
+    }
+
+    fn version(&self) -> serde_json::Value {
+        json!({
+            "major": "1",
+            "minor": "33",
+            "gitVersion": format!("v1.33.0+husk-{}", self.device().agent_version),
+            "gitCommit": "",
+            "gitTreeState": "",
+            "buildDate": "1970-01-01T00:00:00Z",
+            "goVersion": "",
+            "compiler": "rustc",
+            "platform": format!("linux/{}", std::env::consts::ARCH),
+        })
+    }
+
+    async fn objects_request(&self, place: Place, request: &mut Request<Incoming>) -> Result<Response, ApiError> {
+        let verb = verb(request, &place)?;
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        let door = place.subresource.map_or(Door::Main, |subresource| subresource.door);
+        // Streaming subresources do not use content negotiation.
+        match door {
+            Door::Timeline => return timeline::answer(self, &place, &query),
+            Door::Log => return logs::answer(self, &place, &query).await,
+            Door::Exec | Door::Attach => return exec::answer(self, &place, &query, request).await,
+            _ => {}
+        }
+        let form = form(header(request, &ACCEPT))?;
+        let ask = Ask { place, query, form };
+        let content_type = header(request, &CONTENT_TYPE).map(str::to_owned);
+        let body =
+            async |request: &mut Request<Incoming>| Body::read(content_type.as_deref(), request.body_mut()).await;
+        match verb {
+            "get" => read::get(self, &ask).await,
+            "list" => read::list(self, &ask).await,
+            "watch" => stream::watch(self, &ask).await,
+            "create" if door == Door::Eviction => write::evict(self, &ask, body(request).await?).await,
+            "create" => write::create(self, &ask, body(request).await?).await,
+            "update" => write::replace(self, &ask, body(request).await?).await,
+            "patch" => write::patch(self, &ask, body(request).await?).await,
+            "delete" => write::delete(self, &ask, body(request).await?).await,
+            "deletecollection" => write::delete_collection(self, &ask, body(request).await?).await,
+            _ => Err(ApiError::method_not_allowed()),
+        }
+    }
+}
+
+/// Returns the Kubernetes verb of a request, or 405 if the resource does not support it.
+fn verb(request: &Request<Incoming>, place: &Place) -> Result<&'static str, ApiError> {
+    let watches = || Query::parse(request.uri().query().unwrap_or_default()).flag("watch");
+    let verb = match (request.method().as_str(), &place.name) {
+        ("GET", Some(_)) => "get",
+        ("GET", None) if watches() => "watch",
+        ("GET", None) => "list",
+        ("POST", _) => "create",
+        ("PUT", Some(_)) => "update",
+        ("PATCH", Some(_)) => "patch",
+        ("DELETE", Some(_)) => "delete",
+        ("DELETE", None) => "deletecollection",
+        _ => return Err(ApiError::method_not_allowed()),
+    };
+    let verbs = place.subresource.map_or(place.resource.verbs, |subresource| subresource.verbs);
+    // `create` must target a collection, and for a namespaced resource a specific namespace.
+    let misplaced = verb == "create"
+        && place.subresource.is_none()
+        && (place.name.is_some() || place.resource.namespaced && place.namespace.is_none());
+    if !verbs.contains(&verb) || misplaced { Err(ApiError::method_not_allowed()) } else { Ok(verb) }
+}
+
+fn header<'a>(request: &'a Request<Incoming>, name: &hyper::header::HeaderName) -> Option<&'a str> {
+    request.headers().get(name).and_then(|value| value.to_str().ok())
+}

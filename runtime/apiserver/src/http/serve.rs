@@ -1,0 +1,277 @@
+//! Listeners and connections: a Unix socket for the current user, loopback TCP for tools that require TCP, and TLS with
+//! bearer tokens for the network.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustix::net::sockopt;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use crate::http::api::Api;
+use crate::http::body::Body;
+use crate::http::credentials::Credentials;
+use crate::http::respond::{self, Payload};
+use crate::status::ApiError;
+
+/// Maximum number of local connections. Further ones wait.
+const CONNECTIONS: usize = 1024;
+/// Maximum number of TLS connections. They have a separate limit, so that unauthenticated peers can neither exhaust a
+/// small node's memory nor lock out local clients.
+const REMOTE_CONNECTIONS: usize = 64;
+/// Maximum number of TLS connections per IP address, so that one peer cannot lock out the others.
+const PER_ADDRESS: usize = 16;
+/// Timeout for the TLS handshake. It allows for a poor network and a slow CPU.
+const HANDSHAKE: Duration = Duration::from_secs(30);
+/// Idle timeout of a connection.
+const IDLE: Duration = Duration::from_secs(120);
+/// Maximum size of the request line and headers.
+const MAX_HEAD: usize = 64 << 10;
+/// Time that running requests get to finish on shutdown.
+const FAREWELL: Duration = Duration::from_secs(5);
+/// Delay before retrying after a failure.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// A socket on which the server listens.
+#[derive(Debug)]
+pub enum Listener {
+    /// A Unix socket.
+    Unix(UnixListener),
+    /// TCP, on a loopback address.
+    Tcp(TcpListener),
+    /// TLS on any address, with bearer token authentication.
+    Tls(TcpListener, Arc<Credentials>),
+}
+
+impl Listener {
+    /// Binds a Unix socket that only the current user can connect to. A stale socket is replaced, but one that is in
+    /// use is an error.
+    pub fn unix(path: &Path) -> io::Result<Self> {
+        if std::os::unix::net::UnixStream::connect(path).is_ok() {
+            let message = format!("{} is served by another process", path.display());
+            return Err(io::Error::new(io::ErrorKind::AddrInUse, message));
+        }
+        // Bind under a temporary name until the permissions are restricted.
+        let mut new = path.as_os_str().to_owned();
+        new.push(".new");
+        match std::fs::remove_file(&new) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let listener = UnixListener::bind(&new)?;
+        std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o600))?;
+        std::fs::rename(&new, path)?;
+        Ok(Self::Unix(listener))
+    }
+
+    /// Binds a TCP socket. Only loopback addresses are allowed, because there is no authentication.
+    pub async fn tcp(address: SocketAddr) -> io::Result<Self> {
+        if !address.ip().is_loopback() {
+            let message = format!("{address} is not a loopback address, and the API has no authentication there");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+        }
+        TcpListener::bind(address).await.map(Self::Tcp)
+    }
+
+    /// Binds a TLS listener on any address, with the [`Credentials`] in a directory.
+    pub async fn tls(address: SocketAddr, credentials: &Path) -> io::Result<Self> {
+        let credentials = Arc::new(Credentials::read(credentials)?);
+        Ok(Self::Tls(TcpListener::bind(address).await?, credentials))
+    }
+
+    /// Returns the local address of a TCP or TLS listener.
+    pub fn address(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Unix(_) => None,
+            Self::Tcp(listener) | Self::Tls(listener, _) => listener.local_addr().ok(),
+        }
+    }
+}
+
+/// Serves requests until [`Api::end`] is called.
+///
+/// A complete server also needs [`Registry::create_default_namespaces`](crate::Registry::create_default_namespaces) and
+/// [`controllers::run`](crate::controllers::run).
+pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
+    let mut tasks = JoinSet::new();
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
+    for listener in listeners {
+        let permits = match listener {
+            Listener::Unix(_) | Listener::Tcp(_) => permits.clone(),
+            Listener::Tls(..) => Arc::new(Semaphore::new(REMOTE_CONNECTIONS)),
+        };
+        tasks.spawn(accept(api.clone(), listener, permits));
+    }
+    api.ended().await;
+    while tasks.join_next().await.is_some() {}
+}
+
+/// Serves one connection from within this process.
+pub async fn serve_one(api: Api, stream: tokio::net::UnixStream) {
+    connection(api, Box::new(stream), Peer::ThisUser).await;
+}
+
+async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
+    let mut connections = JoinSet::new();
+    // Each connection holds a clone of its address's `Arc`, so the reference count tracks the connections per address.
+    let mut addresses = HashMap::<IpAddr, Arc<()>>::new();
+    loop {
+        let accepting = async {
+            // The semaphore is never closed.
+            let permit = permits.clone().acquire_owned().await;
+            (permit, next(&listener).await)
+        };
+        let (permit, accepted) = tokio::select! {
+            accepted = accepting => accepted,
+            () = api.ended() => break,
+        };
+        while connections.try_join_next().is_some() {}
+        let api = api.clone();
+        match accepted {
+            Ok((stream, peer)) => {
+                addresses.retain(|_, held| Arc::strong_count(held) > 1);
+                let held = match &peer {
+                    Peer::Anybody(address, _) => addresses.entry(*address).or_default().clone(),
+                    Peer::ThisUser | Peer::ThisMachine => Arc::default(),
+                };
+                if Arc::strong_count(&held) - 1 > PER_ADDRESS {
+                    continue;
+                }
+                connections.spawn(async move {
+                    connection(api, stream, peer).await;
+                    drop((permit, held));
+                });
+            }
+            Err(error) => {
+                // The most likely cause is running out of file descriptors.
+                tracing::warn!(%error, "failed to accept a connection");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+    let all_ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(FAREWELL, all_ended).await.is_err() {
+        connections.abort_all();
+    }
+}
+
+/// A type-erased connection, so that the HTTP code is instantiated only once.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// The origin of a connection, which determines how it is authenticated.
+enum Peer {
+    ThisUser,
+    ThisMachine,
+    Anybody(IpAddr, Arc<Credentials>),
+}
+
+async fn next(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
+    let (listener, credentials) = match listener {
+        Listener::Unix(listener) => return Ok((Box::new(listener.accept().await?.0), Peer::ThisUser)),
+        Listener::Tcp(listener) => (listener, None),
+        Listener::Tls(listener, credentials) => (listener, Some(credentials.clone())),
+    };
+    let (stream, from) = listener.accept().await?;
+    // Enable keepalive, because a client that follows a quiet log may disappear without closing the connection.
+    sockopt::set_socket_keepalive(&stream, true).and_then(|()| sockopt::set_tcp_keepidle(&stream, IDLE))?;
+    stream.set_nodelay(true)?;
+    Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Anybody(from.ip(), credentials))))
+}
+
+/// Returns the 401 response, which also closes the connection.
+fn unauthorized() -> Response<Payload> {
+    let mut response = respond::error(&ApiError::new(401, "Unauthorized", "Unauthorized"));
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
+    if let Peer::Anybody(_, credentials) = &peer {
+        let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE, credentials.tls.accept(stream)).await else { return };
+        stream = Box::new(secured);
+    }
+    let service = service_fn(|mut request: Request<Incoming>| {
+        let api = api.clone();
+        let refused = match &peer {
+            Peer::ThisUser => None,
+            Peer::ThisMachine => from_elsewhere(&request).as_ref().map(respond::error),
+            Peer::Anybody(_, credentials) => (!credentials.admit(request.headers())).then(unauthorized),
+        };
+        async move {
+            let response: Response<Payload> = match refused {
+                Some(refusal) => refusal,
+                None => api.handle(&mut request).await,
+            };
+            Body::finish(request.body_mut()).await;
+            Ok::<_, std::convert::Infallible>(response)
+        }
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE)
+        .max_buf_size(MAX_HEAD)
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
+    let mut served = pin!(served);
+    let result = tokio::select! {
+        result = served.as_mut() => result,
+        () = api.ended() => {
+            served.as_mut().graceful_shutdown();
+            served.await
+        }
+    };
+    if let Err(error) = result {
+        tracing::debug!(%error, "connection ended with an error");
+    }
+}
+
+/// Rejects requests from web pages, which could reach a loopback address by DNS rebinding or with a cross-origin
+/// request.
+fn from_elsewhere(request: &Request<Incoming>) -> Option<ApiError> {
+    let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
+    let host = header(HOST).unwrap_or_default();
+    let name = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(host, |(name, _)| name);
+    let bare = name.trim_start_matches('[').trim_end_matches(']');
+    let is_here = bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    let is_own = header(ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, rest)| rest == host));
+    let message = "requests must be for a loopback address, and not from pages of other origins";
+    (!is_here || !is_own).then(|| ApiError::new(403, "Forbidden", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::tests::Empty;
+    use crate::objects::Objects;
+    use crate::resource::Device;
+    use crate::storage::memory::Memory;
+
+    #[tokio::test]
+    async fn shuts_down_at_connection_limit() {
+        let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(Empty), Device::default());
+        let listener = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
+        let accepting = tokio::spawn(accept(api.clone(), listener, Arc::new(Semaphore::new(0))));
+        tokio::task::yield_now().await;
+        api.end();
+        tokio::time::timeout(Duration::from_secs(60), accepting)
+            .await
+            .expect("the server shuts down")
+            .expect("without a panic");
+    }
+}

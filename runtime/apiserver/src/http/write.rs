@@ -1,0 +1,156 @@
+//! Handlers that write objects. They decode the request, call the [`Registry`](crate::Registry) and encode its result.
+
+use serde_json::{Value, json};
+
+use crate::http::api::Api;
+use crate::http::body::Body;
+use crate::http::query::Query;
+use crate::http::read::{list_head, one, whole_list};
+use crate::http::request::Ask;
+use crate::http::respond::{self, Response};
+use crate::http::selection::Selection;
+use crate::registry::{DeleteOptions, FieldValidation, ObjectRef, Patch, WriteOptions, Written};
+use crate::resource::Removal;
+use crate::status::{ApiError, api_error};
+
+const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
+    application/strategic-merge-patch+json, application/apply-patch+yaml";
+
+/// Handles `POST` on a collection.
+pub(crate) async fn create(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+    let written = api.registry().create(ask.target(), body.object()?, &write_options(&ask.query)?).await?;
+    response(ask, &written)
+}
+
+/// Handles `PUT`.
+pub(crate) async fn replace(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+    let written = api.registry().update(ask.target(), body.object()?, &write_options(&ask.query)?).await?;
+    response(ask, &written)
+}
+
+/// Handles `PATCH`.
+pub(crate) async fn patch(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+    let written = api.registry().patch(ask.target(), &read_patch(&body)?, &write_options(&ask.query)?).await?;
+    response(ask, &written)
+}
+
+/// Deletes an object.
+pub(crate) async fn delete(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+    let options = delete_options(ask, &body)?;
+    let resource = ask.place.resource;
+    let outcome = api.registry().delete(ask.target(), &options).await?;
+    if outcome.is_gone && resource.strategy.removal == Removal::AtOnce {
+        let mut details =
+            json!({"name": ask.name(), "kind": resource.plural, "uid": outcome.object["metadata"]["uid"]});
+        if !resource.group.is_empty() {
+            details["group"] = resource.group.into();
+        }
+        let status = json!({
+            "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details,
+        });
+        return Ok(respond::json(200, &status));
+    }
+    one(ask, 200, &outcome.object)
+}
+
+/// Deletes all objects that match the selectors.
+pub(crate) async fn delete_collection(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+    let options = delete_options(ask, &body)?;
+    let resource = ask.place.resource;
+    let selection = Selection::of(resource, &ask.query)?;
+    let scope = resource.scope(ask.place.namespace.as_deref());
+    let page = api.objects().list(&scope).await.map_err(|error| api_error(error, resource, ""))?;
+    let mut deleted = Vec::new();
+    for object in page.items.into_iter().filter(|object| selection.has(object)) {
+        let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+        match api.registry().delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {
+            Ok(outcome) => deleted.push(outcome.object),
+            // The object was deleted concurrently.
+            Err(error) if error.code == 404 => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(whole_list(&list_head(ask, &json!({"resourceVersion": page.revision.to_string()})), &deleted))
+}
+
+/// Evicts a pod if its disruption budget allows it.
+pub(crate) async fn evict(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+    let eviction = body.object()?.value;
+    let named = eviction["metadata"]["name"].as_str().unwrap_or_default();
+    if !named.is_empty() && named != ask.name() {
+        let message = format!("name in URL does not match name in Eviction object: {} != {named}", ask.name());
+        return Err(ApiError::bad_request(message));
+    }
+    let mut options: DeleteOptions = match &eviction["deleteOptions"] {
+        Value::Null => DeleteOptions::default(),
+        options => husk_api::from_json::<DeleteOptions>(options)
+            .map_err(|error| ApiError::bad_request(format!("deleteOptions: {error}")))?,
+    };
+    options.check()?;
+    if ask.query.dry_run()? {
+        options.dry_run = Some(vec!["All".into()]);
+    }
+    api.registry().evict(ask.place.namespace(), ask.name(), options).await?;
+    let status = json!({
+        "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201,
+    });
+    Ok(respond::json(201, &status))
+}
+
+fn response(ask: &Ask, written: &Written) -> Result<Response, ApiError> {
+    let code = if written.is_created { 201 } else { 200 };
+    Ok(respond::with_warnings(one(ask, code, &written.object)?, &written.warnings))
+}
+
+fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
+    let dry_run = query.dry_run()?;
+    let field_validation = match query.get("fieldValidation") {
+        Some("Strict") => FieldValidation::Strict,
+        None | Some("Warn") => FieldValidation::Warn,
+        Some("Ignore") => FieldValidation::Ignore,
+        Some(other) => {
+            return Err(ApiError::bad_request(format!(
+                "fieldValidation: Unsupported value: {other:?}: supported values: \"Ignore\", \"Strict\", \"Warn\""
+            )));
+        }
+    };
+    let field_manager = query.get("fieldManager").map(str::to_owned);
+    Ok(WriteOptions { dry_run, field_validation, field_manager, force: query.flag("force") })
+}
+
+/// Reads the options from the body if there is one, and otherwise from the query.
+fn delete_options(ask: &Ask, body: &Body) -> Result<DeleteOptions, ApiError> {
+    let mut options = if body.is_empty() {
+        DeleteOptions {
+            grace_period_seconds: ask.query.number("gracePeriodSeconds")?,
+            propagation_policy: ask.query.get("propagationPolicy").map(str::to_owned),
+            ..DeleteOptions::default()
+        }
+    } else {
+        husk_api::from_json::<DeleteOptions>(&body.object()?.value)
+            .map_err(|error| ApiError::bad_request(format!("DeleteOptions: {error}")))?
+    };
+    if ask.query.dry_run()? {
+        options.dry_run = Some(vec!["All".into()]);
+    }
+    options.check()?;
+    Ok(options)
+}
+
+/// Parses a patch according to its media type.
+fn read_patch(body: &Body) -> Result<Patch, ApiError> {
+    match body.media_type.as_str() {
+        "application/json-patch+json" => Patch::json(body.json()?.value),
+        "application/merge-patch+json" => object(body.json()?.value).map(Patch::Merge),
+        "application/strategic-merge-patch+json" => object(body.json()?.value).map(Patch::Strategic),
+        "application/apply-patch+yaml" | "application/apply-patch+json" => {
+            let decoded = body.yaml()?;
+            Ok(Patch::Apply { object: object(decoded.value)?, duplicates: decoded.repeated })
+        }
+        _ => Err(ApiError::unsupported_media_type(PATCH_TYPES)),
+    }
+}
+
+fn object(value: Value) -> Result<Value, ApiError> {
+    if value.is_object() { Ok(value) } else { Err(ApiError::bad_request("the patch must be an object")) }
+}

@@ -1,0 +1,50 @@
+//! Helpers for the `metadata` of objects: timestamps, labels and deletion state.
+
+use husk_core::selector::Labels;
+use husk_core::time::Instant;
+use jiff::Timestamp;
+use serde_json::Value;
+
+/// Returns the current time, truncated to whole seconds like all API times.
+pub(crate) fn now() -> Timestamp {
+    let now = Timestamp::now();
+    Timestamp::from_second(now.as_second()).unwrap_or(now)
+}
+
+/// Removes fields from the object's metadata.
+pub(crate) fn remove_metadata(object: &mut Value, fields: &[&str]) {
+    if let Some(metadata) = object["metadata"].as_object_mut() {
+        for field in fields {
+            metadata.remove(*field);
+        }
+    }
+}
+
+/// Returns whether an object can be removed from storage: it is marked for deletion, with a zero grace period and no
+/// finalizers.
+pub(crate) fn is_over(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    let is_kept = metadata["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty())
+        || object["kind"] == "Namespace"
+            && object["spec"]["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty());
+    !metadata["deletionTimestamp"].is_null()
+        && metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0) == 0
+        && !is_kept
+}
+
+/// Converts a timestamp to the core's time. The driver chooses the epoch, and here it is the Unix epoch.
+pub(crate) fn instant(time: Timestamp) -> Instant {
+    Instant::from_secs(u64::try_from(time.as_second()).unwrap_or(0))
+}
+
+/// Converts the core's time to a timestamp, using the Unix epoch.
+pub(crate) fn timestamp(instant: Instant) -> Timestamp {
+    let seconds = i64::try_from(instant.since_epoch().as_secs()).unwrap_or(i64::MAX);
+    Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX)
+}
+
+/// Returns the labels of an object.
+pub(crate) fn labels(object: &Value) -> Labels {
+    let labels = object["metadata"]["labels"].as_object();
+    labels.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+}

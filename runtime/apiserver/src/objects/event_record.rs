@@ -1,0 +1,239 @@
+//! Recording of the core's events as `Event` objects, with one object per series and a limit on their number.
+
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+use std::time;
+
+use husk_core::Instant;
+use husk_core::event::{Event, EventKind};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use crate::metadata::now;
+use crate::objects::Objects;
+use crate::objects::event_correlator::{Compared, Verdict, hash};
+use crate::resources::{EVENTS, NAMESPACES};
+use crate::storage::{Key, Shared, StorageError};
+
+/// Time to live of an event, as upstream.
+const KEPT_FOR: SignedDuration = SignedDuration::from_hours(1);
+/// Maximum number of stored events. The oldest are deleted first.
+const MOST_EVENTS: usize = 1000;
+/// Number of new events between two garbage collections.
+const ROOM: usize = 100;
+
+/// Wall-clock times of an event series.
+#[derive(Clone, Copy, Debug)]
+pub struct EventTimes {
+    /// Time of the first occurrence.
+    pub first: Timestamp,
+    /// Time of the latest occurrence.
+    pub last: Timestamp,
+}
+
+/// The object that an event refers to.
+#[derive(Clone, Copy, Debug)]
+pub enum Involved<'a> {
+    /// A pod, given as its object or at least its identifying metadata.
+    Pod(&'a Value),
+    /// The node. As upstream, its events are in the namespace `default` and use its name as the UID.
+    Node,
+}
+
+impl Involved<'_> {
+    /// Returns the kind and an object with the identifying metadata.
+    fn named(self, node: &str) -> (&'static str, Value) {
+        match self {
+            Self::Pod(pod) => ("Pod", pod.clone()),
+            Self::Node => ("Node", json!({"metadata": {"name": node, "uid": node}})),
+        }
+    }
+}
+
+impl Objects {
+    /// Records a pod event whose occurrences the node has already counted. Creates or updates its series.
+    pub async fn record_event(
+        &self,
+        pod: &Value,
+        event: &Event,
+        times: EventTimes,
+        node: &str,
+    ) -> Result<(), StorageError> {
+        self.record(Involved::Pod(pod), event, times, node, Some(event.count)).await
+    }
+
+    /// Records one occurrence of an event. Creates its series or increments the count.
+    pub async fn record_remark(
+        &self,
+        about: Involved<'_>,
+        node: &str,
+        kind: EventKind,
+        reason: &'static str,
+        message: &str,
+    ) -> Result<(), StorageError> {
+        let event = Event {
+            pod: node.into(),
+            field_path: String::new(),
+            kind,
+            reason: reason.into(),
+            message: message.into(),
+            count: 1,
+            first_seen: Instant::ZERO,
+            last_seen: Instant::ZERO,
+        };
+        let now = now();
+        self.record(about, &event, EventTimes { first: now, last: now }, node, None).await
+    }
+
+    /// Passes an event through the correlator and stores it. No series is created in a terminating or deleted
+    /// namespace.
+    async fn record(
+        &self,
+        about: Involved<'_>,
+        event: &Event,
+        times: EventTimes,
+        node: &str,
+        count: Option<u32>,
+    ) -> Result<(), StorageError> {
+        let (kind, involved) = about.named(node);
+        let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
+        let (uid, what) = (text("uid"), [event.kind.as_str(), &*event.reason]);
+        let compared = Compared { object: &[component(event), kind, uid], what, message: &event.message };
+        let verdict =
+            self.correlator.lock().unwrap_or_else(PoisonError::into_inner).take(time::Instant::now(), compared);
+        let (series, event, count) = match verdict {
+            Verdict::Dropped => return Ok(()),
+            Verdict::Own => {
+                let series = hash([uid, &event.field_path, what[0], what[1], &event.message]);
+                (series, event.clone(), count)
+            }
+            Verdict::Combined => {
+                let message = format!("(combined from similar events): {}", event.message);
+                (hash([uid, what[0], what[1]]), Event { message, count: 1, ..event.clone() }, None)
+            }
+        };
+        self.write_event((about, node), series, &event, times, count).await
+    }
+
+    /// Mirrors an event series from another node. This operation is idempotent.
+    pub async fn copy_event(
+        &self,
+        about: Involved<'_>,
+        event: &Event,
+        times: EventTimes,
+        node: &str,
+    ) -> Result<(), StorageError> {
+        let series = hash([&*event.pod.0, &event.field_path, &event.reason, &event.message]);
+        self.write_event((about, node), series, event, times, Some(event.count)).await
+    }
+
+    async fn write_event(
+        &self,
+        (about, node): (Involved<'_>, &str),
+        series: u64,
+        event: &Event,
+        times: EventTimes,
+        count: Option<u32>,
+    ) -> Result<(), StorageError> {
+        let (kind, involved) = about.named(node);
+        let name = format!("{}.{series:016x}", involved["metadata"]["name"].as_str().unwrap_or_default());
+        let namespace = involved["metadata"]["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
+        let key = EVENTS.key(namespace, &name);
+        let counted = self.update(&key, |object| {
+            let (known, before) = (object.clone(), object["count"].as_i64().unwrap_or(0));
+            object["count"] = count.map_or(before + 1, i64::from).into();
+            object["message"] = event.message.as_str().into();
+            object["lastTimestamp"] = times.last.to_string().into();
+            *object != known
+        });
+        if counted.await?.is_some() {
+            return Ok(());
+        }
+        if matches!(about, Involved::Pod(_)) {
+            let namespace = self.get(&NAMESPACES.key("", namespace)).await?;
+            if namespace.is_none_or(|namespace| !namespace["metadata"]["deletionTimestamp"].is_null()) {
+                return Ok(());
+            }
+        }
+        self.begin_series(&key, object(kind, &involved, event, times, node, &name)).await
+    }
+
+    async fn begin_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {
+        match self.create(key, event).await {
+            // A conflict means that the same series was created concurrently.
+            Ok(_) | Err(StorageError::Conflict) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes expired and surplus events once per [`ROOM`] new ones, because listing all events costs much more than
+    /// storing one.
+    pub(crate) async fn make_room_for_events(&self) -> Result<(), StorageError> {
+        if !self.events.fetch_add(1, Ordering::Relaxed).is_multiple_of(ROOM) {
+            return Ok(());
+        }
+        let mut events = self.list(&EVENTS.scope(None)).await?.items;
+        let last = |event: &Shared| {
+            let time = event["lastTimestamp"].as_str().or_else(|| event["metadata"]["creationTimestamp"].as_str());
+            time.and_then(|time| time.parse::<Timestamp>().ok()).unwrap_or(Timestamp::MIN)
+        };
+        events.sort_by_cached_key(last);
+        let limit = Timestamp::now().checked_sub(KEPT_FOR).unwrap_or(Timestamp::MIN);
+        let old = events.partition_point(|event| last(event) < limit);
+        let surplus = events.len().saturating_sub(MOST_EVENTS - ROOM);
+        for event in events.iter().take(old.max(surplus)) {
+            let text = |field: &str| event["metadata"][field].as_str().unwrap_or_default();
+            let key = EVENTS.key(text("namespace"), text("name"));
+            self.remove(&key, text("uid")).await?;
+        }
+        Ok(())
+    }
+}
+
+fn object(kind: &str, about: &Value, event: &Event, times: EventTimes, node: &str, name: &str) -> Value {
+    let component = component(event);
+    let about = &about["metadata"];
+    let namespace = about["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
+    let mut object = json!({
+        "apiVersion": "v1",
+        "kind": "Event",
+        "metadata": {
+            "name": name,
+            "namespace": namespace,
+            "uid": uuid::Uuid::new_v4().to_string(),
+            "creationTimestamp": times.first.to_string(),
+        },
+        "involvedObject": {
+            "kind": kind,
+            "name": about["name"],
+            "uid": about["uid"],
+            "apiVersion": "v1",
+        },
+        "reason": event.reason,
+        "message": event.message,
+        "source": {"component": component, "host": node},
+        "reportingComponent": component,
+        "reportingInstance": node,
+        "firstTimestamp": times.first.to_string(),
+        "lastTimestamp": times.last.to_string(),
+        "count": event.count,
+        "type": event.kind.as_str(),
+    });
+    for field in ["namespace", "resourceVersion"] {
+        if about[field].is_string() {
+            object["involvedObject"][field] = about[field].clone();
+        }
+    }
+    if !event.field_path.is_empty() {
+        object["involvedObject"]["fieldPath"] = event.field_path.as_str().into();
+    }
+    object
+}
+
+/// Returns the component that the event is attributed to.
+fn component(event: &Event) -> &'static str {
+    match &*event.reason {
+        "Scheduled" | "FailedScheduling" | "Preempted" => "default-scheduler",
+        _ => "kubelet",
+    }
+}

@@ -1,0 +1,143 @@
+//! Creating objects.
+
+use husk_api::RawObject;
+use serde_json::Value;
+
+use crate::metadata::{now, remove_metadata};
+use crate::registry::incoming::{self, FieldValidation, place};
+use crate::registry::patch::Applier;
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written};
+use crate::resource::Resource;
+use crate::resources::NAMESPACES;
+use crate::status::{ApiError, Cause, api_error};
+use crate::storage::{Shared, StorageError};
+
+/// Alphabet of generated name suffixes. It has no vowels, so that suffixes cannot form words.
+const SUFFIX_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
+const SUFFIX_LENGTH: usize = 5;
+const LONGEST_NAME: usize = 63;
+/// Maximum number of attempts to generate an unused name.
+const NAME_ATTEMPTS: usize = 8;
+
+/// Defaults, validates and stores a new object. `applier` is set if a server-side apply creates it.
+pub(super) async fn create(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    decoded: RawObject,
+    options: &WriteOptions,
+    applier: Option<&Applier>,
+) -> Result<Written, ApiError> {
+    let (resource, validation) = (target.resource, options.field_validation);
+    let (reading, mut warnings) = incoming::read(resource, &decoded, validation)?;
+    let mut object = reading.object;
+    place(resource, &mut object, target.namespace, target.name)?;
+    if object["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty()) {
+        return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
+    }
+    // `metadata` is always present after typed decoding.
+    remove_metadata(
+        &mut object,
+        &[
+            "deletionTimestamp",
+            "deletionGracePeriodSeconds",
+            "generation",
+            "managedFields",
+            "resourceVersion",
+            "selfLink",
+        ],
+    );
+    object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
+    object["metadata"]["creationTimestamp"] = now().to_string().into();
+    let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.device());
+    if validation != FieldValidation::Ignore {
+        warnings.extend(disabled);
+    }
+    (resource.strategy.prepare_create)(&mut object);
+    if let Some(applier) = applier {
+        applier.created(&decoded.value, &mut object, resource);
+    }
+    let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default().to_owned();
+    let is_generated = !prefix.is_empty() && object["metadata"]["name"].as_str().unwrap_or_default().is_empty();
+    for attempt in 0..NAME_ATTEMPTS {
+        if is_generated {
+            object["metadata"]["name"] = generated(&prefix).into();
+        }
+        let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        if attempt == 0 {
+            (resource.strategy.default)(&mut object);
+            let mut errors = reading.refused.clone();
+            errors.extend((resource.strategy.validate)(&object, registry.device()));
+            if !errors.is_empty() {
+                return Err(ApiError::invalid(resource, &name, &errors));
+            }
+            namespace_takes(registry, target, &name).await?;
+            (resource.strategy.settle)(&mut object, registry.device());
+        }
+        let key = resource.key(target.namespace, &name);
+        let storage = registry.objects().storage(&key.resource);
+        let written = if options.dry_run {
+            let there = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
+            if there.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }
+        } else {
+            registry.objects().create(&key, object.clone()).await
+        };
+        match written {
+            Ok(object) => return Ok(Written { object, warnings, is_created: true }),
+            Err(StorageError::Conflict) if is_generated && attempt + 1 < NAME_ATTEMPTS => {}
+            Err(StorageError::Conflict) => return Err(ApiError::already_exists(resource, &name)),
+            Err(error) => return Err(api_error(error, resource, &name)),
+        }
+    }
+    Err(ApiError::already_exists(resource, &prefix))
+}
+
+/// Checks that the namespace exists and is not terminating.
+async fn namespace_takes(registry: &Registry, target: ObjectRef<'_>, name: &str) -> Result<(), ApiError> {
+    let resource = target.resource;
+    if !resource.namespaced {
+        return Ok(());
+    }
+    let namespace = target.namespace;
+    let found = registry.objects().get(&NAMESPACES.key("", namespace)).await;
+    match found.map_err(|error| api_error(error, &NAMESPACES, namespace))? {
+        None => Err(ApiError::not_found(&NAMESPACES, namespace)),
+        Some(found) if is_ending(&found) => Err(no_new_content(resource, name, namespace)),
+        Some(_) => Ok(()),
+    }
+}
+
+fn is_ending(namespace: &Value) -> bool {
+    !namespace["metadata"]["deletionTimestamp"].is_null()
+}
+
+fn no_new_content(resource: &Resource, name: &str, namespace: &str) -> ApiError {
+    let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
+    ApiError::forbidden(resource, name, &why).causes([Cause {
+        reason: "NamespaceTerminating",
+        message: format!("namespace {namespace} is being terminated"),
+        field: "metadata.namespace".into(),
+    }])
+}
+
+fn generated(prefix: &str) -> String {
+    let kept =
+        prefix.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= LONGEST_NAME - SUFFIX_LENGTH);
+    let kept = kept.last().unwrap_or(0);
+    let random = uuid::Uuid::new_v4();
+    let letters = random.as_bytes().iter().take(SUFFIX_LENGTH);
+    let suffix = letters.map(|byte| char::from(SUFFIX_LETTERS[usize::from(*byte) % SUFFIX_LETTERS.len()]));
+    prefix[..kept].chars().chain(suffix).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_names_respect_length_limit() {
+        let name = generated("web-");
+        assert!(name.starts_with("web-") && name.len() == 9, "{name}");
+        assert_eq!(generated(&"x".repeat(200)).len(), 63);
+        assert!(generated(&"é".repeat(100)).len() <= 63);
+    }
+}

@@ -1,0 +1,178 @@
+//! Deletion of objects: immediately, after a grace period, or after their contents are deleted.
+
+use husk_core::deletion::{self, Deletion, Target, Verdict};
+use husk_core::status::Phase;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::metadata::{instant, is_over, now, timestamp};
+use crate::registry::{ALWAYS, Registry};
+use crate::resource::{Removal, Resource};
+use crate::status::{ApiError, api_error};
+use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
+
+const ATTEMPTS: usize = 8;
+
+/// Options of a delete request.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeleteOptions {
+    /// Overrides the grace period of a pod.
+    pub grace_period_seconds: Option<i64>,
+    /// Conditions that the object must meet.
+    pub preconditions: Option<Preconditions>,
+    /// With `["All"]`, the deletion is checked but not performed.
+    pub dry_run: Option<Vec<String>>,
+    /// `Background`, `Foreground` or `Orphan`. It is validated and has no effect.
+    pub propagation_policy: Option<String>,
+}
+
+/// Conditions that an object must meet to be deleted.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Preconditions {
+    /// Required `metadata.uid`.
+    pub uid: Option<String>,
+    /// Required `metadata.resourceVersion`.
+    pub resource_version: Option<String>,
+}
+
+impl DeleteOptions {
+    pub(crate) fn check(&self) -> Result<(), ApiError> {
+        if let Some(other) = self.dry_run.iter().flatten().find(|value| *value != "All") {
+            return Err(ApiError::bad_request(format!("dryRun: {other:?} is not supported, only \"All\" is")));
+        }
+        match self.propagation_policy.as_deref() {
+            None | Some("" | "Background" | "Foreground" | "Orphan") => Ok(()),
+            Some(other) => Err(ApiError::bad_request(format!(
+                "propagationPolicy: {other:?} is not supported; Background, Foreground and Orphan are"
+            ))),
+        }
+    }
+
+    pub(crate) fn is_dry(&self) -> bool {
+        self.dry_run.as_ref().is_some_and(|values| !values.is_empty())
+    }
+}
+
+/// Result of a deletion.
+#[derive(Clone, Debug)]
+pub struct Deleted {
+    /// Last state of the object.
+    pub object: Shared,
+    /// Whether the object was removed. Otherwise a grace period or a finalizer delays its removal.
+    pub is_gone: bool,
+}
+
+/// Deletes an object or marks it for deletion.
+pub(super) async fn remove(
+    registry: &Registry,
+    resource: &Resource,
+    key: &Key,
+    options: &DeleteOptions,
+) -> Result<Deleted, ApiError> {
+    let storage = registry.objects().storage(&key.resource);
+    let failed = |error| api_error(error, resource, &key.name);
+    if resource.strategy.removal == Removal::WithContents && ALWAYS.contains(&&*key.name) {
+        return Err(ApiError::forbidden(resource, &key.name, "this namespace may not be deleted"));
+    }
+    for _ in 0..ATTEMPTS {
+        let current = storage.get(key).await.map_err(failed)?;
+        let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?;
+        preconditions(resource, &key.name, &current, options)?;
+        let Some(object) = marked(resource, &current, options.grace_period_seconds) else {
+            return Ok(Deleted { object: current, is_gone: false });
+        };
+        let is_gone = is_over(&object);
+        let written = if options.is_dry() {
+            Ok(Shared::new(object))
+        } else if is_gone {
+            storage.delete(key, revision_of(&current)).await.map(|removed| {
+                let mut object = object;
+                crate::storage::set_revision(&mut object, revision_of(&removed));
+                Shared::new(object)
+            })
+        } else {
+            storage.put(key, Expected::Revision(revision_of(&current)), object).await
+        };
+        match written {
+            Ok(object) => return Ok(Deleted { object, is_gone }),
+            Err(StorageError::Conflict) => tokio::task::yield_now().await,
+            Err(error) => return Err(failed(error)),
+        }
+    }
+    Err(ApiError::outdated(resource, &key.name))
+}
+
+/// Returns the object marked for deletion, or `None` if the request changes nothing.
+fn marked(resource: &Resource, current: &Value, grace: Option<i64>) -> Option<Value> {
+    let mut object = current.clone();
+    let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
+    match resource.strategy.removal {
+        Removal::Graceful => return graceful(object, grace),
+        Removal::WithContents => {
+            object["status"]["phase"] = "Terminating".into();
+        }
+        Removal::AtOnce => {}
+    }
+    if is_marked {
+        return is_over(&object).then_some(object);
+    }
+    object["metadata"]["deletionTimestamp"] = now().to_string().into();
+    object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+    Some(object)
+}
+
+/// Applies the core's graceful deletion rules to a pod.
+fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
+    let metadata = &pod["metadata"];
+    let deletion = metadata["deletionTimestamp"].as_str().map(|timestamp| Deletion {
+        grace_seconds: metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0),
+        timestamp: instant(timestamp.parse().unwrap_or_else(|_| now())),
+    });
+    let phase = match pod["status"]["phase"].as_str() {
+        Some("Running") => Phase::Running,
+        Some("Succeeded") => Phase::Succeeded,
+        Some("Failed") => Phase::Failed,
+        Some("Unknown") => Phase::Unknown,
+        _ => Phase::Pending,
+    };
+    let target = Target {
+        deletion,
+        spec_grace_seconds: pod["spec"]["terminationGracePeriodSeconds"].as_i64(),
+        scheduled: pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty()),
+        phase,
+    };
+    let set = match deletion::decide(&target, requested, instant(now())) {
+        Verdict::Begin(deletion) => {
+            if let Some(generation) = pod["metadata"]["generation"].as_i64() {
+                pod["metadata"]["generation"] = (generation + 1).into();
+            }
+            deletion
+        }
+        Verdict::Shorten(deletion) => deletion,
+        Verdict::Pending => return None,
+        Verdict::RemoveNow => return is_over(&pod).then_some(pod),
+    };
+    pod["metadata"]["deletionTimestamp"] = timestamp(set.timestamp).to_string().into();
+    pod["metadata"]["deletionGracePeriodSeconds"] = set.grace_seconds.into();
+    Some(pod)
+}
+
+/// Checks the UID and resource version preconditions.
+pub(crate) fn preconditions(
+    resource: &Resource,
+    name: &str,
+    current: &Value,
+    options: &DeleteOptions,
+) -> Result<(), ApiError> {
+    let Some(Preconditions { uid, resource_version }) = &options.preconditions else { return Ok(()) };
+    for (asked, field, what) in [(uid, "uid", "UID"), (resource_version, "resourceVersion", "ResourceVersion")] {
+        let own = current["metadata"][field].as_str().unwrap_or_default();
+        if let Some(asked) = asked.as_ref().filter(|asked| *asked != own) {
+            let why = format!("Precondition failed: {what} in precondition: {asked}, {what} in object meta: {own}");
+            return Err(ApiError::conflict(resource, name, &why));
+        }
+    }
+    Ok(())
+}

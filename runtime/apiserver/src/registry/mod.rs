@@ -1,0 +1,164 @@
+//! Writes objects with defaulting, validation and deletion rules, as upstream's `k8s.io/apiserver/pkg/registry` does.
+//!
+//! The HTTP handlers and the controllers both write through the [`Registry`]. Nothing in this module depends on HTTP.
+
+pub(crate) mod budgets;
+mod create;
+mod delete;
+mod eviction;
+mod incoming;
+mod patch;
+mod update;
+
+use std::sync::Arc;
+
+use husk_api::RawObject;
+
+use crate::metadata::now;
+use crate::objects::Objects;
+use crate::resource::{Device, Resource, Subresource};
+use crate::resources::{NAMESPACES, PODS};
+use crate::status::ApiError;
+use crate::storage::{Key, Shared, StorageError};
+
+pub use self::delete::{DeleteOptions, Deleted, Preconditions};
+pub use self::incoming::FieldValidation;
+pub(crate) use self::patch::Patch;
+
+/// Namespaces that always exist and cannot be deleted.
+const ALWAYS: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
+
+/// Creates, updates and deletes objects in this process, with the same results as a request to the API server.
+///
+/// The caller is trusted: [`Resource::verbs`] restricts only HTTP clients. Clones share the same objects.
+#[derive(Clone, Debug)]
+pub struct Registry {
+    objects: Objects,
+    device: Arc<Device>,
+}
+
+/// Identifies an object, or one of its subresources.
+#[derive(Clone, Copy, Debug)]
+pub struct ObjectRef<'a> {
+    /// Resource of the object.
+    pub resource: &'static Resource,
+    /// Namespace of the object. Empty for a cluster-scoped resource.
+    pub namespace: &'a str,
+    /// Name of the object. When creating one, an empty name selects `metadata.name` or `metadata.generateName`.
+    pub name: &'a str,
+    /// Subresource through which the object is updated, such as `status`.
+    pub subresource: Option<&'static Subresource>,
+}
+
+impl<'a> ObjectRef<'a> {
+    /// Returns a reference to the object itself.
+    pub fn new(resource: &'static Resource, namespace: &'a str, name: &'a str) -> Self {
+        Self { resource, namespace, name, subresource: None }
+    }
+
+    fn key(self) -> Key {
+        self.resource.key(self.namespace, self.name)
+    }
+}
+
+/// Options of a create or an update.
+#[derive(Clone, Debug, Default)]
+pub struct WriteOptions {
+    /// Whether to return the result without storing it.
+    pub dry_run: bool,
+    /// Treatment of unknown and duplicate fields.
+    pub field_validation: FieldValidation,
+    /// Name of the writer, as recorded in `metadata.managedFields`.
+    pub field_manager: Option<String>,
+    /// Whether a server-side apply takes over fields that another manager owns.
+    pub force: bool,
+}
+
+/// Result of a create or an update.
+#[derive(Clone, Debug)]
+pub struct Written {
+    /// The object as stored.
+    pub object: Shared,
+    /// Warnings about fields that are unknown or have no effect.
+    pub warnings: Vec<String>,
+    /// Whether the object is new.
+    pub is_created: bool,
+}
+
+impl Registry {
+    /// Creates a registry for the objects of one node.
+    pub fn new(objects: Objects, device: Device) -> Self {
+        Self { objects, device: Arc::new(device) }
+    }
+
+    /// Returns the stored objects, for reading and watching.
+    pub fn objects(&self) -> &Objects {
+        &self.objects
+    }
+
+    pub(crate) fn device(&self) -> &Device {
+        &self.device
+    }
+
+    /// Defaults, validates and stores a new object. Its namespace must exist and must not be terminating.
+    pub async fn create(
+        &self,
+        target: ObjectRef<'_>,
+        object: RawObject,
+        options: &WriteOptions,
+    ) -> Result<Written, ApiError> {
+        create::create(self, target, object, options, None).await
+    }
+
+    /// Replaces an object. If `object` has a uid or a resource version, the stored object must have the same.
+    pub async fn update(
+        &self,
+        target: ObjectRef<'_>,
+        object: RawObject,
+        options: &WriteOptions,
+    ) -> Result<Written, ApiError> {
+        update::replace(self, target, object, options).await
+    }
+
+    pub(crate) async fn patch(
+        &self,
+        target: ObjectRef<'_>,
+        patch: &Patch,
+        options: &WriteOptions,
+    ) -> Result<Written, ApiError> {
+        update::patch(self, target, patch, options).await
+    }
+
+    /// Removes an object, or marks it as deleted if it has a grace period or finalizers.
+    pub async fn delete(&self, target: ObjectRef<'_>, options: &DeleteOptions) -> Result<Deleted, ApiError> {
+        options.check()?;
+        delete::remove(self, target.resource, &target.key(), options).await
+    }
+
+    /// Deletes a pod unless that would violate its PodDisruptionBudget.
+    pub async fn evict(&self, namespace: &str, name: &str, options: DeleteOptions) -> Result<(), ApiError> {
+        options.check()?;
+        eviction::evict(self, PODS.key(namespace, name), options).await
+    }
+
+    /// Creates `default`, `kube-node-lease` and `kube-system` unless they exist.
+    pub async fn create_default_namespaces(&self) -> Result<(), StorageError> {
+        for name in ALWAYS {
+            let mut namespace = serde_json::json!({
+                "apiVersion": "v1", "kind": "Namespace",
+                "metadata": {
+                    "name": name,
+                    "uid": uuid::Uuid::new_v4().to_string(),
+                    "creationTimestamp": now().to_string(),
+                },
+            });
+            (NAMESPACES.strategy.prepare_create)(&mut namespace);
+            (NAMESPACES.strategy.default)(&mut namespace);
+            match self.objects.create(&NAMESPACES.key("", name), namespace).await {
+                Ok(_) | Err(StorageError::Conflict) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

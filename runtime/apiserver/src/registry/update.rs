@@ -1,0 +1,193 @@
+//! The `update` and `patch` verbs, for objects and their subresources.
+
+use husk_api::RawObject;
+use serde_json::Value;
+
+use crate::metadata::is_over;
+use crate::registry::incoming::{self, FieldValidation, place};
+use crate::registry::patch::{Applier, Patch};
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create};
+use crate::resource::{Door, Resource};
+use crate::status::{ApiError, api_error};
+use crate::storage::{Expected, Shared, StorageError, revision_of};
+
+/// Maximum number of attempts for an unconditional update that conflicts with concurrent writes.
+const ATTEMPTS: usize = 8;
+/// Metadata that only the server changes.
+const KEPT: [&str; 6] =
+    ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "managedFields", "selfLink"];
+
+/// Replaces an object.
+pub(super) async fn replace(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    decoded: RawObject,
+    options: &WriteOptions,
+) -> Result<Written, ApiError> {
+    let asked = Asked::new(target, options, decoded.repeated);
+    change(registry, target, asked, |_| Ok(decoded.value.clone())).await
+}
+
+/// Patches an object. A server-side apply creates the object if it does not exist.
+pub(super) async fn patch(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    patch: &Patch,
+    options: &WriteOptions,
+) -> Result<Written, ApiError> {
+    let resource = target.resource;
+    let mut asked = Asked::new(target, options, Vec::new());
+    if let Patch::Apply { object, duplicates } = patch {
+        if options.field_manager.is_none() {
+            let message =
+                "PatchOptions.meta.k8s.io \"\" is invalid: fieldManager: Required value: is required for apply patch";
+            return Err(ApiError::bad_request(message));
+        }
+        (asked.is_apply, asked.repeated) = (true, duplicates.clone());
+        let current = registry.objects().get(&target.key()).await;
+        let current = current.map_err(|error| api_error(error, resource, target.name))?;
+        if current.is_none() && target.subresource.is_none() {
+            let decoded = RawObject { value: object.clone(), repeated: duplicates.clone() };
+            return create::create(registry, target, decoded, options, Some(&asked.applier)).await;
+        }
+    }
+    let applier = asked.applier.clone();
+    change(registry, target, asked, |current| patch.apply_to(&applier, resource, current)).await
+}
+
+/// Properties of an update request other than the change itself.
+struct Asked {
+    /// Paths of duplicate keys in the body.
+    repeated: Vec<String>,
+    applier: Applier,
+    is_apply: bool,
+    dry_run: bool,
+    validation: FieldValidation,
+}
+
+impl Asked {
+    fn new(target: ObjectRef<'_>, options: &WriteOptions, repeated: Vec<String>) -> Self {
+        let applier = Applier {
+            manager: options.field_manager.as_deref().unwrap_or("unknown").into(),
+            force: options.force,
+            subresource: target.subresource.map_or("", |subresource| subresource.name).into(),
+        };
+        Self { repeated, applier, is_apply: false, dry_run: options.dry_run, validation: options.field_validation }
+    }
+}
+
+/// Updates the target object. The closure computes the desired object from the current one, and is called again after a
+/// conflict.
+async fn change(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    asked: Asked,
+    wanted: impl Fn(&Value) -> Result<Value, ApiError>,
+) -> Result<Written, ApiError> {
+    let (resource, key) = (target.resource, target.key());
+    let updated = |object, warnings| Written { object, warnings, is_created: false };
+    let storage = registry.objects().storage(&key.resource);
+    let failed = |error| api_error(error, resource, target.name);
+    let mut decoded = RawObject { value: Value::Null, repeated: asked.repeated.clone() };
+    for _ in 0..ATTEMPTS {
+        let current = storage.get(&key).await.map_err(failed)?;
+        let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
+        decoded.value = wanted(&current)?;
+        let (object, warnings) = candidate(registry, target, &asked, &current, &decoded)?;
+        let Some(mut object) = object else { return Ok(updated(current, warnings)) };
+        (resource.strategy.settle)(&mut object, registry.device());
+        if asked.dry_run {
+            return Ok(updated(Shared::new(object), warnings));
+        }
+        let written = if is_over(&object) {
+            // The update removed the last finalizer of an object that is being deleted.
+            storage.delete(&key, revision_of(&current)).await.map(|_| Shared::new(object))
+        } else {
+            storage.put(&key, Expected::Revision(revision_of(&current)), object).await
+        };
+        match written {
+            // The next attempt checks the client's preconditions again.
+            Err(StorageError::Conflict) => tokio::task::yield_now().await,
+            Err(error) => return Err(failed(error)),
+            Ok(object) => return Ok(updated(object, warnings)),
+        }
+    }
+    Err(ApiError::outdated(resource, target.name))
+}
+
+/// Computes and validates the updated object. Returns `None` for a no-op update, and also returns warnings for the
+/// client.
+fn candidate(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    asked: &Asked,
+    current: &Shared,
+    decoded: &RawObject,
+) -> Result<(Option<Value>, Vec<String>), ApiError> {
+    let (resource, validation) = (target.resource, asked.validation);
+    let door = target.subresource.map_or(Door::Main, |subresource| subresource.door);
+    let (reading, mut warnings) = incoming::read(resource, decoded, validation)?;
+    let mut object = reading.object;
+    place(resource, &mut object, target.namespace, target.name)?;
+    preconditions(resource, target.name, current, &object)?;
+    let old = (resource.strategy.read)(current).unwrap_or_default();
+    warnings.retain(|warning| !old.remarks.contains(warning));
+    for field in KEPT.into_iter().filter(|field| !(asked.is_apply && *field == "managedFields")) {
+        let kept = current["metadata"].get(field).cloned();
+        if let Some(metadata) = object["metadata"].as_object_mut() {
+            match kept {
+                Some(kept) => metadata.insert(field.into(), kept),
+                None => metadata.remove(field),
+            };
+        }
+    }
+    // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
+    let managed = object["metadata"]["managedFields"].take();
+    let mut remarks = (resource.strategy.prepare_update)(current, &mut object, door);
+    remarks.extend((resource.strategy.drop_disabled)(Some(current), &mut object, registry.device()));
+    if let Some(metadata) = object["metadata"].as_object_mut() {
+        match managed {
+            Value::Null => metadata.remove("managedFields"),
+            managed => metadata.insert("managedFields".into(), managed),
+        };
+    }
+    if validation != FieldValidation::Ignore {
+        warnings.extend(remarks);
+    }
+    (resource.strategy.default)(&mut object);
+    for field in ["uid", "resourceVersion"] {
+        object["metadata"][field] = current["metadata"][field].clone();
+    }
+    let has_generation = current["metadata"]["generation"].as_i64();
+    if let Some(generation) = has_generation.filter(|_| object["spec"] != current["spec"]) {
+        object["metadata"]["generation"] = (generation + 1).into();
+    }
+    if !asked.is_apply && object != **current {
+        asked.applier.updated(current, &mut object, resource);
+    }
+    if object == **current {
+        return Ok((None, warnings));
+    }
+    let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !old.refused.contains(error)).collect();
+    errors.extend((resource.strategy.validate_update)(current, &object, door, registry.device()));
+    if errors.is_empty() {
+        Ok((Some(object), warnings))
+    } else {
+        Err(ApiError::invalid(resource, target.name, &errors))
+    }
+}
+
+/// Checks the UID and the resource version, if the client specified them.
+fn preconditions(resource: &Resource, name: &str, current: &Value, object: &Value) -> Result<(), ApiError> {
+    let text = |object: &Value, field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
+    let (asked, own) = (text(object, "uid"), text(current, "uid"));
+    if !asked.is_empty() && asked != own {
+        let why = format!("Precondition failed: UID in precondition: {asked}, UID in object meta: {own}");
+        return Err(ApiError::conflict(resource, name, &why));
+    }
+    let asked = text(object, "resourceVersion");
+    if !asked.is_empty() && asked != text(current, "resourceVersion") {
+        return Err(ApiError::outdated(resource, name));
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Built-in images: Wasm modules embedded in the running program.
+//!
+//! The image code works on files, so a module is exposed on first use as a sealed in-memory file (`memfd_create`) under
+//! `/proc/self/fd`. Nothing is written to a disk, nothing is shared between processes, and nothing can modify the module.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use husk_engine::{Image, ImageConfig, ImageError};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+
+use crate::digest::Digest;
+use crate::names::ALIASES;
+
+static REGISTERED: OnceLock<&'static [BuiltinImage]> = OnceLock::new();
+
+/// The in-memory files by image name. They stay open until the process exits, so their paths remain valid.
+static FILES: Mutex<BTreeMap<&'static str, (BuiltinImage, File)>> = Mutex::new(BTreeMap::new());
+
+/// A Wasm module that is embedded in the program and available as an image without a file or a registry.
+#[derive(Clone, Copy)]
+pub struct BuiltinImage {
+    name: &'static str,
+    module: &'static [u8],
+}
+
+impl BuiltinImage {
+    /// Creates an image from its name and its module in binary form.
+    pub const fn new(name: &'static str, module: &'static [u8]) -> Self {
+        Self { name, module }
+    }
+
+    /// Makes `images` available to every [`ImageTable`](super::ImageTable) of this process. Only the first call has an effect.
+    pub fn register(images: &'static [Self]) {
+        REGISTERED.get_or_init(|| images);
+    }
+
+    /// Returns the registered images.
+    pub fn all() -> &'static [Self] {
+        REGISTERED.get().copied().unwrap_or_default()
+    }
+
+    /// Returns the name of the image, such as `toolbox`.
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Returns the well-known names that resolve to this image, such as `busybox`.
+    pub fn aliases(&self) -> impl Iterator<Item = &'static str> {
+        ALIASES.iter().filter(|(_, guest)| *guest == self.name).map(|(alias, _)| *alias)
+    }
+
+    /// Returns the module in binary form.
+    pub fn module(&self) -> &'static [u8] {
+        self.module
+    }
+
+    /// Returns the digest of the module, which is the `imageID` of its containers.
+    pub fn digest(&self) -> Digest {
+        Digest::of(self.module)
+    }
+
+    /// Returns a path from which this process can read the module.
+    pub(super) fn path(&self) -> Result<PathBuf, String> {
+        let mut files = files();
+        if let Some((_, file)) = files.get(self.name) {
+            return Ok(path_of(file));
+        }
+        let file = self.seal().map_err(|error| {
+            let name = self.name;
+            format!("cannot open the built-in image `{name}`: {error}; it needs /proc and one file descriptor")
+        })?;
+        let path = path_of(&file);
+        files.insert(self.name, (*self, file));
+        Ok(path)
+    }
+
+    fn seal(&self) -> io::Result<File> {
+        let mut file = File::from(memfd_create(self.name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+        file.write_all(self.module)?;
+        fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL)?;
+        fs::metadata(path_of(&file))?;
+        Ok(file)
+    }
+
+    /// Returns the image for which [`path`](Self::path) returned `path`.
+    fn from_path(path: &Path) -> Option<Self> {
+        files().values().find(|(_, file)| path_of(file) == path).map(|(image, _)| *image)
+    }
+}
+
+impl std::fmt::Debug for BuiltinImage {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("BuiltinImage").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// Opens the image at `path`. A built-in image gets its own name as `argv[0]`, not the number of its file descriptor.
+pub(super) fn open(path: &Path) -> Result<Image, ImageError> {
+    let name = BuiltinImage::from_path(path).map(|image| image.name.to_owned()).unwrap_or_default();
+    Image::open_with(path, ImageConfig { name, ..ImageConfig::default() })
+}
+
+/// Returns a path to import `path` from: a copy named `NAME.wasm` in `directory` for a built-in image, because the store
+/// records the file name, and otherwise `path` itself.
+pub(crate) fn importable(path: &Path, directory: &Path) -> io::Result<PathBuf> {
+    let Some(image) = BuiltinImage::from_path(path) else { return Ok(path.to_owned()) };
+    let copy = directory.join(format!("{}.wasm", image.name));
+    fs::write(&copy, image.module)?;
+    Ok(copy)
+}
+
+fn files() -> MutexGuard<'static, BTreeMap<&'static str, (BuiltinImage, File)>> {
+    FILES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn path_of(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EMPTY_MODULE: &[u8] = b"\0asm\x01\0\0\0";
+
+    #[test]
+    fn opens_under_its_own_name() {
+        let builtin = BuiltinImage::new("named", EMPTY_MODULE);
+        let image = open(&builtin.path().expect("a path")).expect("an image");
+        assert_eq!((image.entry_name(), image.id()), ("named", builtin.digest().to_string().as_str()));
+    }
+
+    #[test]
+    fn file_is_created_once_and_is_immutable() {
+        let builtin = BuiltinImage::new("sealed", EMPTY_MODULE);
+        let path = builtin.path().expect("a path");
+        assert_eq!(builtin.path().as_ref(), Ok(&path));
+        assert!(fs::write(&path, "changed").is_err());
+        assert_eq!(fs::read(&path).expect("readable"), EMPTY_MODULE);
+    }
+}

@@ -1,0 +1,274 @@
+//! Builds a bundle from pod manifests, the images they reference, and precompiled code for each target. The output is
+//! reproducible.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use husk_api::Problem;
+use husk_engine::{Image, Metering, Target};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::error::BundleError;
+use super::pods::{ForNode, PodFile, Wanted, check, join};
+use super::read::Bundle;
+use super::write::{Content, Contents, write};
+use super::{NAME, is_bundle_name};
+use crate::code::CodeLayer;
+use crate::layout::{MAX_DOCUMENT, is_tar};
+use crate::oci::{
+    CODE_LAYER, Descriptor, EMPTY_CONFIG, INDEX, Index, MANIFEST, Manifest, PODS, REF_NAME, TITLE, YAML_LAYER,
+};
+use crate::{Digest, ImageStore, ImageTable, Reference, StoreError, files};
+
+/// Callback that compiles a module for a target.
+pub type CompileFor<'a> = dyn Fn(Target, Metering, &[u8]) -> Result<Vec<u8>, String> + 'a;
+
+/// Inputs for building a bundle.
+pub struct Plan<'a> {
+    /// Name of the bundle.
+    pub name: &'a str,
+    /// Pod manifest files, each with the directory in which images next to it are looked up.
+    pub pods: Vec<(PodFile, PathBuf)>,
+    /// Mapping from image names to files.
+    pub images: &'a ImageTable,
+    /// Targets to precompile code for.
+    pub targets: &'a [Target],
+    /// Metering mode that the targets use to preempt guests.
+    pub metering: Metering,
+    /// Compiler callback.
+    pub compile: &'a CompileFor<'a>,
+}
+
+/// Builds a bundle at `to`: a tar file if the name ends in `.tar`, otherwise a directory.
+///
+/// # Errors
+/// Returns all problems with the manifests and image names, or the error of the first invalid image. Nothing is written
+/// in that case.
+pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
+    if !is_bundle_name(plan.name) {
+        let name = plan.name.escape_debug();
+        let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");
+        return Err(BundleError::refused(to, detail));
+    }
+    plan.pods.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+    let images = plan.look_at_pods()?;
+    let workshop = Workshop::open().map_err(at(to))?;
+    let mut contents = Contents::new();
+    contents.insert("oci-layout".into(), Content::Bytes(br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
+    let mut manifests = vec![plan.pods_manifest(&mut contents)?];
+    for (name, image) in &images {
+        let mut descriptor = workshop.image(&plan, image, &mut contents)?;
+        descriptor.annotations.insert(REF_NAME.into(), name.clone());
+        manifests.push(descriptor);
+    }
+    let annotations = [(NAME.to_owned(), plan.name.to_owned())].into();
+    let index = Index { schema_version: 2, media_type: INDEX.into(), manifests, annotations };
+    contents.insert("index.json".into(), Content::Bytes(json(&index)?));
+    write(&contents, to)?;
+    // Read the bundle back, so that a defect is detected here and not on a node.
+    Bundle::open(to)
+}
+
+/// An image reference that was resolved to a file.
+struct Known {
+    reference: Reference,
+    path: PathBuf,
+    /// First place in the manifests that references the image.
+    wanted: Wanted,
+}
+
+impl Plan<'_> {
+    /// Validates the pods and returns the images they reference, keyed by full name.
+    fn look_at_pods(&self) -> Result<BTreeMap<String, Known>, BundleError> {
+        let files: Vec<PodFile> = self.pods.iter().map(|(file, _)| file.clone()).collect();
+        let twice = files.windows(2).find(|pair| pair[0].name == pair[1].name).map(|pair| &pair[0].name);
+        if let Some(name) = twice {
+            let message = "two files have this name: rename one of them".to_owned();
+            let problem = Problem { file: name.clone(), document: 1, line: None, path: String::new(), message };
+            return Err(BundleError::Pods(vec![problem]));
+        }
+        let node = ForNode::default();
+        check(&files, &node).map_err(BundleError::Pods)?;
+        join(self.name, Digest::of(b""), "", &files, &node).map_err(BundleError::Pods)?;
+        let (mut images, mut problems) = (BTreeMap::new(), Vec::new());
+        for (file, base) in &self.pods {
+            let pods = check(std::slice::from_ref(file), &node).map_err(BundleError::Pods)?;
+            for wanted in pods.images {
+                match self.find(&wanted, base) {
+                    Ok((reference, path)) => self.want(Known { reference, path, wanted }, &mut images, &mut problems),
+                    Err(problem) => problems.push(problem),
+                }
+            }
+        }
+        if problems.is_empty() { Ok(images) } else { Err(BundleError::Pods(problems)) }
+    }
+
+    /// Adds an image, or reports a problem if its name already refers to a different image.
+    fn want(&self, known: Known, images: &mut BTreeMap<String, Known>, problems: &mut Vec<Problem>) {
+        let name = known.reference.tagged();
+        let first = images.get(&name);
+        if first.is_some_and(|first| (&first.path, &first.reference) != (&known.path, &known.reference)) {
+            problems.push(
+                known.wanted.problem(format!("another image in this bundle is named {name}: rename one of them")),
+            );
+        } else if first.is_none() {
+            images.insert(name, known);
+        }
+    }
+
+    fn find(&self, wanted: &Wanted, base: &Path) -> Result<(Reference, PathBuf), Problem> {
+        let image = &wanted.image;
+        let reference: Reference =
+            image.parse().map_err(|error: crate::InvalidName| wanted.problem(error.to_string()))?;
+        let path = self.images.file(image, base).map_err(|message| wanted.problem(message))?;
+        if reference.digest().is_some() && !self.targets.is_empty() {
+            let message =
+                "the image is pinned by digest, but precompiled code changes the digest: remove the digest or --target";
+            return Err(wanted.problem(message));
+        }
+        Ok((reference, path))
+    }
+
+    fn pods_manifest(&self, contents: &mut Contents<'_>) -> Result<Descriptor, BundleError> {
+        let layers = self.pods.iter().map(|(file, _)| {
+            let mut layer = put(contents, YAML_LAYER, file.text.clone().into_bytes());
+            layer.annotations.insert(TITLE.into(), file.name.clone());
+            layer
+        });
+        let layers = layers.collect();
+        let (schema_version, media_type, artifact_type) = (2, MANIFEST.into(), Some(PODS.into()));
+        let config = put(contents, EMPTY_CONFIG, b"{}".to_vec());
+        let manifest = Manifest { schema_version, media_type, artifact_type, config, layers };
+        let mut descriptor = put(contents, MANIFEST, json(&manifest)?);
+        descriptor.artifact_type = Some(PODS.into());
+        Ok(descriptor)
+    }
+}
+
+/// A temporary image store in which the referenced files are converted to images. It is deleted on drop.
+struct Workshop {
+    folder: TempDir,
+    store: ImageStore,
+}
+
+impl Workshop {
+    fn open() -> std::io::Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let store = ImageStore::at(folder.path().join("images"));
+        Ok(Self { folder, store })
+    }
+
+    /// Adds an image, its blobs and its precompiled code for each target to `contents`.
+    fn image(&self, plan: &Plan<'_>, known: &Known, contents: &mut Contents<'_>) -> Result<Descriptor, BundleError> {
+        let Known { reference, path, wanted } = known;
+        let path = &self.binary(&crate::builtin::importable(path, self.folder.path()).map_err(at(path))?)?;
+        let imported = self.store.import(path, Some(&reference.to_string()))?;
+        let refused = |detail: String| BundleError::refused(path, detail);
+        let [imported] = imported.as_slice() else {
+            return Err(refused(format!("contains several images named {reference}")));
+        };
+        if let Some(digest) = reference.digest().filter(|digest| *digest != imported.digest) {
+            let message = format!("{} has the digest {}, not {digest}", path.display(), imported.digest);
+            return Err(BundleError::Pods(vec![wanted.problem(message)]));
+        }
+        let of_store = self.store.blob(imported.digest);
+        let text = files::read(&of_store, MAX_DOCUMENT).map_err(at(&of_store))?;
+        let manifest = Manifest::parse(&text).map_err(refused)?;
+        for blob in manifest.blobs() {
+            contents.insert(blob_name(blob.digest), Content::File(self.store.blob(blob.digest)));
+        }
+        let code = self.code(plan, reference, imported.digest, path, contents)?;
+        let text = match code.is_empty() && manifest.code().next().is_none() {
+            true => text,
+            false => with_code(&text, &code).map_err(|error| refused(error.to_string()))?,
+        };
+        Ok(put(contents, MANIFEST, text))
+    }
+
+    /// Compiles every module of the image for every target, and returns the code layers.
+    fn code(
+        &self,
+        plan: &Plan<'_>,
+        reference: &Reference,
+        digest: Digest,
+        path: &Path,
+        contents: &mut Contents<'_>,
+    ) -> Result<Vec<Descriptor>, BundleError> {
+        if plan.targets.is_empty() {
+            return Ok(Vec::new());
+        }
+        let held = self.store.hold(&reference.of_content(digest))?;
+        let held = held.ok_or_else(|| BundleError::refused(path, "the image was removed during the build"))?;
+        let mut layers = Vec::new();
+        for (file, module) in held.image.module_files() {
+            let bytes = Image::read_module(file).map_err(StoreError::from)?;
+            for target in plan.targets {
+                let code = (plan.compile)(*target, plan.metering, &bytes);
+                let code = code.map_err(|detail| {
+                    let inside = held.image.root().and_then(|root| file.strip_prefix(root).ok());
+                    let inside = inside.map(|inside| format!("{}: ", inside.display())).unwrap_or_default();
+                    BundleError::refused(path, format!("{inside}cannot be compiled for {target}: {detail}"))
+                })?;
+                // Write the code to disk, because the code of all modules for all targets may not fit in memory.
+                let (digest, size) = (Digest::of(&code), code.len() as u64);
+                let kept = self.folder.path().join(digest.hex());
+                fs::write(&kept, &code).map_err(at(&kept))?;
+                contents.insert(blob_name(digest), Content::File(kept));
+                let mut layer = Descriptor::new(CODE_LAYER, digest, size);
+                layer.annotations = CodeLayer::new(module.into(), *target, plan.metering).annotations();
+                layers.push(layer);
+            }
+        }
+        Ok(layers)
+    }
+
+    /// Converts a module in text format to binary format, because a node may be built without the text parser.
+    fn binary(&self, path: &Path) -> Result<PathBuf, BundleError> {
+        if !path.is_file() || is_tar(path).map_err(at(path))? {
+            return Ok(path.to_path_buf());
+        }
+        let mut magic = [0; 4];
+        let read = files::open(path).map_err(at(path))?.read(&mut magic).map_err(at(path))?;
+        if magic[..read] == *b"\0asm" {
+            return Ok(path.to_path_buf());
+        }
+        let bytes = Image::read_module(path).map_err(StoreError::from)?;
+        let folder = tempfile::tempdir_in(self.folder.path()).map_err(at(path))?.keep();
+        let binary = folder.join(path.file_name().unwrap_or_default()).with_extension("wasm");
+        fs::write(&binary, bytes).map_err(at(&binary))?;
+        Ok(binary)
+    }
+}
+
+/// Returns the manifest with its code layers replaced by `code`. All other content is preserved.
+fn with_code(manifest: &[u8], code: &[Descriptor]) -> Result<Vec<u8>, serde_json::Error> {
+    let mut manifest: Value = serde_json::from_slice(manifest)?;
+    if let Some(layers) = manifest["layers"].as_array_mut() {
+        layers.retain(|layer| layer["mediaType"] != CODE_LAYER);
+        for layer in code {
+            layers.push(serde_json::to_value(layer)?);
+        }
+    }
+    serde_json::to_vec(&manifest)
+}
+
+fn blob_name(digest: Digest) -> String {
+    format!("blobs/sha256/{}", digest.hex())
+}
+
+fn put(contents: &mut Contents<'_>, media_type: &str, bytes: Vec<u8>) -> Descriptor {
+    let descriptor = Descriptor::new(media_type, Digest::of(&bytes), bytes.len() as u64);
+    contents.insert(blob_name(descriptor.digest), Content::Bytes(bytes));
+    descriptor
+}
+
+fn json(value: &impl serde::Serialize) -> Result<Vec<u8>, BundleError> {
+    serde_json::to_vec(value).map_err(|error| BundleError::refused(Path::new("index.json"), error.to_string()))
+}
+
+fn at(path: &Path) -> impl FnOnce(std::io::Error) -> BundleError {
+    move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
+}

@@ -1,0 +1,343 @@
+//! Imports a bundle atomically: its images go into the store, and its pods into a static pod directory.
+//!
+//! Everything is validated and staged first. The commit point is the atomic replacement of the store's index, which
+//! records the digest of the bundle's pods file. That file already exists under a temporary name and is renamed
+//! afterwards. If power is lost between the two steps, [`finish`] completes the import.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::error::BundleError;
+use super::pods::{ForNode, check, join};
+use super::read::Bundle;
+use super::trust::{Signed, Trust};
+use crate::import::{Imported, Origin, Staged};
+use crate::index::{BundleRecord, Index};
+use crate::{Digest, ImageStore, StoreError, files};
+
+/// Directory for the pods of bundles, relative to the data directory.
+const PODS: &str = "bundle-pods";
+/// File name suffix of a pods file.
+const ENDING: &str = ".yaml";
+/// File name suffix of a staged pods file that is not yet committed.
+const NEW: &str = ".new";
+
+/// Lock file that is held while a bundle is imported or removed.
+const TURN: &str = ".turn";
+
+/// Result of importing a bundle.
+#[derive(Clone, Debug)]
+pub struct TakenBundle {
+    /// Name of the bundle.
+    pub name: String,
+    /// Digest of the bundle's index.
+    pub digest: Digest,
+    /// Signature status of the bundle.
+    pub signed: Signed,
+    /// The imported images, with their warnings.
+    pub images: Vec<Imported>,
+    /// The bundle's pods, as `namespace/name`.
+    pub pods: Vec<String>,
+    /// Digest of the bundle that this one replaced, if it differs.
+    pub replaces: Option<Digest>,
+}
+
+/// A bundle that is installed on a node.
+#[derive(Clone, Debug)]
+pub struct InstalledBundle {
+    /// Name of the bundle.
+    pub name: String,
+    /// Digest of the bundle's index.
+    pub digest: Digest,
+    /// Time of the import.
+    pub imported: SystemTime,
+    /// Number of images in the bundle.
+    pub images: usize,
+    /// ID of the trusted key that signed the bundle.
+    pub signed_by: Option<Digest>,
+}
+
+/// Returns the directory that holds the pods of bundles.
+pub fn pods_folder(data_dir: &Path) -> PathBuf {
+    data_dir.join(PODS)
+}
+
+/// Imports a bundle into a data directory, whether or not an agent is running there. A bundle with the same name is
+/// replaced, and pods that the new version lacks are terminated.
+///
+/// # Errors
+/// Fails if the bundle is incomplete, lacks a required signature, or has content that this node does not support.
+/// Nothing is changed in that case, except that unused images may have been deleted if the disk was full.
+pub fn take(path: &Path, data_dir: &Path, trust: &Trust, node: &ForNode) -> Result<TakenBundle, BundleError> {
+    take_noting(path, data_dir, trust, node, &|_, _| {})
+}
+
+/// Like `take`, and applies `note` to the index in the same commit.
+pub(super) fn take_noting(
+    path: &Path,
+    data_dir: &Path,
+    trust: &Trust,
+    node: &ForNode,
+    note: &Note<'_>,
+) -> Result<TakenBundle, BundleError> {
+    let take = || take_once(path, data_dir, trust, node, note);
+    match take() {
+        Err(BundleError::Layout(error)) if ImageStore::of(data_dir).makes_room_after(&error) => take(),
+        taken => taken,
+    }
+}
+
+/// Callback that updates the index, given the digest of the imported bundle.
+type Note<'a> = dyn Fn(&mut Index, Digest) + 'a;
+
+fn take_once(
+    path: &Path,
+    data_dir: &Path,
+    trust: &Trust,
+    node: &ForNode,
+    note: &Note<'_>,
+) -> Result<TakenBundle, BundleError> {
+    let store = ImageStore::of(data_dir);
+    let signed_only = trust.is_signed_only() || store.is_signed_only();
+    let (bundle, signed) = Bundle::open_trusted(path, &trust.clone().signed_only(signed_only))?;
+    let pods = check(&bundle.pods, node).map_err(BundleError::Pods)?;
+    let head = pods.images_lines(&bundle.images);
+    let file = match pods.names.is_empty() {
+        true => None,
+        false => Some(join(bundle.name(), bundle.digest(), &head, &bundle.pods, node).map_err(BundleError::Pods)?),
+    };
+    let _turn = Turn::take(data_dir)?;
+    follow_all(data_dir)?;
+    let images = bundle.images.iter().map(|image| {
+        let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
+        let staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
+        // Reject an image that cannot run here, because it would replace one that does.
+        match node.has_compiler || staged.has_code(node.metering) {
+            true => Ok(staged),
+            false => {
+                Err(BundleError::NoCode { path: path.into(), image: image.name.tagged(), metering: node.metering })
+            }
+        }
+    });
+    let images: Vec<Staged> = images.collect::<Result<_, BundleError>>()?;
+    let imported: Vec<Imported> = images.iter().map(Staged::imported).collect();
+    let place = PodsFile::new(data_dir, bundle.name());
+    place.prepare(file.as_deref())?;
+    let record = BundleRecord {
+        digest: bundle.digest(),
+        imported: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+        pods: file.as_deref().map(|text| Digest::of(text.as_bytes())),
+        images: imported.iter().map(|image| image.digest).collect(),
+        signed_by: signed.key(),
+    };
+    let mut replaces = None;
+    let note = |index: &mut Index| {
+        note(index, bundle.digest());
+        let before = index.bundles.insert(bundle.name().to_owned(), record);
+        replaces = before.map(|before| before.digest).filter(|before| *before != bundle.digest());
+        Ok(())
+    };
+    let committed = store.commit(images, note, || place.put(file.is_some()));
+    if committed.is_err() {
+        place.forget_new();
+    }
+    committed?;
+    let (name, digest) = (bundle.name().to_owned(), bundle.digest());
+    Ok(TakenBundle { name, digest, signed, images: imported, pods: pods.names, replaces })
+}
+
+/// Returns the bundles installed on a node, sorted by name.
+pub fn installed(data_dir: &Path) -> Result<Vec<InstalledBundle>, BundleError> {
+    let known = ImageStore::of(data_dir).bundles()?;
+    let of = |(name, record): (String, BundleRecord)| InstalledBundle {
+        name,
+        digest: record.digest,
+        imported: UNIX_EPOCH + Duration::from_secs(record.imported),
+        images: record.images.len(),
+        signed_by: record.signed_by,
+    };
+    Ok(known.into_iter().map(of).collect())
+}
+
+/// Removes a bundle, which terminates its pods. Its images stay until disk space is needed. Returns `false` if there is
+/// no such bundle.
+pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
+    let store = ImageStore::of(data_dir);
+    if !store.bundles()?.contains_key(name) {
+        return Ok(false);
+    }
+    let _turn = Turn::take(data_dir)?;
+    let removed = store.change(|index| {
+        PodsFile::new(data_dir, name).put(false)?;
+        Ok(index.bundles.remove(name).is_some())
+    });
+    Ok(removed?)
+}
+
+/// Completes an import that a power loss interrupted, by making the pods files match the index.
+pub fn finish(data_dir: &Path) -> Result<(), StoreError> {
+    // Staged files may belong to a running import that is about to rename them, so take the lock before touching them.
+    if left_behind(&pods_folder(data_dir)).is_empty() {
+        return Ok(());
+    }
+    let _turn = Turn::take(data_dir)?;
+    follow_all(data_dir)
+}
+
+/// Exclusive lock, across processes, for importing or removing a bundle.
+struct Turn(#[expect(dead_code, reason = "the lock is held while the file is open")] File);
+
+impl Turn {
+    fn take(data_dir: &Path) -> Result<Self, StoreError> {
+        let path = pods_folder(data_dir).join(TURN);
+        let take = || {
+            files::make_folder(&pods_folder(data_dir))?;
+            let file = File::options().create(true).append(true).open(&path)?;
+            file.lock()?;
+            Ok(Self(file))
+        };
+        take().map_err(at(&path))
+    }
+}
+
+fn left_behind(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| path.to_str().is_some_and(|name| name.ends_with(NEW))).collect()
+}
+
+/// Commits or deletes every staged pods file. The caller must hold the lock.
+fn follow_all(data_dir: &Path) -> Result<(), StoreError> {
+    let folder = pods_folder(data_dir);
+    let left_behind = left_behind(&folder);
+    if left_behind.is_empty() {
+        return Ok(());
+    }
+    ImageStore::of(data_dir).change(|index| {
+        for path in &left_behind {
+            follow(path, &folder, &index.bundles)?;
+        }
+        files::sync_folder(&folder).map_err(at(&folder))
+    })
+}
+
+/// Renames a staged pods file if the index records its digest, and deletes it otherwise.
+fn follow(new: &Path, folder: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
+    let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(NEW)?.strip_suffix(ENDING));
+    let wanted = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
+    let is_wanted = wanted.is_some() && Digest::of_file(new).ok() == wanted;
+    match name.filter(|_| is_wanted) {
+        Some(name) => fs::rename(new, folder.join(format!("{name}{ENDING}"))).map_err(at(new)),
+        None => files::remove(new).map_err(at(new)),
+    }
+}
+
+/// The file that holds the pods of a bundle.
+struct PodsFile {
+    folder: PathBuf,
+    path: PathBuf,
+    new: PathBuf,
+}
+
+impl PodsFile {
+    fn new(data_dir: &Path, bundle: &str) -> Self {
+        let folder = pods_folder(data_dir);
+        let path = folder.join(format!("{bundle}{ENDING}"));
+        let new = folder.join(format!(".{bundle}{ENDING}{NEW}"));
+        Self { folder, path, new }
+    }
+
+    /// Writes the file under a hidden name that the static pod source ignores.
+    fn prepare(&self, text: Option<&str>) -> Result<(), StoreError> {
+        let prepare = || {
+            files::make_folder(&self.folder)?;
+            files::remove(&self.new)?;
+            let Some(text) = text else { return Ok(()) };
+            files::write(&self.new, text.as_bytes())?;
+            // Backdate the file, so that the static pod source does not wait for it to stop changing.
+            File::options().write(true).open(&self.new)?.set_modified(UNIX_EPOCH)
+        };
+        prepare().map_err(at(&self.new))
+    }
+
+    /// Renames the staged file to its final name, or deletes the final file if the bundle has no pods.
+    fn put(&self, is_there: bool) -> Result<(), StoreError> {
+        let put = || {
+            match is_there {
+                true => fs::rename(&self.new, &self.path)?,
+                false => files::remove(&self.path)?,
+            }
+            match files::sync_folder(&self.folder) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                synced => synced,
+            }
+        };
+        put().map_err(at(&self.path))
+    }
+
+    fn forget_new(&self) {
+        let _ = files::remove(&self.new);
+    }
+}
+
+fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+    move |source| StoreError::Io { path: path.to_path_buf(), source }
+}
+
+impl std::fmt::Display for TakenBundle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let count = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
+        let (images, pods) = (count(self.images.len(), "image"), count(self.pods.len(), "pod"));
+        write!(f, "bundle {} ({}): {images}, {pods}", self.name, self.digest)?;
+        match &self.signed {
+            Signed::By(key) => write!(f, "; signed by key {key}"),
+            Signed::Unknown(_) => write!(f, "; signed, but not by a trusted key"),
+            Signed::Not => write!(f, "; not signed"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use husk_engine::{Metering, Target};
+
+    use super::*;
+    use crate::bundle::{Plan, PodFile, PrivateKey, build, sign};
+    use crate::{ImageTable, Reference};
+
+    #[test]
+    fn code_imported_later_replaces_cached_image() {
+        let place = tempfile::tempdir().expect("temp dir");
+        let path = |name: &str| place.path().join(name);
+        let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
+        fs::write(path("app.wasm"), module).expect("written");
+        let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: app, image: 'app:1'}]}";
+        let images = ImageTable::new([("app".to_owned(), path("app.wasm"))]);
+        let plan = Plan {
+            name: "edge",
+            pods: vec![(PodFile { name: "a.yaml".into(), text: text.into() }, path("."))],
+            images: &images,
+            targets: &[Target::here()],
+            metering: Metering::Fuel,
+            compile: &|_, _, _| Ok(b"code".to_vec()),
+        };
+        build(plan, &path("edge.tar")).expect("a bundle");
+        let (key, mut trust) = (PrivateKey::generate().expect("random numbers"), Trust::default());
+        trust.add(key.public());
+        // The agent's store handle. The import opens its own.
+        let store = ImageStore::of(&path("data"));
+        let name: Reference = "app:1".parse().expect("a name");
+        let with_code = || {
+            let held = store.hold(&name).expect("whole").expect("there");
+            format!("{:?}", held.image).contains("PrecompiledCode")
+        };
+        take(&path("edge.tar"), &path("data"), &trust, &ForNode::default()).expect("taken");
+        assert!(!with_code());
+        sign(&path("edge.tar"), &key).expect("signed");
+        take(&path("edge.tar"), &path("data"), &trust, &ForNode::default()).expect("taken");
+        assert!(with_code());
+    }
+}

@@ -1,0 +1,63 @@
+//! Records in the image index which files of the watched bundle directory have been imported.
+//!
+//! A file is imported once, so a bundle that was replaced or removed does not return while its file stays in the directory.
+
+use std::path::Path;
+
+use super::error::BundleError;
+use super::import::{TakenBundle, take_noting};
+use super::pods::ForNode;
+use super::read::Outline;
+use super::trust::{Signed, Trust};
+use crate::index::Index;
+use crate::{Digest, ImageStore, StoreError};
+
+/// Imports the bundle at `path` and records the file, together with the `superseded` files, which will then never be imported.
+///
+/// Returns `None` if the file was imported before or the same bundle is installed. An installed bundle is imported again if its
+/// signature has become trusted.
+pub fn import_once(
+    path: &Path,
+    outline: &Outline,
+    data_dir: &Path,
+    trust: &Trust,
+    node: &ForNode,
+    superseded: &[(&Path, Digest)],
+) -> Result<Option<TakenBundle>, BundleError> {
+    let store = ImageStore::of(data_dir);
+    let installed = store.bundles()?.remove(&outline.name).filter(|installed| installed.digest == outline.digest);
+    let became_trusted = installed.as_ref().is_some_and(|installed| installed.signed_by.is_none())
+        && matches!(trust.check_outline(outline), Ok(Signed::By(_)));
+    if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&outline.digest) {
+        return Ok(None);
+    }
+    let record = |index: &mut Index, digest| {
+        index.inbox.extend(superseded.iter().map(|(other, digest)| (file_name(other), *digest)));
+        index.inbox.insert(file_name(path), digest);
+    };
+    if installed.is_some() && !became_trusted {
+        store.change(|index| {
+            record(index, outline.digest);
+            Ok(())
+        })?;
+        return Ok(None);
+    }
+    take_noting(path, data_dir, trust, node, &record).map(Some)
+}
+
+/// Removes the records of all files other than `present`, so that a file is imported again if it returns.
+pub fn retain<'a>(data_dir: &Path, present: impl Iterator<Item = &'a Path>) -> Result<(), StoreError> {
+    let store = ImageStore::of(data_dir);
+    let present: Vec<String> = present.map(file_name).collect();
+    if store.inbox()?.keys().all(|name| present.contains(name)) {
+        return Ok(());
+    }
+    store.change(|index| {
+        index.inbox.retain(|name, _| present.contains(name));
+        Ok(())
+    })
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}

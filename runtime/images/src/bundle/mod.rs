@@ -1,0 +1,53 @@
+//! Bundles: pods and their images in one file, for nodes without a network.
+//!
+//! ```text
+//! oci-layout           marks an OCI image layout, as a directory or a tar file
+//! index.json           the bundle's name (an annotation), its images by full name, and its pods
+//! blobs/sha256/        image manifests, modules, layers and pod manifests, by digest
+//! signatures/KEY.sig   Ed25519 signature (64 bytes) of the exact bytes of index.json; KEY is the key ID
+//! ```
+//!
+//! The index references everything by digest, so its signature covers the whole bundle. The pods are a separate
+//! artifact (`application/vnd.husk.pods.v1`, one layer per YAML file). Precompiled code for a target is a layer of its
+//! image (`application/vnd.husk.code.v1`), and is accepted only if a key that the node trusts has signed the bundle.
+//!
+//! An imported bundle is stored in two places: its images in the store, and its pods in one file in a static pod
+//! directory. Both change together. The store's index is authoritative and the file is updated to match it, at the next
+//! start if power was lost.
+
+mod build;
+mod error;
+mod import;
+mod keys;
+pub mod ledger;
+mod pods;
+mod read;
+mod sign;
+mod summary;
+mod trust;
+mod write;
+
+pub use build::{CompileFor, Plan, build};
+pub use error::BundleError;
+pub use import::{InstalledBundle, TakenBundle, installed, remove, take};
+pub use import::{finish, pods_folder};
+pub use keys::{PrivateKey, PublicKey};
+pub use pods::{ForNode, PodFile};
+pub use read::{Bundle, Outline};
+pub use sign::sign;
+pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
+pub use trust::{Signed, Trust, trusted_keys};
+
+/// Index annotation that holds the bundle's name.
+const NAME: &str = "dev.husk.bundle.name";
+/// Maximum length of a bundle name, which is used in file names.
+const MAX_NAME: usize = 100;
+/// Directory that holds the signatures.
+const SIGNATURES: &str = "signatures";
+/// File name suffix of a signature.
+const SIGNATURE_ENDING: &str = ".sig";
+
+/// Returns whether `name` is a valid bundle name.
+pub fn is_bundle_name(name: &str) -> bool {
+    name.len() <= MAX_NAME && husk_core::names::is_dns_subdomain(name)
+}

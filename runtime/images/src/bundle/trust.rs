@@ -1,0 +1,169 @@
+//! Trusted keys of a node, and verification of bundle signatures against them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::error::BundleError;
+use super::keys::PublicKey;
+use super::read::{Bundle, Outline};
+use crate::Digest;
+
+/// Default directory of trusted keys, relative to the data directory.
+const FOLDER: &str = "trust.d";
+/// File extension of the keys in a directory.
+const ENDING: &str = "pem";
+/// Maximum number of entries read from a key directory.
+const MOST_KEYS: usize = 1000;
+
+/// A set of trusted keys, and whether a signature from one of them is required.
+#[derive(Clone, Debug, Default)]
+pub struct Trust {
+    keys: BTreeMap<Digest, PublicKey>,
+    signed_only: bool,
+}
+
+/// Signature status of a bundle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Signed {
+    /// The bundle is unsigned.
+    Not,
+    /// The bundle is signed only by these unknown keys.
+    Unknown(Vec<Digest>),
+    /// The bundle is signed by this trusted key.
+    By(Digest),
+}
+
+/// Returns the paths of a node's trusted keys: `husk.trustedKeys` if set, otherwise `trust.d` in the data directory.
+pub fn trusted_keys(configured: Option<&[PathBuf]>, data_dir: &Path) -> Vec<PathBuf> {
+    configured.map_or_else(|| vec![data_dir.join(FOLDER)], <[PathBuf]>::to_vec)
+}
+
+impl Trust {
+    /// Reads keys from files, and from the `.pem` files in directories. An invalid file is returned as an error and
+    /// does not affect the other keys.
+    pub fn read(places: &[PathBuf]) -> (Self, Vec<BundleError>) {
+        let (mut trust, mut problems) = (Self::default(), Vec::new());
+        for place in places {
+            match files_at(place) {
+                Ok(files) => files.iter().for_each(|file| match PublicKey::read(file) {
+                    Ok(key) => trust.add(key),
+                    Err(problem) => problems.push(problem),
+                }),
+                // The default directory does not exist on a node without keys.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && place.ends_with(FOLDER) => {}
+                Err(error) => problems.push(BundleError::Key { path: place.clone(), detail: error.to_string() }),
+            }
+        }
+        (trust, problems)
+    }
+
+    /// Adds a trusted key.
+    pub fn add(&mut self, key: PublicKey) {
+        self.keys.insert(key.id(), key);
+    }
+
+    /// Sets whether bundles without a signature from a trusted key are rejected.
+    pub fn signed_only(self, signed_only: bool) -> Self {
+        Self { signed_only, ..self }
+    }
+
+    /// Returns the trusted keys.
+    pub fn keys(&self) -> impl Iterator<Item = &PublicKey> {
+        self.keys.values()
+    }
+
+    pub(super) fn knows(&self, key: Digest) -> bool {
+        self.keys.contains_key(&key)
+    }
+
+    pub(super) fn is_signed_only(&self) -> bool {
+        self.signed_only
+    }
+
+    /// Returns whether there are no trusted keys.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// Verifies the signatures of a bundle.
+    ///
+    /// # Errors
+    /// Fails if a signature from a trusted key is invalid, or if a trusted signature is required and there is none.
+    pub fn check(&self, bundle: &Bundle) -> Result<Signed, BundleError> {
+        self.check_outline(&bundle.outline)
+    }
+
+    pub(super) fn check_outline(&self, bundle: &Outline) -> Result<Signed, BundleError> {
+        let path = bundle.layout.path().to_path_buf();
+        let (mut by, mut unknown) = (None, Vec::new());
+        for signature in &bundle.signatures {
+            match self.keys.get(&signature.key) {
+                None => unknown.push(signature.key),
+                Some(key) if key.verifies(bundle.layout.index_text(), &signature.bytes) => {
+                    by.get_or_insert(signature.key);
+                }
+                Some(_) => return Err(BundleError::WrongSignature { path, key: signature.key }),
+            }
+        }
+        match (by, unknown.is_empty()) {
+            (Some(key), _) => Ok(Signed::By(key)),
+            (None, false) if self.signed_only => {
+                let keys = unknown.iter().map(|key| format!("key {key}")).collect::<Vec<_>>().join(", ");
+                Err(BundleError::UnknownKey { path, keys })
+            }
+            (None, true) if self.signed_only => Err(BundleError::NotSigned { path }),
+            (None, false) => Ok(Signed::Unknown(unknown)),
+            (None, true) => Ok(Signed::Not),
+        }
+    }
+}
+
+impl Signed {
+    /// Returns the ID of the signing key, if it is trusted.
+    pub fn key(&self) -> Option<Digest> {
+        match self {
+            Self::By(key) => Some(*key),
+            Self::Not | Self::Unknown(_) => None,
+        }
+    }
+}
+
+fn files_at(place: &Path) -> io::Result<Vec<PathBuf>> {
+    if !fs::metadata(place)?.is_dir() {
+        return Ok(vec![place.to_path_buf()]);
+    }
+    let entries = fs::read_dir(place)?.take(MOST_KEYS).collect::<io::Result<Vec<_>>>()?;
+    let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
+    files.retain(|file| file.extension().is_some_and(|ending| ending == ENDING));
+    files.sort();
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::keys::PrivateKey;
+    use super::*;
+
+    #[test]
+    fn invalid_key_file_does_not_block_other_keys() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let path = |name: &str| folder.path().join(name);
+        fs::create_dir(path("trust.d")).expect("made");
+        let key = |private: &str, public: &str| {
+            let key = PrivateKey::generate().expect("random numbers");
+            key.write(&path(private), &path(public)).expect("written");
+            key.public().id()
+        };
+        let ids = [key("a.key", "trust.d/a.pem"), key("b.key", "b.pem")];
+        fs::write(path("trust.d/readme.txt"), "of no interest").expect("written");
+        fs::write(path("trust.d/bad.pem"), "no key").expect("written");
+        let (trust, problems) = Trust::read(&[path("trust.d"), path("b.pem"), path("gone.pem")]);
+        assert_eq!(trust.keys.keys().copied().collect::<std::collections::BTreeSet<_>>(), ids.into());
+        let said = problems.iter().map(BundleError::to_string).collect::<Vec<_>>().join("\n");
+        assert!(said.contains("bad.pem: not a public key") && said.contains("gone.pem: "), "{said}");
+        assert_eq!(problems.len(), 2);
+        let (none, problems) = Trust::read(&trusted_keys(None, &path("data")));
+        assert!(none.is_empty() && problems.is_empty());
+    }
+}

@@ -1,0 +1,120 @@
+//! Writes OCI image layouts reproducibly: the same content always yields the same bytes.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use super::error::BundleError;
+use crate::layout::{Layout, is_layout};
+use crate::{StoreError, files};
+
+/// The files of a layout, keyed by their path within it.
+pub(super) type Contents<'a> = BTreeMap<String, Content<'a>>;
+
+/// Source of a file's bytes.
+pub(super) enum Content<'a> {
+    Bytes(Vec<u8>),
+    File(PathBuf),
+    /// The file with the same path in another layout.
+    Of(&'a Layout),
+}
+
+/// Writes a tar file if the name ends in `.tar`, otherwise a directory. The write is atomic and replaces an existing
+/// layout.
+pub(super) fn write(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
+    match is_tar_name(to) {
+        true => write_tar(contents, to),
+        false => write_folder(contents, to),
+    }
+}
+
+fn is_tar_name(path: &Path) -> bool {
+    path.extension().is_some_and(|ending| ending == "tar")
+}
+
+pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
+    if to.is_dir() {
+        return Err(BundleError::refused(to, "is a directory, but a name that ends in .tar must be a file"));
+    }
+    let write = || {
+        let new = tempfile::Builder::new().prefix(".").suffix(".new").tempfile_in(folder_of(to))?;
+        let mut tar = tar::Builder::new(io::BufWriter::new(new.as_file()));
+        for (name, content) in contents {
+            // The size of a member must be known before its header is written.
+            let (size, mut bytes) = open(name, content)?;
+            let mut header = tar::Header::new_ustar();
+            header.set_size(size);
+            header.set_mode(0o644);
+            header.set_mtime(0);
+            header.set_entry_type(tar::EntryType::Regular);
+            tar.append_data(&mut header, name, &mut bytes)?;
+        }
+        tar.into_inner()?.flush()?;
+        new.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        new.as_file().sync_all()?;
+        new.persist(to).map_err(|error| error.error)?;
+        files::sync_folder(folder_of(to))
+    };
+    write().map_err(at(to))
+}
+
+fn write_folder(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
+    let is_in_the_way = match fs::symlink_metadata(to) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+        Err(error) => return Err(at(to)(error)),
+        Ok(about) if about.is_dir() && (is_layout(to) || is_empty(to)) => true,
+        Ok(_) => {
+            let detail = "already exists and is not an OCI layout: choose another directory or a .tar file";
+            return Err(BundleError::refused(to, detail));
+        }
+    };
+    let write = || {
+        let staging = tempfile::Builder::new().prefix(".").suffix(".new").tempdir_in(folder_of(to))?;
+        let new = staging.path().join("new");
+        fs::create_dir(&new)?;
+        for (name, content) in contents {
+            let path = new.join(name);
+            if let Some(folder) = path.parent() {
+                fs::create_dir_all(folder)?;
+            }
+            let (_, mut bytes) = open(name, content)?;
+            let mut file = File::create_new(&path)?;
+            io::copy(&mut bytes, &mut file)?;
+            file.sync_all()?;
+        }
+        if is_in_the_way {
+            fs::rename(to, staging.path().join("old"))?;
+        }
+        fs::rename(&new, to)?;
+        files::sync_folder(folder_of(to))
+    };
+    write().map_err(at(to))
+}
+
+/// Returns the size of a file and a reader for its bytes.
+fn open<'a>(name: &str, content: &'a Content<'_>) -> io::Result<(u64, Box<dyn Read + 'a>)> {
+    match content {
+        Content::Bytes(bytes) => Ok((bytes.len() as u64, Box::new(&**bytes))),
+        Content::File(path) => {
+            let mut file = files::open(path)?;
+            let size = file.seek(SeekFrom::End(0))?;
+            file.rewind()?;
+            Ok((size, Box::new(file.take(size))))
+        }
+        Content::Of(layout) => layout.member_with_size(name).map_err(io::Error::other),
+    }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn is_empty(folder: &Path) -> bool {
+    fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+fn at(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
+    move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
+}

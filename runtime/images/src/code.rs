@@ -1,0 +1,199 @@
+//! Precompiled code that ships with an image: one layer per module, target and metering mode.
+//!
+//! Native code cannot be validated. It is therefore accepted only from bundles signed by a key that this node trusts,
+//! and only if this node can run it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use husk_engine::{ENGINE_VERSION, HAS_COMPILER, Image, Metering, Target};
+use serde::{Deserialize, Serialize};
+
+use crate::digest::Digest;
+use crate::oci::{Descriptor, Manifest};
+
+/// Maximum size in bytes of one module's code. This equals the limit on compiler output.
+pub(crate) const MAX_CODE: u64 = 1 << 30;
+
+/// Annotations of a code layer, which identify its source module and what it was compiled for.
+const MODULE: &str = "dev.husk.code.module";
+const TARGET: &str = "dev.husk.code.target";
+const METERING: &str = "dev.husk.code.metering";
+const ENGINE: &str = "dev.husk.code.engine";
+
+/// Metadata of a code layer. The target and the engine version may be unknown to this build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CodeLayer {
+    /// Digest of the source module.
+    pub(crate) module: Digest,
+    /// Target that the code was compiled for.
+    pub(crate) target: String,
+    /// Metering mode that the code was compiled for.
+    pub(crate) metering: String,
+    /// Engine version that the code was compiled for.
+    pub(crate) engine: String,
+}
+
+/// A code layer that this node accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptCode {
+    pub(crate) module: Digest,
+    pub(crate) blob: Digest,
+    pub(crate) metering: String,
+}
+
+impl CodeLayer {
+    /// Describes code that this program's compiler produced for `target`.
+    pub(crate) fn new(module: Digest, target: Target, metering: Metering) -> Self {
+        let (target, metering) = (target.to_string(), metering_name(metering).to_owned());
+        Self { module, target, metering, engine: ENGINE_VERSION.to_owned() }
+    }
+
+    /// Parses the annotations of a code layer.
+    pub(crate) fn of(layer: &Descriptor) -> Result<Self, String> {
+        let said = |name: &str| {
+            let said = layer.annotations.get(name);
+            said.ok_or_else(|| format!("code layer {} has no annotation `{name}`", layer.digest))
+        };
+        let module = said(MODULE)?.parse().map_err(|error| format!("layer {}: {MODULE}: {error}", layer.digest))?;
+        let [target, metering, engine] = [said(TARGET)?, said(METERING)?, said(ENGINE)?].map(String::clone);
+        Ok(Self { module, target, metering, engine })
+    }
+
+    /// Returns the annotations for the layer's descriptor.
+    pub(crate) fn annotations(&self) -> BTreeMap<String, String> {
+        let module = self.module.to_string();
+        let said = [(MODULE, &module), (TARGET, &self.target), (METERING, &self.metering), (ENGINE, &self.engine)];
+        said.map(|(name, value)| (name.to_owned(), value.clone())).into()
+    }
+
+    /// Returns whether this node can run the code.
+    pub(crate) fn is_for_this_node(&self) -> bool {
+        self.target == Target::here().name() && self.engine == ENGINE_VERSION
+    }
+}
+
+impl fmt::Display for CodeLayer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (engine {}, {})", self.target, self.engine, self.metering)
+    }
+}
+
+/// Returns the name of a metering mode as used in annotations.
+pub(crate) fn metering_name(metering: Metering) -> &'static str {
+    match metering {
+        Metering::Fuel => "fuel",
+        Metering::Epochs => "epochs",
+    }
+}
+
+/// The code layers of an image, split into accepted and ignored ones.
+pub(crate) struct Choice {
+    pub(crate) kept: Vec<KeptCode>,
+    left_out: Vec<CodeLayer>,
+    is_signed: bool,
+}
+
+impl Choice {
+    /// Selects the code layers to accept. `is_signed` states whether a trusted signature covers the image.
+    pub(crate) fn of(manifest: &Manifest, is_signed: bool) -> Result<Self, String> {
+        let mut choice = Self { kept: Vec::new(), left_out: Vec::new(), is_signed };
+        for layer in manifest.code() {
+            let code = CodeLayer::of(layer)?;
+            match is_signed && code.is_for_this_node() {
+                true => {
+                    let CodeLayer { module, metering, .. } = code;
+                    choice.kept.push(KeptCode { module, blob: layer.digest, metering });
+                }
+                false => choice.left_out.push(code),
+            }
+        }
+        Ok(choice)
+    }
+
+    pub(crate) fn keeps(&self, blob: Digest) -> bool {
+        self.kept.iter().any(|code| code.blob == blob)
+    }
+
+    /// Returns warnings about ignored code and about modules that cannot run.
+    pub(crate) fn notes(&self, image: &Image) -> Vec<String> {
+        let has_code = |module: [u8; 32]| self.kept.iter().any(|code| code.module == Digest::from(module));
+        let without = image.module_files().filter(|(_, module)| !has_code(*module)).count();
+        self.notes_of(if HAS_COMPILER { 0 } else { without })
+    }
+
+    /// Builds the warnings, given the number of modules that cannot run for lack of code.
+    fn notes_of(&self, stuck: usize) -> Vec<String> {
+        let here = Target::here();
+        let kinds: BTreeSet<String> = self.left_out.iter().map(CodeLayer::to_string).collect();
+        let kinds = kinds.into_iter().collect::<Vec<_>>().join(", ");
+        let left_out = match (self.left_out.is_empty(), self.is_signed) {
+            (true, _) => None,
+            (false, true) => Some(format!("code for {kinds} is ignored: this is {here} with engine {ENGINE_VERSION}")),
+            (false, false) => Some(format!(
+                "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key accepts code"
+            )),
+        };
+        let stuck = (stuck > 0).then(|| {
+            format!(
+                "this husk has no compiler, and {stuck} of the image's modules have no usable code for {here}: \
+                 they will not start; build a bundle with `--target {here}` and sign it"
+            )
+        });
+        left_out.into_iter().chain(stuck).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oci::CODE_LAYER;
+
+    #[test]
+    fn code_layer_annotations_round_trip() {
+        let code = CodeLayer::new(Digest::of(b"module"), Target::here(), Metering::Epochs);
+        let mut layer = Descriptor::new(CODE_LAYER, Digest::of(b"code"), 4);
+        layer.annotations = code.annotations();
+        assert_eq!(CodeLayer::of(&layer), Ok(code.clone()));
+        assert!(code.is_for_this_node());
+        for (name, other) in [(TARGET, "sparc"), (ENGINE, "0")] {
+            let mut layer = layer.clone();
+            layer.annotations.insert(name.into(), other.into());
+            assert!(!CodeLayer::of(&layer).expect("whole").is_for_this_node(), "{name}");
+        }
+        for name in [MODULE, TARGET, METERING, ENGINE] {
+            let mut layer = layer.clone();
+            layer.annotations.remove(name);
+            assert!(CodeLayer::of(&layer).expect_err(name).contains(name));
+        }
+        layer.annotations.insert(MODULE.into(), "sha256:short".into());
+        assert!(CodeLayer::of(&layer).expect_err("no digest").contains("is not a valid digest"));
+    }
+
+    #[test]
+    fn notes_report_ignored_and_missing_code() {
+        let code = |target: &str| CodeLayer {
+            module: Digest::of(b"module"),
+            target: target.into(),
+            metering: "fuel".into(),
+            engine: ENGINE_VERSION.into(),
+        };
+        let choice = |left_out: &[&str], is_signed| Choice {
+            kept: Vec::new(),
+            left_out: left_out.iter().map(|target| code(target)).collect(),
+            is_signed,
+        };
+        assert_eq!(choice(&[], true).notes_of(0), [""; 0]);
+        let other = choice(&["sparc", "sparc", "mips"], true).notes_of(2);
+        let kinds =
+            format!("code for mips (engine {ENGINE_VERSION}, fuel), sparc (engine {ENGINE_VERSION}, fuel) is ignored");
+        assert!(other[0].starts_with(&kinds) && other[0].contains("this is "), "{other:?}");
+        let target = format!("build a bundle with `--target {}`", Target::here());
+        assert!(
+            other[1].contains("no compiler, and 2 of the image's modules") && other[1].contains(&target),
+            "{other:?}"
+        );
+        let unsigned = choice(&["sparc"], false).notes_of(0);
+        assert!(unsigned[0].contains("signed by a trusted key") && unsigned.len() == 1, "{unsigned:?}");
+    }
+}

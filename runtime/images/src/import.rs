@@ -1,0 +1,360 @@
+//! Imports images into the store from an OCI layout, a Wasm file, or a directory of modules and files.
+//!
+//! Input is validated before it enters the store: each blob against its digest and size, and the image by opening it.
+//! An image that this node cannot run is thus rejected at import and not when a pod starts.
+
+use std::fs;
+use std::io::{self, Read, Write as _};
+use std::path::{Path, PathBuf};
+
+use husk_engine::{Image, Metering};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::code::{Choice, KeptCode, metering_name};
+use crate::digest::Digest;
+use crate::error::{StoreError, at};
+use crate::files;
+use crate::layout::{Layout, MAX_DOCUMENT, is_layout, is_tar, wrong_digest};
+use crate::oci::{CONFIG, Descriptor, Index, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
+use crate::reference::Reference;
+use crate::staging::Staging;
+use crate::store::{ImageStore, layer_limit};
+
+/// Maximum nesting depth of image indexes.
+pub(crate) const MAX_NESTING: usize = 4;
+
+/// Result of importing an image.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Imported {
+    /// Digest of the image manifest.
+    pub digest: Digest,
+    /// Names that refer to the image after the import.
+    pub names: Vec<String>,
+    /// Warnings about ignored precompiled code, and about modules that cannot run without it.
+    pub notes: Vec<String>,
+}
+
+/// An image that has passed validation but is not yet committed to the store.
+pub(crate) struct Staged {
+    pub(crate) staging: Staging,
+    pub(crate) digest: Digest,
+    /// Digest of the unpacked file tree. `None` if the image is a single module.
+    pub(crate) files: Option<Digest>,
+    pub(crate) names: Vec<String>,
+    /// Digests of the image's modules.
+    modules: Vec<Digest>,
+    /// Accepted precompiled code.
+    pub(crate) code: Vec<KeptCode>,
+    pub(crate) signed_by: Option<Digest>,
+    notes: Vec<String>,
+}
+
+/// A source that can be imported as one image.
+pub(crate) enum Origin<'a> {
+    Layout(&'a Layout, Descriptor),
+    Module(&'a Path),
+    Folder(&'a Path),
+}
+
+impl ImageStore {
+    /// Imports an OCI layout (a directory or a tar file), a Wasm file, or a directory of modules and files.
+    ///
+    /// From a layout, imports the images that match `name`, or all if it is `None`. A file or directory imported
+    /// without a name is named after its file name. If the disk is full, unused images are removed and the import is
+    /// retried.
+    pub fn import(&self, path: &Path, name: Option<&str>) -> Result<Vec<Imported>, StoreError> {
+        match self.import_once(path, name) {
+            Err(error) if self.makes_room_after(&error) => self.import_once(path, name),
+            imported => imported,
+        }
+    }
+
+    fn import_once(&self, path: &Path, name: Option<&str>) -> Result<Vec<Imported>, StoreError> {
+        let wanted: Option<Reference> = name.map(str::parse).transpose()?;
+        let folder = fs::metadata(path).map_err(at(path))?.is_dir();
+        let layout = if folder { is_layout(path) } else { is_tar(path).map_err(at(path))? };
+        if layout {
+            return self.import_layout(&Layout::open(path)?, wanted);
+        }
+        let reference = match wanted {
+            Some(reference) => reference,
+            None => named_after(path)
+                .ok_or_else(|| StoreError::refused(path, "the file name is not a valid image name; specify a name"))?,
+        };
+        let origin = if folder { Origin::Folder(path) } else { Origin::Module(path) };
+        Ok(vec![self.bring(&origin, &[reference.tagged()])?])
+    }
+
+    fn import_layout(&self, layout: &Layout, wanted: Option<Reference>) -> Result<Vec<Imported>, StoreError> {
+        let images = layout.images();
+        let named: Vec<_> = images.iter().filter(|(name, image)| is(&wanted, name.as_ref(), image)).collect();
+        let chosen: Vec<(Option<Reference>, Descriptor)> = match (&wanted, named.is_empty(), images.as_slice()) {
+            (_, false, _) => named.into_iter().cloned().collect(),
+            // A layout's only image gets the requested name.
+            (Some(reference), true, [(_, only)]) => vec![(Some(reference.clone()), only.clone())],
+            (_, true, []) => return Err(StoreError::refused(layout.path(), "contains no image")),
+            (_, true, several) => {
+                let known: Vec<_> = several.iter().flat_map(|(name, _)| name).map(Reference::to_string).collect();
+                let detail = format!("contains no image of that name; available: {}", known.join(", "));
+                return Err(StoreError::refused(layout.path(), detail));
+            }
+        };
+        let import = |(name, descriptor): (Option<Reference>, Descriptor)| {
+            let names: Vec<String> = name.iter().map(Reference::tagged).collect();
+            self.bring(&Origin::Layout(layout, descriptor), &names)
+        };
+        chosen.into_iter().map(import).collect()
+    }
+
+    fn bring(&self, origin: &Origin<'_>, names: &[String]) -> Result<Imported, StoreError> {
+        let staged = self.stage(origin, names, None)?;
+        let imported = staged.imported();
+        self.commit(vec![staged], |_| Ok(()), || Ok(()))?;
+        Ok(imported)
+    }
+
+    /// Imports one image under the given names.
+    pub(crate) fn take(&self, origin: &Origin<'_>, names: &[String]) -> Result<Digest, StoreError> {
+        self.bring(origin, names).map(|imported| imported.digest)
+    }
+
+    /// Stages and validates an image without committing it. `signed_by` is the trusted key that signed it, if any.
+    pub(crate) fn stage(
+        &self,
+        origin: &Origin<'_>,
+        names: &[String],
+        signed_by: Option<Digest>,
+    ) -> Result<Staged, StoreError> {
+        self.allows(origin.path(), signed_by)?;
+        let staging = Staging::begin(self)?;
+        let digest = match origin {
+            Origin::Layout(layout, descriptor) => {
+                self.stage_layout(&staging, layout, descriptor, signed_by.is_some())?
+            }
+            Origin::Module(path) => stage_module(&staging, path)?,
+            Origin::Folder(path) => stage_folder(&staging, path)?,
+        };
+        self.look_at(staging, digest, origin.path(), names, signed_by)
+    }
+
+    /// Validates that the staged blobs form a runnable image. `from` is the source path, for error messages.
+    pub(crate) fn look_at(
+        &self,
+        staging: Staging,
+        digest: Digest,
+        from: &Path,
+        names: &[String],
+        signed_by: Option<Digest>,
+    ) -> Result<Staged, StoreError> {
+        self.allows(from, signed_by)?;
+        let find = |blob: Digest| {
+            let staged = staging.blob(blob);
+            if staged.exists() { staged } else { self.blob(blob) }
+        };
+        let document = |blob: Digest| {
+            let path = find(blob);
+            files::read(&path, MAX_DOCUMENT).map_err(at(&path))
+        };
+        let manifest = document(digest)?;
+        let manifest = Manifest::parse(&manifest).map_err(|detail| StoreError::refused(from, detail))?;
+        let config = document(manifest.config.digest)?;
+        let config = manifest.image_config(&config).map_err(|detail| StoreError::refused(from, detail))?;
+        let (place, files) = match manifest.only_module() {
+            Some(module) => (find(module.digest), None),
+            None => {
+                let working_dir = config.working_dir.clone();
+                let files = staging.unpack(&manifest, working_dir.as_deref(), |layer| Ok(find(layer.digest)));
+                (staging.root(), Some(files.map_err(|error| named(error, from))?))
+            }
+        };
+        let image = Image::open_with(place, config).map_err(|error| refused_image(from, &staging, &error))?;
+        let code = Choice::of(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
+        let notes = code.notes(&image);
+        let modules = image.module_files().map(|(_, module)| module.into()).collect();
+        Ok(Staged { staging, digest, files, names: names.to_vec(), modules, code: code.kept, signed_by, notes })
+    }
+
+    /// Rejects an unsigned image if the store requires signatures.
+    pub(crate) fn allows(&self, from: &Path, signed_by: Option<Digest>) -> Result<(), StoreError> {
+        match signed_by.is_none() && self.is_signed_only() {
+            true => Err(StoreError::NotSigned { path: from.to_path_buf() }),
+            false => Ok(()),
+        }
+    }
+
+    /// Stages the blobs of an image that are not yet in the store.
+    fn stage_layout(
+        &self,
+        staging: &Staging,
+        layout: &Layout,
+        top: &Descriptor,
+        is_signed: bool,
+    ) -> Result<Digest, StoreError> {
+        let (digest, text) = manifest_of(layout, top)?;
+        staging.put(MANIFEST, &text)?;
+        let manifest = Manifest::parse(&text).map_err(|detail| StoreError::refused(layout.path(), detail))?;
+        let refused = |detail: String| StoreError::refused(layout.path(), detail);
+        let code = Choice::of(&manifest, is_signed).map_err(refused)?;
+        let code = manifest.code().filter(|layer| code.keeps(layer.digest));
+        for (n, blob) in manifest.blobs().chain(code).enumerate() {
+            let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(refused)? };
+            if blob.size > limit {
+                let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);
+                return Err(refused(detail));
+            }
+            if staging.blob(blob.digest).exists() || self.checked_blob(blob.digest).is_ok() {
+                continue;
+            }
+            // Read one extra byte to detect a blob that is longer than declared.
+            let (found, bytes) =
+                staging.copy(layout.blob(blob.digest)?.take(blob.size + 1), u64::MAX, layout.path())?;
+            if found != blob.digest {
+                let detail =
+                    format!("blob {} is truncated: {bytes} bytes of {}; copy the image again", blob.digest, blob.size);
+                return Err(match bytes < blob.size {
+                    true => refused(detail),
+                    false => wrong_digest(layout.path(), blob.digest, found),
+                });
+            }
+        }
+        Ok(digest)
+    }
+}
+
+impl Staged {
+    /// Returns whether every module has precompiled code for this metering mode.
+    pub(crate) fn has_code(&self, metering: Metering) -> bool {
+        let metering = metering_name(metering);
+        self.modules
+            .iter()
+            .all(|module| self.code.iter().any(|code| code.module == *module && code.metering == metering))
+    }
+
+    pub(crate) fn imported(&self) -> Imported {
+        Imported { digest: self.digest, names: self.names.clone(), notes: self.notes.clone() }
+    }
+}
+
+impl Origin<'_> {
+    fn path(&self) -> &Path {
+        match self {
+            Self::Layout(layout, _) => layout.path(),
+            Self::Module(path) | Self::Folder(path) => path,
+        }
+    }
+
+    /// Returns the manifest digest that the import would produce, if it is known without reading all content.
+    pub(crate) fn digest(&self) -> Result<Option<Digest>, StoreError> {
+        match self {
+            Self::Layout(layout, descriptor) => Ok(Some(manifest_of(layout, descriptor)?.0)),
+            Self::Module(_) | Self::Folder(_) => Ok(None),
+        }
+    }
+}
+
+/// Returns whether an image of a layout matches `wanted`. Every image matches `None`.
+pub(crate) fn is(wanted: &Option<Reference>, name: Option<&Reference>, image: &Descriptor) -> bool {
+    let Some(wanted) = wanted else { return true };
+    match wanted.digest() {
+        Some(digest) => image.digest == digest,
+        None => name.is_some_and(|name| name.tagged() == wanted.tagged()),
+    }
+}
+
+/// Derives an image name from a file name: `web.wasm` and `web` both become `docker.io/library/web:latest`.
+pub(crate) fn named_after(path: &Path) -> Option<Reference> {
+    let name = path.file_name()?.to_str()?;
+    let name = [".wasm", ".wat"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name);
+    name.to_lowercase().parse().ok()
+}
+
+/// Resolves a descriptor, through any multi-platform indexes, to the manifest for this node.
+fn manifest_of(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), StoreError> {
+    let mut descriptor = top.clone();
+    for _ in 0..MAX_NESTING {
+        let text = layout.checked(descriptor.digest)?;
+        if !descriptor.is_index() {
+            return Ok((descriptor.digest, text));
+        }
+        let index = Index::parse(layout.path(), &text)?;
+        descriptor = index.choose().map_err(|detail| StoreError::refused(layout.path(), detail))?.clone();
+    }
+    Err(StoreError::refused(layout.path(), "image indexes are nested too deeply"))
+}
+
+fn stage_module(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
+    let (digest, size) = staging.copy(files::open(path).map_err(at(path))?, Image::MAX_MODULE, path)?;
+    let mut layer = Descriptor::new(WASM_LAYER, digest, size);
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    layer.annotations.insert(TITLE.into(), name.into_owned());
+    let config = json!({ "architecture": "wasm", "os": "wasip2", "layerDigests": [digest] });
+    let config = staging.put(WASM_CONFIG, config.to_string().as_bytes())?;
+    stage_manifest(staging, config, layer)
+}
+
+fn stage_folder(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
+    let tar = staging.scratch();
+    let file = files::create(&tar).map_err(at(&tar))?;
+    write_tar(path, file).map_err(at(path))?;
+    let (digest, size) = staging.copy(files::open(&tar).map_err(at(&tar))?, u64::MAX, path)?;
+    files::remove(&tar).map_err(at(&tar))?;
+    let rootfs = json!({ "type": "layers", "diff_ids": [digest] });
+    let config = json!({ "architecture": "wasm", "os": "wasip2", "config": {}, "rootfs": rootfs });
+    let config = staging.put(CONFIG, config.to_string().as_bytes())?;
+    stage_manifest(staging, config, Descriptor::new(TAR_LAYER, digest, size))
+}
+
+fn stage_manifest(staging: &Staging, config: Descriptor, layer: Descriptor) -> Result<Digest, StoreError> {
+    let (schema_version, media_type, layers) = (2, MANIFEST.into(), vec![layer]);
+    let manifest = Manifest { schema_version, media_type, artifact_type: None, config, layers };
+    let text = serde_json::to_vec(&manifest).map_err(|error| StoreError::refused(Path::new(""), error.to_string()))?;
+    Ok(staging.put(MANIFEST, &text)?.digest)
+}
+
+/// Writes a directory as a tar file, sorted and without timestamps or owners, so that the same files yield the same
+/// image on every node.
+fn write_tar(folder: &Path, to: fs::File) -> io::Result<()> {
+    let mut tar = tar::Builder::new(io::BufWriter::new(to));
+    tar.follow_symlinks(false);
+    // The position of holes depends on the file system and on how the file was copied.
+    tar.sparse(false);
+    tar.mode(tar::HeaderMode::Deterministic);
+    add_folder(&mut tar, folder, Path::new(""))?;
+    tar.into_inner()?.flush()
+}
+
+fn add_folder(tar: &mut tar::Builder<impl io::Write>, folder: &Path, inside: &Path) -> io::Result<()> {
+    let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+    entries.sort_by_key(fs::DirEntry::file_name);
+    for entry in entries {
+        let (path, name, kind) = (entry.path(), inside.join(entry.file_name()), entry.file_type()?);
+        if kind.is_dir() {
+            tar.append_dir(&name, &path)?;
+            add_folder(tar, &path, &name)?;
+        } else if kind.is_file() {
+            tar.append_file(&name, &mut files::open(&path)?)?;
+        } else if kind.is_symlink() {
+            tar.append_path_with_name(&path, &name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the path in a rejection with the source path, because a layer's path in the store means nothing to the
+/// user.
+fn named(error: StoreError, from: &Path) -> StoreError {
+    match error {
+        StoreError::Refused { detail, .. } => StoreError::refused(from, detail),
+        error => error,
+    }
+}
+
+fn refused_image(from: &Path, staging: &Staging, error: &husk_engine::ImageError) -> StoreError {
+    let text = error.to_string();
+    // Strip the staging directory from the message, because it means nothing to the user.
+    let place: PathBuf = staging.path().to_path_buf();
+    let inside = text.strip_prefix(&*place.to_string_lossy()).unwrap_or(&text);
+    let inside = inside.strip_prefix("/root").unwrap_or(inside);
+    StoreError::refused(from, inside.trim_start_matches([':', ' ']))
+}

@@ -1,0 +1,183 @@
+//! The store's index: maps names to images, and holds the metadata of each image and bundle.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use crate::code::KeptCode;
+use crate::digest::Digest;
+use crate::error::{StoreError, at};
+use crate::files;
+use crate::reference::Reference;
+
+/// Format version of the index file. A file with a newer version is never modified.
+const VERSION: u32 = 1;
+
+/// Maximum size of the index file in bytes.
+const MAX_INDEX: u64 = 64 << 20;
+
+/// The index of the store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Index {
+    version: u32,
+    /// Maps fully qualified names, with a tag or with the digest of an image index, to manifest digests.
+    pub(crate) references: BTreeMap<String, Digest>,
+    /// Image metadata by manifest digest.
+    pub(crate) images: BTreeMap<Digest, Record>,
+    /// Imported bundles by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) bundles: BTreeMap<String, BundleRecord>,
+    /// Maps file names in the bundle inbox to the digest of the bundle that was processed from them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) inbox: BTreeMap<String, Digest>,
+}
+
+/// The most recently imported bundle of a given name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BundleRecord {
+    /// Digest of the bundle's index, which covers the whole bundle.
+    pub(crate) digest: Digest,
+    /// Time of the import, in seconds since the Unix epoch.
+    pub(crate) imported: u64,
+    /// Digest of the bundle's pods file, if it has pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pods: Option<Digest>,
+    /// Manifest digests of the bundle's images.
+    #[serde(default)]
+    pub(crate) images: Vec<Digest>,
+    /// ID of the trusted key that signed the bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) signed_by: Option<Digest>,
+}
+
+/// Metadata of a stored image.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Record {
+    /// Time of the import, in seconds since the Unix epoch.
+    pub(crate) imported: u64,
+    /// Total size in bytes of the image's blobs and unpacked files.
+    pub(crate) bytes: u64,
+    /// Digests of all blobs that the image needs.
+    pub(crate) blobs: Vec<Digest>,
+    /// Digest of the unpacked file tree. `None` if the image is a single module.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) files: Option<Digest>,
+    /// ID of the trusted key, if the image came from a signed bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) signed_by: Option<Digest>,
+    /// Precompiled code among the image's blobs. Always empty without a trusted signature.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) code: Vec<KeptCode>,
+}
+
+impl Index {
+    /// Loads the index from a directory, or returns an empty one if there is none. Falls back to the previous version
+    /// if the file is corrupt.
+    pub(crate) fn load(folder: &Path) -> Result<Self, StoreError> {
+        let damaged = match read(&current(folder)) {
+            Ok(index) => return Ok(index),
+            Err(Trouble::Missing) if !previous(folder).exists() => return Ok(Self::default()),
+            Err(Trouble::Newer(version)) => return Err(newer(&current(folder), version)),
+            Err(Trouble::Unreadable(error)) => return Err(at(&current(folder))(error)),
+            Err(Trouble::Missing) => "the file is missing".to_owned(),
+            Err(Trouble::Damaged(detail)) => detail,
+        };
+        let path = current(folder);
+        match read(&previous(folder)) {
+            Ok(index) => {
+                tracing::warn!("{}: {damaged}; using the previous index", path.display());
+                Ok(index)
+            }
+            Err(Trouble::Newer(version)) => Err(newer(&previous(folder), version)),
+            Err(_) => {
+                tracing::warn!("{}: {damaged}; images have to be imported again", path.display());
+                Ok(Self::default())
+            }
+        }
+    }
+
+    /// Atomically replaces the index in a directory and syncs it to disk.
+    pub(crate) fn save(&mut self, folder: &Path) -> Result<(), StoreError> {
+        self.version = VERSION;
+        let (path, new) = (current(folder), folder.join("index.json.new"));
+        let text = serde_json::to_vec_pretty(self).map_err(|error| at(&path)(error.into()))?;
+        files::remove(&new).and_then(|()| files::write(&new, &text)).map_err(at(&new))?;
+        keep_previous(folder).map_err(at(&previous(folder)))?;
+        fs::rename(&new, &path).and_then(|()| files::sync_folder(folder)).map_err(at(&path))
+    }
+
+    /// Resolves a name to a manifest digest. A digest in the name may be that of an image index that was pulled by
+    /// digest.
+    pub(crate) fn meant_by(&self, name: &Reference) -> Option<Digest> {
+        match name.digest() {
+            Some(digest) if self.images.contains_key(&digest) => Some(digest),
+            Some(digest) => self.references.get(&name.image_id(digest)).copied(),
+            None => self.references.get(&name.tagged()).copied(),
+        }
+    }
+
+    /// Returns the names of an image.
+    pub(crate) fn names(&self, digest: Digest) -> Vec<String> {
+        let names = self.references.iter().filter(|(_, known)| **known == digest);
+        names.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Removes an image and its names from the index.
+    pub(crate) fn forget(&mut self, digest: Digest) {
+        self.images.remove(&digest);
+        self.references.retain(|_, known| *known != digest);
+    }
+}
+
+enum Trouble {
+    Missing,
+    Newer(u32),
+    Damaged(String),
+    Unreadable(io::Error),
+}
+
+fn read(path: &Path) -> Result<Index, Trouble> {
+    let bytes = files::read(path, MAX_INDEX).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Trouble::Missing,
+        _ => Trouble::Unreadable(error),
+    })?;
+    #[derive(Deserialize)]
+    struct Versioned {
+        version: u32,
+    }
+    let damaged = |error: serde_json::Error| Trouble::Damaged(error.to_string());
+    let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
+    if version > VERSION {
+        return Err(Trouble::Newer(version));
+    }
+    serde_json::from_slice(&bytes).map_err(damaged)
+}
+
+fn newer(path: &Path, version: u32) -> StoreError {
+    let detail = format!("written by a newer husk (version {version}); use that version, or remove the directory");
+    StoreError::refused(path, detail)
+}
+
+fn keep_previous(folder: &Path) -> io::Result<()> {
+    let (path, new) = (current(folder), folder.join("index.json.old.new"));
+    // Do not overwrite the previous version with a corrupt one.
+    if read(&path).is_err() {
+        return Ok(());
+    }
+    files::remove(&new)?;
+    // Fall back to a copy on file systems without hard links.
+    fs::hard_link(&path, &new).or_else(|_| fs::copy(&path, &new).map(drop))?;
+    fs::rename(&new, previous(folder))
+}
+
+fn current(folder: &Path) -> PathBuf {
+    folder.join("index.json")
+}
+
+fn previous(folder: &Path) -> PathBuf {
+    folder.join("index.json.old")
+}

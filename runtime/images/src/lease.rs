@@ -1,0 +1,58 @@
+//! Image leases. A user of an image holds a shared file lock, which ends with its process. A leased image is never
+//! removed.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use crate::digest::Digest;
+
+/// Marks an image as in use. Must be acquired while the store is locked.
+#[derive(Debug)]
+pub(crate) struct Lease(File);
+
+impl Lease {
+    /// Acquires a lease. Returns `None` on a read-only file system, where images cannot be removed anyway.
+    pub(crate) fn take(folder: &Path, digest: Digest) -> io::Result<Option<Arc<Self>>> {
+        let path = folder.join(digest.hex());
+        let opened = fs::OpenOptions::new().create(true).append(true).open(path);
+        let file = match opened {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        file.lock_shared()?;
+        let lease = Self(file);
+        lease.touch();
+        Ok(Some(Arc::new(lease)))
+    }
+
+    /// Sets the image's last-used time to the current time.
+    pub(crate) fn touch(&self) {
+        if let Err(error) = self.0.set_modified(SystemTime::now()) {
+            tracing::debug!("failed to record an image's last use: {error}");
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.touch();
+    }
+}
+
+/// Returns whether any process holds a lease on the image. The check briefly locks the lease file itself, so concurrent
+/// checks are serialized by a lock on the directory.
+pub(crate) fn is_held(folder: &Path, digest: Digest) -> bool {
+    let turn = File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
+    let _turn = turn.inspect_err(|error| tracing::debug!("{}: {error}", folder.display()));
+    let file = File::open(folder.join(digest.hex()));
+    file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
+/// Returns the time at which a lease was last acquired or released.
+pub(crate) fn last_used(folder: &Path, digest: Digest) -> Option<SystemTime> {
+    fs::metadata(folder.join(digest.hex())).and_then(|metadata| metadata.modified()).ok()
+}

@@ -1,0 +1,43 @@
+//! Images on the node: resolution of `image:` names, pulling, storage and garbage collection.
+
+mod builtin;
+pub mod bundle;
+mod code;
+mod config;
+mod digest;
+mod error;
+pub mod files;
+mod gc;
+mod import;
+mod index;
+mod layout;
+mod lease;
+mod names;
+mod oci;
+mod partials;
+mod pull;
+mod reference;
+mod registry;
+mod signed_only;
+mod source;
+mod staging;
+mod store;
+mod tree;
+mod turns;
+mod unpack;
+
+pub use builtin::BuiltinImage;
+pub use config::ImagesConfig;
+pub use digest::{Digest, NoDigest};
+pub use error::StoreError;
+pub use gc::Collected;
+pub use import::Imported;
+pub use layout::is_layout;
+pub use names::ImageTable;
+pub use pull::{Asker, Found, Images, News, NoImage};
+pub use reference::{InvalidName, Reference};
+pub use registry::{
+    CAN_PULL, Keyring, Progress, Pull, PullFailure, Puller, Registries, RegistryConfig, WhyNot, pull_as_told,
+};
+pub use source::ImageSource;
+pub use store::{ImageStore, StoredImage};

@@ -1,0 +1,276 @@
+//! Resolves `image:` names outside the store: to a file, a directory image, or an entry of the alias table.
+//!
+//! Manifests written for Linux name images like `registry.k8s.io/busybox:1.27.2`. The alias table maps them to a Wasm
+//! image that supports the same commands, ignoring registry, tag and digest.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use crate::builtin::BuiltinImage;
+use crate::reference::{InvalidName, Reference};
+
+/// Well-known image names and the guests that replace them. `--image NAME=PATH` adds further mappings.
+pub(super) const ALIASES: &[(&str, &str)] =
+    &[("alpine", "toolbox"), ("busybox", "toolbox"), ("httpd", "web"), ("nginx", "web"), ("pause", "pause")];
+
+/// Environment variable that lists directories of guests.
+const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
+
+/// Resolves image names to files on the node.
+#[derive(Clone, Debug)]
+pub struct ImageTable {
+    /// User-defined mappings, keyed by the name as written, with or without registry and tag.
+    own: BTreeMap<String, PathBuf>,
+    /// Directories of guests. The first match wins.
+    folders: Vec<PathBuf>,
+    /// Images embedded in the program. A guest of the same name in `folders` takes precedence.
+    builtin: &'static [BuiltinImage],
+}
+
+/// Result of resolving a name before the store is consulted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// The user mapped the name to this file, or the name is a path.
+    File(PathBuf),
+    /// As `File`, but the path does not exist. Holds the error message.
+    Nowhere(String),
+    /// A name to look up in the store, and then with [`ImageTable::guest`].
+    Name(Reference),
+    /// The name is not a valid image reference, but may be a file name.
+    NoName {
+        /// Why the name is invalid.
+        invalid: String,
+        /// The file of that name next to the manifest, if it exists.
+        beside: Option<PathBuf>,
+    },
+}
+
+impl ImageTable {
+    /// Creates a table from user-defined mappings, which take precedence, and the guests installed on this machine.
+    pub fn new(own: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
+        Self { own: own.into_iter().collect(), folders: guest_folders(), builtin: BuiltinImage::all() }
+    }
+
+    /// Returns whether an image name has the form of a path.
+    pub fn is_path(image: &str) -> bool {
+        let names_module = [".wasm", ".wat"].iter().any(|ending| image.ends_with(ending));
+        image.starts_with(['.', '/']) || names_module
+    }
+
+    /// Returns the user-defined mapping for a name.
+    pub(crate) fn own(&self, image: &str) -> Option<&PathBuf> {
+        [image, without_tag(image), short_name(image)].into_iter().find_map(|key| self.own.get(key))
+    }
+
+    /// Resolves a name. `base` is the directory of the manifest.
+    pub(crate) fn place(&self, image: &str, base: &Path) -> Place {
+        if let Some(path) = self.own(image) {
+            return existing(path.clone(), image);
+        }
+        if Self::is_path(image) {
+            return existing(base.join(image), image);
+        }
+        match image.parse() {
+            Ok(reference) => Place::Name(reference),
+            Err(error) => Place::NoName { invalid: InvalidName::to_string(&error), beside: beside(image, base) },
+        }
+    }
+
+    /// Returns the file or directory that a name resolves to without a store, or a message for the user.
+    ///
+    /// The path of a built-in image is valid only in this process.
+    pub fn file(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
+        let missing = |_| format!("no image `{image}`: map it to a file with --image {}=PATH", short_name(image));
+        match self.place(image, base) {
+            Place::File(path) => Ok(path),
+            Place::Name(_) => self.guest(image, base).map_err(missing),
+            Place::Nowhere(message) | Place::NoName { invalid: message, .. } => Err(message),
+        }
+    }
+
+    /// Returns the guest or built-in image of that name, or a file beside the manifest, or a message for the user.
+    pub(crate) fn guest(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
+        // Only a well-known name hides the user's own file: `web` beside the manifest is not the built-in `web`.
+        if alias(image).is_none() && self.in_folders(image).is_none() {
+            return beside(image, base).map_or_else(|| self.guest_of_node(image), Ok);
+        }
+        self.guest_of_node(image).or_else(|message| beside(image, base).ok_or(message))
+    }
+
+    /// Like [`guest`](Self::guest), but ignores files beside the manifest.
+    pub(crate) fn guest_of_node(&self, image: &str) -> Result<PathBuf, String> {
+        match (self.in_folders(image), self.builtin(image)) {
+            (Some(path), _) => Ok(path),
+            (None, Some(builtin)) => builtin.path(),
+            (None, None) => Err(self.explain(image)),
+        }
+    }
+
+    /// Returns the built-in image that `image` names.
+    ///
+    /// A well-known name matches with any registry and tag. An image's own name must match exactly, so that
+    /// `registry.example.com/web:1.0` is pulled and not mistaken for the built-in `web`.
+    pub fn builtin(&self, image: &str) -> Option<&'static BuiltinImage> {
+        let name = alias(image).unwrap_or(image);
+        self.builtin.iter().find(|builtin| builtin.name() == name)
+    }
+
+    fn in_folders(&self, image: &str) -> Option<PathBuf> {
+        let guest = alias(image).unwrap_or_else(|| short_name(image));
+        self.folders.iter().find_map(|folder| guest_in(folder, guest))
+    }
+
+    /// Returns the names that need no path: the aliases, then the user-defined ones.
+    fn names(&self) -> Vec<&str> {
+        ALIASES.iter().map(|(alias, _)| *alias).chain(self.own.keys().map(String::as_str)).collect()
+    }
+
+    fn explain(&self, image: &str) -> String {
+        let known = self.names().join(", ");
+        if let Some(guest) = alias(image) {
+            return format!(
+                "`{image}` means the guest `{guest}`, which is not built into this program: run `cargo xtask guests`, \
+                 or set {IMAGES_VARIABLE} to a directory that contains {guest}.wasm"
+            );
+        }
+        format!(
+            "no image `{image}`: not in the store, not a file beside the manifest and not a known name ({known}); \
+             map it to a file with --image {}=PATH, or import it with `husk image import`",
+            short_name(image)
+        )
+    }
+}
+
+/// Returns the guest that stands for a well-known image.
+fn alias(image: &str) -> Option<&'static str> {
+    ALIASES.iter().find(|(alias, _)| *alias == short_name(image)).map(|(_, guest)| *guest)
+}
+
+fn existing(path: PathBuf, image: &str) -> Place {
+    match path.exists() {
+        true => Place::File(path),
+        false => Place::Nowhere(format!("no image `{image}`: {} does not exist", path.display())),
+    }
+}
+
+fn beside(image: &str, base: &Path) -> Option<PathBuf> {
+    let clean = !image.is_empty() && !image.chars().any(char::is_control);
+    Some(base.join(image)).filter(|path| clean && path.exists())
+}
+
+fn guest_in(folder: &Path, guest: &str) -> Option<PathBuf> {
+    [format!("{guest}.wasm"), guest.to_owned()].into_iter().map(|name| folder.join(name)).find(|path| path.exists())
+}
+
+/// `registry.k8s.io/library/busybox:1.28@sha256:…` → `registry.k8s.io/library/busybox`.
+fn without_tag(image: &str) -> &str {
+    let image = image.split('@').next().unwrap_or(image);
+    match image.rsplit_once(':') {
+        // A colon before a slash belongs to the registry's port.
+        Some((name, tag)) if !tag.contains('/') => name,
+        _ => image,
+    }
+}
+
+/// `registry.k8s.io/library/busybox:1.28` → `busybox`.
+fn short_name(image: &str) -> &str {
+    let name = without_tag(image);
+    name.rsplit('/').next().unwrap_or(name)
+}
+
+/// Returns the directories to search for guests: those in `HUSK_IMAGES`, next to the binary, and in the build directory
+/// that contains the binary.
+fn guest_folders() -> Vec<PathBuf> {
+    let said = env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
+    let exe = env::current_exe().ok();
+    let beside = exe.iter().filter_map(|exe| exe.parent()).flat_map(|bin| {
+        [bin.join("guests"), bin.join("../guests"), bin.join("../share/husk/guests"), bin.join("../../guests")]
+    });
+    said.chain(beside).filter(|folder| folder.is_dir()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(folder: &Path) -> ImageTable {
+        for guest in ["toolbox", "web"] {
+            std::fs::write(folder.join(format!("{guest}.wasm")), b"").expect("written");
+        }
+        let own = BTreeMap::from([("redis".to_owned(), folder.join("web.wasm"))]);
+        ImageTable { own, folders: vec![folder.to_owned()], builtin: &[] }
+    }
+
+    /// Returns the content of the file that `image` resolves to, with two built-in images and these guest directories.
+    fn resolve(image: &str, base: &Path, folders: &[&Path]) -> Result<String, String> {
+        static BUILTIN: &[BuiltinImage] =
+            &[BuiltinImage::new("toolbox", b"built-in toolbox"), BuiltinImage::new("web", b"built-in web")];
+        let folders = folders.iter().map(|folder| folder.to_path_buf()).collect();
+        let table = ImageTable { own: BTreeMap::new(), folders, builtin: BUILTIN };
+        table.file(image, base).map(|path| std::fs::read_to_string(path).expect("readable"))
+    }
+
+    #[test]
+    fn builtin_matches_aliases_and_its_exact_name() {
+        let base = tempfile::tempdir().expect("a directory");
+        for image in ["nginx", "registry.k8s.io/nginx:1.27", "web"] {
+            assert_eq!(resolve(image, base.path(), &[]).as_deref(), Ok("built-in web"), "{image}");
+        }
+        for image in ["web:1.0", "registry.example.com/web"] {
+            assert!(resolve(image, base.path(), &[]).is_err(), "{image}");
+        }
+    }
+
+    #[test]
+    fn user_files_take_precedence_over_builtin() {
+        let (base, guests) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+        std::fs::write(guests.path().join("toolbox.wasm"), "from a guest directory").expect("written");
+        std::fs::write(base.path().join("web"), "beside the manifest").expect("written");
+        let resolve = |image| resolve(image, base.path(), &[guests.path()]).expect(image);
+        assert_eq!(resolve("busybox"), "from a guest directory");
+        assert_eq!(resolve("web"), "beside the manifest");
+        assert_eq!(resolve("nginx"), "built-in web");
+    }
+
+    #[test]
+    fn aliases_ignore_registry_and_tag() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let table = table(folder.path());
+        for (image, guest) in [
+            ("busybox", "toolbox"),
+            ("busybox:1.28", "toolbox"),
+            ("registry.k8s.io/busybox:1.27.2", "toolbox"),
+            ("localhost:5000/library/alpine:latest", "toolbox"),
+            ("toolbox", "toolbox"),
+        ] {
+            assert!(matches!(table.place(image, folder.path()), Place::Name(_)), "{image}");
+            let found = table.guest(image, folder.path()).expect(image);
+            assert_eq!(found, folder.path().join(format!("{guest}.wasm")), "{image}");
+        }
+        let own = table.place("example.com/redis:7", folder.path());
+        assert_eq!(own, Place::File(folder.path().join("web.wasm")));
+    }
+
+    #[test]
+    fn paths_are_relative_to_the_manifest() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let table = table(folder.path());
+        let place = |image: &str| table.place(image, folder.path());
+        assert!(matches!(place("./web.wasm"), Place::File(_)));
+        assert!(matches!(place("web.wasm"), Place::File(_)));
+        assert!(matches!(place("./gone.wasm"), Place::Nowhere(m) if m.contains("gone.wasm")));
+    }
+
+    #[test]
+    fn missing_image_error_suggests_a_remedy() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let table = table(folder.path());
+        let said = |image: &str| table.guest(image, folder.path()).expect_err(image);
+        assert!(said("mysql:8").contains("--image mysql=PATH"));
+        assert!(said("pause:3.9").contains("cargo xtask guests"));
+        assert!(matches!(table.place("a b", folder.path()), Place::NoName { beside: None, .. }));
+        std::fs::write(folder.path().join("My App"), b"").expect("written");
+        assert!(matches!(table.place("My App", folder.path()), Place::NoName { beside: Some(_), .. }));
+    }
+}

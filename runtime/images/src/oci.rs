@@ -1,0 +1,257 @@
+//! The parts of the OCI image format that a Wasm node needs.
+//!
+//! Both ordinary images, whose layers are tar files, and CNCF Wasm artifacts, whose layers are modules, are supported.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use husk_engine::ImageConfig;
+use serde::{Deserialize, Serialize};
+
+use crate::digest::Digest;
+use crate::error::StoreError;
+
+pub(crate) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
+pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(crate) const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+pub(crate) const WASM_CONFIG: &str = "application/vnd.wasm.config.v0+json";
+pub(crate) const WASM_LAYER: &str = "application/wasm";
+pub(crate) const TAR_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+/// Media type of a layer of precompiled code.
+pub(crate) const CODE_LAYER: &str = "application/vnd.husk.code.v1";
+/// Media type of a pod manifest file.
+pub(crate) const YAML_LAYER: &str = "application/yaml";
+/// Media type of the empty config, `{}`, for artifacts that need none.
+pub(crate) const EMPTY_CONFIG: &str = "application/vnd.oci.empty.v1+json";
+/// Artifact type of a bundle's pods, which are not an image.
+pub(crate) const PODS: &str = "application/vnd.husk.pods.v1";
+pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
+
+/// Annotation that holds the name of an entry in a layout's index.
+pub(crate) const REF_NAME: &str = "org.opencontainers.image.ref.name";
+/// Annotation in which containerd writes the full image name.
+pub(crate) const CONTAINERD_NAME: &str = "io.containerd.image.name";
+/// Annotation that holds the file name of a layer.
+pub(crate) const TITLE: &str = "org.opencontainers.image.title";
+
+/// An OCI content descriptor, which references a blob.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Descriptor {
+    #[serde(default)]
+    pub(crate) media_type: String,
+    /// Artifact type of an index entry that is not an ordinary image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) artifact_type: Option<String>,
+    pub(crate) digest: Digest,
+    pub(crate) size: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) annotations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) platform: Option<Platform>,
+}
+
+/// The platform that an image is built for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Platform {
+    #[serde(default)]
+    pub(crate) architecture: String,
+    #[serde(default)]
+    pub(crate) os: String,
+}
+
+/// An image index: a layout's `index.json`, or a multi-platform image.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Index {
+    #[serde(default)]
+    pub(crate) schema_version: u32,
+    #[serde(default)]
+    pub(crate) media_type: String,
+    #[serde(default)]
+    pub(crate) manifests: Vec<Descriptor>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) annotations: BTreeMap<String, String>,
+}
+
+/// An image manifest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Manifest {
+    pub(crate) schema_version: u32,
+    #[serde(default)]
+    pub(crate) media_type: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) artifact_type: Option<String>,
+    pub(crate) config: Descriptor,
+    #[serde(default)]
+    pub(crate) layers: Vec<Descriptor>,
+}
+
+/// The config of an ordinary image. A Wasm artifact's config has none of these fields.
+#[derive(Clone, Debug, Default, Deserialize)]
+struct Config {
+    #[serde(default)]
+    config: Option<Execution>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Execution {
+    #[serde(default)]
+    entrypoint: Option<Vec<String>>,
+    #[serde(default)]
+    cmd: Option<Vec<String>>,
+    #[serde(default)]
+    env: Option<Vec<String>>,
+    #[serde(default)]
+    working_dir: Option<String>,
+    #[serde(default)]
+    user: Option<String>,
+}
+
+/// Content type of a layer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LayerKind {
+    Module,
+    Tar,
+    TarGzip,
+    /// Precompiled code, which is not part of the image's file tree.
+    Code,
+}
+
+impl LayerKind {
+    pub(crate) fn of(media_type: &str) -> Result<Self, String> {
+        const KINDS: &[(&str, LayerKind)] = &[
+            (WASM_LAYER, LayerKind::Module),
+            ("application/vnd.wasm.content.layer.v1+wasm", LayerKind::Module),
+            ("application/vnd.module.wasm.content.layer.v1+wasm", LayerKind::Module),
+            (TAR_LAYER, LayerKind::Tar),
+            ("application/vnd.docker.image.rootfs.diff.tar", LayerKind::Tar),
+            ("application/vnd.oci.image.layer.v1.tar+gzip", LayerKind::TarGzip),
+            ("application/vnd.docker.image.rootfs.diff.tar.gzip", LayerKind::TarGzip),
+            (CODE_LAYER, LayerKind::Code),
+        ];
+        let known = KINDS.iter().find(|(name, _)| *name == media_type).map(|(_, kind)| *kind);
+        known.ok_or_else(|| {
+            format!("a layer has the media type `{media_type}`; this node supports {WASM_LAYER}, tar and tar+gzip")
+        })
+    }
+}
+
+impl Descriptor {
+    pub(crate) fn new(media_type: &str, digest: Digest, size: u64) -> Self {
+        let (media_type, annotations) = (media_type.into(), BTreeMap::new());
+        Self { media_type, artifact_type: None, digest, size, annotations, platform: None }
+    }
+
+    pub(crate) fn is_index(&self) -> bool {
+        matches!(&*self.media_type, INDEX | DOCKER_LIST)
+    }
+
+    /// Returns whether the entry can be an image, as opposed to a signature, an attestation or a bundle's pods.
+    pub(crate) fn is_image(&self) -> bool {
+        let for_nothing = self.platform.as_ref().is_some_and(|platform| platform.os == "unknown");
+        let is_pods = self.artifact_type.as_deref() == Some(PODS);
+        !for_nothing && !is_pods && matches!(&*self.media_type, MANIFEST | DOCKER_MANIFEST | INDEX | DOCKER_LIST | "")
+    }
+
+    /// Returns the file name of a module layer.
+    pub(crate) fn title(&self) -> Option<&str> {
+        let title = self.annotations.get(TITLE)?;
+        let name = Path::new(title).file_name()?.to_str()?;
+        (!name.is_empty()).then_some(name)
+    }
+}
+
+impl Index {
+    pub(crate) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
+        serde_json::from_slice(bytes).map_err(|error| StoreError::refused(path, format!("invalid OCI index: {error}")))
+    }
+
+    /// Selects the image for a Wasm platform, or the only image if there is just one.
+    pub(crate) fn choose(&self) -> Result<&Descriptor, String> {
+        let images: Vec<&Descriptor> = self.manifests.iter().filter(|manifest| manifest.is_image()).collect();
+        let wasm = |manifest: &&&Descriptor| {
+            let platform = manifest.platform.as_ref();
+            platform.is_some_and(|platform| platform.architecture == "wasm" || platform.os.starts_with("wasi"))
+        };
+        match (images.iter().find(wasm), images.as_slice()) {
+            (Some(found), _) => Ok(found),
+            (None, [only]) => Ok(only),
+            (None, []) => Err("contains no image".into()),
+            (None, several) => {
+                let platforms = several.iter().filter_map(|manifest| manifest.platform.as_ref());
+                let platforms: Vec<_> = platforms.map(|known| format!("{}/{}", known.os, known.architecture)).collect();
+                Err(format!("the image is built for {}, none of which is wasm", platforms.join(", ")))
+            }
+        }
+    }
+}
+
+impl Manifest {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let manifest: Self =
+            serde_json::from_slice(bytes).map_err(|error| format!("invalid OCI image manifest: {error}"))?;
+        manifest.layers.iter().try_for_each(|layer| LayerKind::of(&layer.media_type).map(drop))?;
+        if manifest.files().next().is_none() {
+            return Err("the image has no layers".into());
+        }
+        Ok(manifest)
+    }
+
+    /// Returns the config and the layers, except for the code layers, which not every node accepts.
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
+        std::iter::once(&self.config).chain(self.files().map(|(_, layer)| layer))
+    }
+
+    /// Returns the layers that make up the image's file tree, each with its index among all layers.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (usize, &Descriptor)> {
+        self.layers.iter().enumerate().filter(|(_, layer)| layer.media_type != CODE_LAYER)
+    }
+
+    /// Returns the layers of precompiled code.
+    pub(crate) fn code(&self) -> impl Iterator<Item = &Descriptor> {
+        self.layers.iter().filter(|layer| layer.media_type == CODE_LAYER)
+    }
+
+    /// Returns the module layer if the image consists of a single module.
+    pub(crate) fn only_module(&self) -> Option<&Descriptor> {
+        let mut files = self.files().map(|(_, layer)| layer);
+        match (files.next(), files.next()) {
+            (Some(layer), None) if LayerKind::of(&layer.media_type) == Ok(LayerKind::Module) => Some(layer),
+            _ => None,
+        }
+    }
+
+    /// Returns the file name of a module layer in the image's root directory.
+    pub(crate) fn module_name(&self, layer: usize) -> String {
+        let title = self.layers.get(layer).and_then(Descriptor::title);
+        title.map_or_else(|| format!("module-{layer}.wasm"), String::from)
+    }
+
+    /// Builds the engine's image configuration from the config blob.
+    pub(crate) fn image_config(&self, config: &[u8]) -> Result<ImageConfig, String> {
+        let parsed: Config =
+            serde_json::from_slice(config).map_err(|error| format!("invalid OCI image configuration: {error}"))?;
+        let execution = parsed.config.unwrap_or_default();
+        let mut entrypoint = execution.entrypoint.unwrap_or_default();
+        let first = self.layers.iter().position(|layer| LayerKind::of(&layer.media_type) == Ok(LayerKind::Module));
+        if let (true, Some(layer), None) = (entrypoint.is_empty(), first, self.only_module()) {
+            entrypoint = vec![format!("/{}", self.module_name(layer))];
+        }
+        let env = execution.env.unwrap_or_default();
+        let env = env.iter().filter_map(|variable| variable.split_once('=')).map(|(k, v)| (k.into(), v.into()));
+        let name = self.only_module().and_then(Descriptor::title).unwrap_or("module");
+        Ok(ImageConfig {
+            name: name.strip_suffix(".wasm").unwrap_or(name).into(),
+            entrypoint,
+            cmd: execution.cmd.unwrap_or_default(),
+            env: env.collect(),
+            working_dir: execution.working_dir.filter(|folder| !folder.is_empty()),
+            user: execution.user.filter(|user| !user.is_empty()),
+            code: Vec::new(),
+        })
+    }
+}

@@ -1,0 +1,466 @@
+//! Resolves a container's image, and pulls it if necessary.
+//!
+//! A name is resolved in this order: a user-defined mapping, a path if it has the form of one, an image in the store, a
+//! well-known name, and a file next to the manifest. Only store images are pulled, because a local file is always
+//! current. They are pulled first from the local sources and then from the registry in the name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::sync::{self, Arc, PoisonError};
+use std::time::Duration;
+
+use husk_core::io::PodUid;
+use husk_core::reasons;
+use husk_core::spec::PullPolicy;
+use husk_engine::{Image, ImageError, Metering};
+use tokio::task::JoinError;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+use crate::config::ImagesConfig;
+use crate::digest::Digest;
+use crate::error::StoreError;
+use crate::gc::Collected;
+use crate::lease::Lease;
+use crate::names::{ImageTable, Place};
+use crate::reference::Reference;
+use crate::registry::{Keyring, Pull, PullFailure, Registries, WhyNot};
+use crate::signed_only;
+use crate::source::Answer;
+use crate::store::{Held, ImageStore};
+use crate::turns::{Absences, Same, Turns};
+
+/// Timeout for a registry to report whether it has a newer image when the node already has one.
+const PATIENCE_WITH_ONE: Duration = Duration::from_secs(10);
+
+/// The agent's image manager.
+#[derive(Clone, Debug)]
+pub struct Images(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    settings: sync::RwLock<Arc<Settings>>,
+    store: ImageStore,
+    /// `requireSignedBundles`, as configured when the agent started.
+    signed_only: bool,
+    same: Same,
+    absences: Absences,
+    /// Leases on the images of the pods on this node, whether or not they have started.
+    reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
+}
+
+/// Settings that can be replaced while the agent runs.
+#[derive(Debug)]
+struct Settings {
+    table: ImageTable,
+    config: ImagesConfig,
+    turns: Turns,
+}
+
+/// Caller-specific context of a pull.
+pub struct Asker {
+    /// Registry credentials.
+    pub keys: Keyring,
+    /// Callback for progress events.
+    pub told: Box<dyn Fn(News) + Send + Sync>,
+}
+
+/// A progress event of a pull.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum News {
+    /// A registry pull has started.
+    Begun,
+    /// The pull failed for this reason, and the image already on the node is used.
+    InVain(String),
+}
+
+impl Asker {
+    /// Creates a context with these credentials that ignores progress events.
+    pub fn with(keys: Keyring) -> Self {
+        Self { keys, told: Box::new(|_| {}) }
+    }
+}
+
+/// An image that a container can be started from.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The program and files that a container runs.
+    pub image: Image,
+    /// The container's `imageID`.
+    pub id: String,
+    /// Size in bytes if the image was pulled, or `None` if it was already on the node.
+    pub pulled: Option<u64>,
+    /// Lease that keeps the image in the store.
+    pub(crate) _lease: Option<Arc<Lease>>,
+}
+
+/// Error returned when a container's image is unavailable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct NoImage {
+    /// Reason for the container's waiting state.
+    pub reason: &'static str,
+    /// Explanation for the container status.
+    pub message: String,
+}
+
+impl Images {
+    /// Creates the image manager for the store in `data_dir`.
+    pub fn new(table: ImageTable, config: ImagesConfig, data_dir: &Path, metering: Metering) -> Self {
+        let (turns, signed_only) = (Turns::new(parallel(&config)), config.signed_only);
+        let settings = sync::RwLock::new(Arc::new(Settings { table, config, turns }));
+        let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
+        let (same, absences) = (Same::default(), Absences::default());
+        Self(Arc::new(Inner { settings, store, signed_only, same, absences, reserved }))
+    }
+
+    /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
+    pub fn set(&self, table: ImageTable, config: ImagesConfig) {
+        let mut settings = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
+        let turns = settings.turns.or_other(parallel(&config));
+        *settings = Arc::new(Settings { table, config, turns });
+    }
+
+    fn settings(&self) -> Arc<Settings> {
+        self.0.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest.
+    pub async fn ensure(&self, name: &str, base: &Path, policy: PullPolicy, asker: &Asker) -> Result<Found, NoImage> {
+        let wish = Wish { name: name.to_owned(), base: base.to_owned(), policy };
+        let (images, settings, wanted) = (self.clone(), self.settings(), wish.clone());
+        let known = blocking(move || images.present(&wanted, &settings)).await?;
+        let reference = match known {
+            Present::Here(found) => return Ok(*found),
+            Present::Wanted(reference) => reference,
+        };
+        // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
+        // parallel pulls.
+        let settings = self.settings();
+        let _same = self.0.same.take(&reference).await;
+        let _turn = settings.turns.take().await;
+        let (images, wanted) = (self.clone(), wish.clone());
+        let (sources, named) = (settings.clone(), reference.clone());
+        let known = blocking(move || images.pull_from_sources(&wanted, &named, &sources)).await?;
+        let known = match known {
+            Known { fetched: Some(found), .. } => return Ok(found),
+            known => known,
+        };
+        let Some(registries) = settings.registries(&reference, known.guest.is_ok()) else {
+            return known.otherwise(None);
+        };
+        if known.present.is_some() && self.0.absences.is_away(reference.registry()) {
+            return known.otherwise(None);
+        }
+        (asker.told)(News::Begun);
+        match self.pull_from_registry(&reference, registries, &known, asker).await {
+            Ok(found) => Ok(found),
+            Err(failure) => {
+                if known.present.is_some() {
+                    (asker.told)(News::InVain(failure.message.clone()));
+                }
+                known.otherwise(Some(failure))
+            }
+        }
+    }
+
+    /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
+    fn present(&self, wish: &Wish, settings: &Settings) -> Result<Present, NoImage> {
+        let Wish { name, base, policy } = wish;
+        let here = |found| Ok(Present::Here(Box::new(found)));
+        if self.0.signed_only {
+            return signed_only::find(name, base, &settings.table, &self.0.store).and_then(here);
+        }
+        let reference = match settings.table.place(name, base) {
+            Place::File(path) => return here(open(path)?),
+            Place::Nowhere(message) => return Err(missing(*policy, message)),
+            Place::Name(reference) => reference,
+            Place::NoName { invalid, beside } => {
+                let invalid = NoImage { reason: reasons::INVALID_IMAGE_NAME, message: invalid };
+                return beside.ok_or(invalid).and_then(open).and_then(here);
+            }
+        };
+        let guest = settings.table.guest(name, base);
+        let can_pull = *policy != PullPolicy::Never
+            && (!settings.config.sources.is_empty() || settings.registries(&reference, guest.is_ok()).is_some());
+        if can_pull && *policy == PullPolicy::Always {
+            return Ok(Present::Wanted(reference));
+        }
+        match self.0.store.hold(&reference) {
+            Ok(Some(held)) => here(present(&reference, held)),
+            // A damaged image may be repaired by pulling it again.
+            Ok(None) | Err(_) if can_pull => Ok(Present::Wanted(reference)),
+            Ok(None) => here(guest.map_err(|message| missing(*policy, message)).and_then(open)?),
+            Err(error) => Err(damaged(&error)),
+        }
+    }
+
+    /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
+    fn pull_from_sources(&self, wish: &Wish, reference: &Reference, settings: &Settings) -> Result<Known, NoImage> {
+        let hold =
+            || self.0.store.hold(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
+        let guest = settings.table.guest(&wish.name, &wish.base);
+        let known =
+            Known { policy: wish.policy, fetched: None, present: None, damage: None, guest, unseen: Vec::new() };
+        // Another task may have pulled the image meanwhile.
+        if wish.policy == PullPolicy::IfNotPresent
+            && let Ok(Some((_, held))) = hold()
+        {
+            return Ok(Known { fetched: Some(fetched(reference, held)), ..known });
+        }
+        let mut unseen = Vec::new();
+        for source in &settings.config.sources {
+            match source.pull(reference, &self.0.store) {
+                Ok(Answer::Pulled(digest)) => {
+                    return Ok(Known { fetched: Some(self.pulled(reference, digest, wish.policy)?), ..known });
+                }
+                Ok(Answer::Unknown(troubles)) => unseen.extend(troubles),
+                Err(error) => return Err(NoImage { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }),
+            }
+        }
+        unseen.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
+        Ok(match hold() {
+            Ok(held) => Known { present: held.map(|(found, _)| found), unseen, ..known },
+            Err(error) => Known { damage: Some(error.to_string()), unseen, ..known },
+        })
+    }
+
+    /// Pulls from the registry in the image's name.
+    async fn pull_from_registry(
+        &self,
+        reference: &Reference,
+        registries: &Registries,
+        known: &Known,
+        asker: &Asker,
+    ) -> Result<Found, PullFailure> {
+        // This constant check lets the compiler omit the rest from builds without pull support.
+        if !super::CAN_PULL {
+            return Err(PullFailure::new(WhyNot::Node, "this husk was built without the feature `pull`"));
+        }
+        let host = reference.registry();
+        let (store, named, of, keys) =
+            (self.0.store.clone(), reference.clone(), registries.clone(), asker.keys.clone());
+        let order = blocking(move || Pull::new(&store, &named, &of, &keys)).await?;
+        let order = if known.present.is_some() { order.answered_within(PATIENCE_WITH_ONE) } else { order };
+        let pulled = match &registries.puller {
+            Some(puller) => puller.pull(&order, &mut |_| {}).await,
+            None => order.run_here().await,
+        };
+        self.0.absences.note(host, pulled.as_ref().err());
+        let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
+        pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
+        let (images, named, policy) = (self.clone(), reference.clone(), known.policy);
+        let held = move || {
+            images.pulled(&named, pulled.digest, policy).map_err(|error| PullFailure::new(WhyNot::Node, error.message))
+        };
+        blocking(held).await
+    }
+
+    /// Opens a pulled image by digest, because its name may have been reassigned meanwhile.
+    fn pulled(&self, reference: &Reference, digest: Digest, policy: PullPolicy) -> Result<Found, NoImage> {
+        let held = self.0.store.hold(&reference.of_content(digest)).map_err(|error| damaged(&error))?;
+        let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
+        held.map(|held| fetched(reference, held)).ok_or_else(gone)
+    }
+
+    /// Protects the stored images of a pod from removal, because the pod may be about to start.
+    pub fn reserve(&self, pod: &PodUid, names: Vec<String>) {
+        if !self.0.store.folder().exists() {
+            return;
+        }
+        self.reserved().entry(pod.clone()).or_default();
+        let (images, pod) = (self.clone(), pod.clone());
+        husk_engine::task::detach(move || match images.0.store.reserve(&names) {
+            Ok(leases) => {
+                // The pod may have been released meanwhile. Keep its earlier leases, because those images may still be
+                // running.
+                if let Some(reserved) = images.reserved().get_mut(&pod) {
+                    for lease in leases {
+                        if !reserved.iter().any(|known| Arc::ptr_eq(known, &lease)) {
+                            reserved.push(lease);
+                        }
+                    }
+                }
+            }
+            Err(error) => tracing::warn!("failed to reserve a pod's images: {error}"),
+        });
+    }
+
+    /// Releases the leases of a pod that has been removed.
+    pub fn release(&self, pod: &PodUid) {
+        self.reserved().remove(pod);
+    }
+
+    fn reserved(&self) -> sync::MutexGuard<'_, BTreeMap<PodUid, Vec<Arc<Lease>>>> {
+        self.0.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs image garbage collection.
+    pub async fn collect(&self, wanted: BTreeSet<String>) -> Result<Collected, StoreError> {
+        let images = self.clone();
+        let collect = move || images.0.store.collect(&images.settings().config, &wanted);
+        match husk_engine::task::spawn_blocking(collect).await {
+            Ok(collected) => collected,
+            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
+        }
+    }
+
+    /// Removes all unused images under disk pressure. Returns the bytes freed. Blocks on disk I/O.
+    pub fn give_up_unused(&self, wanted: &BTreeSet<String>) -> u64 {
+        match self.0.store.collect_all(&self.settings().config, wanted) {
+            Ok(collected) => collected.freed,
+            Err(error) => {
+                tracing::warn!("image garbage collection failed: {error}");
+                0
+            }
+        }
+    }
+
+    /// Runs image garbage collection and logs the result. On failure, returns the reason and message of a node event.
+    pub async fn collect_and_tell(&self, wanted: BTreeSet<String>) -> Option<(&'static str, String)> {
+        match self.collect(wanted).await {
+            Ok(Collected { removed, freed, missing }) => {
+                if !removed.is_empty() {
+                    tracing::info!(images = removed.len(), bytes = freed, "removed unused images");
+                }
+                if missing == 0 {
+                    return None;
+                }
+                tracing::warn!(
+                    "disk usage exceeds imageGCLowThresholdPercent by {missing} bytes, and no image can be removed"
+                );
+                // This is the kubelet's message.
+                let message = format!(
+                    "Failed to garbage collect required amount of images. Attempted to free {} bytes, but only found {freed} bytes eligible to free.",
+                    freed.saturating_add(missing)
+                );
+                Some(("FreeDiskSpaceFailed", message))
+            }
+            Err(error) => {
+                tracing::warn!("image garbage collection failed: {error}");
+                Some(("ImageGCFailed", error.to_string()))
+            }
+        }
+    }
+
+    /// Returns the garbage collection interval. The first tick is delayed, because a restarted agent does not know its
+    /// pods yet.
+    pub fn collections(&self) -> Interval {
+        let period = self.settings().config.gc_period.max(Duration::from_millis(1));
+        let mut collections = tokio::time::interval_at(Instant::now() + period, period);
+        collections.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        collections
+    }
+}
+
+impl From<ImageError> for NoImage {
+    fn from(error: ImageError) -> Self {
+        Self { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }
+    }
+}
+
+impl Settings {
+    /// Returns the registry settings if the image's registry should be contacted. A configured registry always is. An
+    /// unlisted one is skipped if the name resolves to a guest, or if it has no registry and thus names a Linux image.
+    fn registries(&self, image: &Reference, has_guest: bool) -> Option<&Registries> {
+        let registries = self.config.registries.as_ref()?;
+        let others = !has_guest && !image.is_of_library();
+        (registries.knows(image.registry()) || others).then_some(registries)
+    }
+}
+
+/// Parameters of a request for an image.
+#[derive(Clone)]
+struct Wish {
+    name: String,
+    base: PathBuf,
+    policy: PullPolicy,
+}
+
+enum Present {
+    Here(Box<Found>),
+    /// The image must be pulled.
+    Wanted(Reference),
+}
+
+/// State of an image request after the local sources have been tried.
+struct Known {
+    policy: PullPolicy,
+    /// The image, if it has just been pulled.
+    fetched: Option<Found>,
+    /// The image, if it was already in the store.
+    present: Option<Found>,
+    /// The error, if the image was in the store but is damaged.
+    damage: Option<String>,
+    /// Path for a well-known name or a file next to the manifest, or a message with the remedy.
+    guest: Result<PathBuf, String>,
+    /// Errors of the sources that could not be searched.
+    unseen: Vec<String>,
+}
+
+impl Known {
+    /// Returns the fallback when nothing could be pulled. A node whose sources are unreachable keeps using the image it
+    /// has.
+    fn otherwise(self, failure: Option<PullFailure>) -> Result<Found, NoImage> {
+        if let Some(found) = self.present {
+            return Ok(found);
+        }
+        let is_unknown = |failure: &PullFailure| failure.why == WhyNot::Unknown;
+        let message = match (self.damage, failure, self.guest) {
+            // A configured registry does not have this well-known image, so use the guest.
+            (None, Some(failure), Ok(path)) if is_unknown(&failure) => return open(path),
+            (Some(message), None, _) => return Err(NoImage { reason: reasons::IMAGE_INSPECT_ERROR, message }),
+            (damage, Some(failure), _) => damage.into_iter().chain([failure.message]).collect::<Vec<_>>().join("; "),
+            (None, None, Ok(path)) => return open(path),
+            (None, None, Err(message)) => message,
+        };
+        match self.unseen.as_slice() {
+            [] => Err(missing(self.policy, message)),
+            unseen => Err(missing(self.policy, format!("{message}; source lookup failed: {}", unseen.join("; ")))),
+        }
+    }
+}
+
+pub(super) fn open(path: PathBuf) -> Result<Found, NoImage> {
+    let image = super::builtin::open(&path)?;
+    Ok(Found { id: image.id().to_owned(), image, pulled: None, _lease: None })
+}
+
+pub(super) fn present(reference: &Reference, held: Held) -> Found {
+    Found { id: reference.image_id(held.digest), image: held.image, pulled: None, _lease: held.lease }
+}
+
+fn fetched(reference: &Reference, held: Held) -> Found {
+    Found { pulled: Some(held.bytes), ..present(reference, held) }
+}
+
+fn missing(policy: PullPolicy, message: String) -> NoImage {
+    let reason = match policy {
+        PullPolicy::Never => reasons::ERR_IMAGE_NEVER_PULL,
+        PullPolicy::Always | PullPolicy::IfNotPresent => reasons::ERR_IMAGE_PULL,
+    };
+    NoImage { reason, message }
+}
+
+pub(super) fn damaged(error: &StoreError) -> NoImage {
+    NoImage { reason: reasons::IMAGE_INSPECT_ERROR, message: error.to_string() }
+}
+
+/// Returns the maximum number of parallel pulls. The default is one, as in the kubelet, because concurrent pulls slow
+/// each other down.
+fn parallel(config: &ImagesConfig) -> Option<NonZeroU32> {
+    config.registries.as_ref().map_or(NonZeroU32::new(1), |registries| registries.parallel)
+}
+
+/// Runs blocking disk I/O on the blocking thread pool.
+async fn blocking<T: Send + 'static, E: From<JoinError> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, E> {
+    husk_engine::task::spawn_blocking(work).await?
+}
+
+impl From<JoinError> for NoImage {
+    fn from(error: JoinError) -> Self {
+        Self { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }
+    }
+}

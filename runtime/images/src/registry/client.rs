@@ -1,0 +1,261 @@
+//! A registry client based on `oci-client`, for one image and one login.
+
+use std::error::Error;
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::Stream;
+use oci_client::client::{BlobResponse, Certificate, CertificateEncoding, ClientConfig, ClientProtocol, SizedStream};
+use oci_client::errors::{OciDistributionError, OciEnvelope, OciErrorCode};
+use oci_client::secrets::RegistryAuth;
+use oci_client::{Client, RegistryOperation};
+use tokio_rustls::rustls::crypto::ring;
+
+use super::failure::{PullFailure, WhyNot};
+use super::keyring::Login;
+use super::pull::Pull;
+use crate::layout::MAX_DOCUMENT;
+use crate::{Digest, Reference, oci};
+
+/// Accepted manifest media types.
+const MANIFESTS: [&str; 4] = [oci::MANIFEST, oci::INDEX, oci::DOCKER_MANIFEST, oci::DOCKER_LIST];
+/// Maximum number of characters of a registry's message that are shown to the user.
+const MOST_WORDS: usize = 200;
+
+/// A connection to the registry of one image.
+pub(super) struct Registry<'a> {
+    client: Client,
+    image: &'a Reference,
+    login: Option<&'a Login>,
+    order: &'a Pull,
+}
+
+/// The streaming body of a blob download.
+pub(super) struct Content {
+    stream: SizedStream,
+    /// Whether the stream starts at the requested offset. Otherwise it is the whole blob.
+    pub(super) goes_on: bool,
+    idle: Duration,
+    host: String,
+}
+
+impl<'a> Registry<'a> {
+    pub(super) fn new(order: &'a Pull, image: &'a Reference, login: Option<&'a Login>) -> Result<Self, PullFailure> {
+        // The provider is process-wide. An error only means that it is already installed.
+        let _ = ring::default_provider().install_default();
+        let host = image.registry();
+        let certificates = order
+            .ca
+            .iter()
+            .map(|pem| Certificate { encoding: CertificateEncoding::Pem, data: pem.clone().into_bytes() });
+        let config = ClientConfig {
+            protocol: if order.insecure { ClientProtocol::Http } else { ClientProtocol::Https },
+            // Plain HTTP needs no root certificates, and the system may have none.
+            accept_invalid_certificates: order.insecure,
+            tls_certs_only: certificates.collect(),
+            connect_timeout: Some(order.answer),
+            user_agent: concat!("husk/", env!("CARGO_PKG_VERSION")),
+            ..ClientConfig::default()
+        };
+        let client = Client::try_from(config).map_err(|error| {
+            let what = root_cause(&error);
+            let remedy = match what.contains("No CA certificates") {
+                true => ": install the system CA certificates, or set the registry's in husk.registries[].caFile",
+                false => "",
+            };
+            PullFailure::new(WhyNot::Node, format!("cannot set up TLS for registry {host}: {what}{remedy}"))
+        })?;
+        Ok(Self { client, image, login, order })
+    }
+
+    /// Authenticates, if the registry requires it.
+    pub(super) async fn sign_in(&self) -> Result<(), PullFailure> {
+        let (reference, auth) = (self.reference(None), self.auth());
+        let signing_in = self.client.auth(&reference, &auth, RegistryOperation::Pull);
+        self.in_time(signing_in).await.map(drop)
+    }
+
+    /// Fetches the raw manifest of the image, or the manifest with the given digest.
+    pub(super) async fn manifest(&self, digest: Option<Digest>) -> Result<(Digest, Vec<u8>), PullFailure> {
+        let (reference, auth) = (self.reference(digest), self.auth());
+        let (bytes, _) = self.in_time(self.client.pull_manifest_raw(&reference, &auth, &MANIFESTS)).await?;
+        if bytes.len() as u64 > MAX_DOCUMENT {
+            return Err(self.refused(format!("manifest is bigger than this node's limit of {MAX_DOCUMENT} bytes")));
+        }
+        let found = Digest::of(&bytes);
+        match digest.or(self.image.digest()) {
+            Some(wanted) if wanted != found => {
+                Err(self.refused(format!("manifest {wanted} has the digest {found}: it was modified in transit")))
+            }
+            _ => Ok((found, bytes.to_vec())),
+        }
+    }
+
+    /// Starts a blob download at offset `from`, if the registry supports range requests.
+    pub(super) async fn blob(&self, blob: Digest, from: u64) -> Result<Content, PullFailure> {
+        let (reference, name) = (self.reference(None), blob.to_string());
+        let ask = |from| self.client.pull_blob_stream_partial(&reference, name.as_str(), from, None);
+        let asked = async {
+            match ask(from).await {
+                // The offset is beyond the end of the blob, so either the registry's blob or the partial file is wrong.
+                // Start over.
+                Err(OciDistributionError::ServerError { code: 416, .. }) if from > 0 => Ok((ask(0).await?, false)),
+                answer => Ok((answer?, true)),
+            }
+        };
+        let (stream, goes_on) = match self.in_time(asked).await {
+            Ok((BlobResponse::Full(stream), _)) => (stream, false),
+            Ok((BlobResponse::Partial(stream), goes_on)) => (stream, goes_on),
+            Err(error) if error.why == WhyNot::Unknown => {
+                let host = self.image.registry();
+                return Err(self.refused(format!("registry {host} has no blob {blob}, which the image needs")));
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Content { stream, goes_on, idle: self.order.idle, host: self.image.registry().to_owned() })
+    }
+
+    /// Returns the time without received data after which a pull is aborted.
+    pub(super) fn idle(&self) -> Duration {
+        self.order.idle
+    }
+
+    /// Returns a failure for invalid content from the registry.
+    pub(super) fn refused(&self, what: impl fmt::Display) -> PullFailure {
+        PullFailure::new(WhyNot::Refused, format!("{}: {what}", self.image))
+    }
+
+    fn reference(&self, digest: Option<Digest>) -> oci_client::Reference {
+        let (registry, path) = (self.image.registry().to_owned(), self.image.path().to_owned());
+        match digest.or(self.image.digest()) {
+            Some(digest) => oci_client::Reference::with_digest(registry, path, digest.to_string()),
+            None => oci_client::Reference::with_tag(registry, path, self.image.tag().to_owned()),
+        }
+    }
+
+    fn auth(&self) -> RegistryAuth {
+        match self.login {
+            Some(login) => RegistryAuth::Basic(login.username.clone(), login.password.clone()),
+            None => RegistryAuth::Anonymous,
+        }
+    }
+
+    async fn in_time<T>(&self, asked: impl Future<Output = Result<T, OciDistributionError>>) -> Result<T, PullFailure> {
+        match tokio::time::timeout(self.order.answer, asked).await {
+            Ok(answer) => answer.map_err(|error| self.failure(&error)),
+            Err(_) => Err(away(self.image.registry(), &format!("no response within {:?}", self.order.answer))),
+        }
+    }
+
+    fn failure(&self, error: &OciDistributionError) -> PullFailure {
+        let host = self.image.registry();
+        match error {
+            OciDistributionError::RegistryError { envelope, .. } => self.refusal(envelope),
+            OciDistributionError::UnauthorizedError { .. } => self.denied(None),
+            OciDistributionError::AuthenticationFailure(said) => self.denied(Some(said)),
+            OciDistributionError::ServerError { code, message, .. } => match code {
+                401 | 403 => self.denied(Some(message)),
+                404 => self.unknown(),
+                429 | 500.. => away(host, &format!("it responded with status {code}")),
+                _ => self.refused(format!("registry {host} responded with status {code}: {}", short(message))),
+            },
+            OciDistributionError::RequestError(_) => away(host, &explained(&root_cause(error))),
+            OciDistributionError::DigestError(error) => {
+                self.refused(format!("manifest was modified in transit: {error}"))
+            }
+            other => self.refused(format!("registry {host} sent an invalid response: {}", short(&root_cause(other)))),
+        }
+    }
+
+    /// Converts an OCI error response into a failure.
+    fn refusal(&self, envelope: &OciEnvelope) -> PullFailure {
+        let host = self.image.registry();
+        let Some(error) = envelope.errors.first() else {
+            return self.refused(format!("registry {host} returned an error without details"));
+        };
+        match &error.code {
+            OciErrorCode::Unauthorized | OciErrorCode::Denied => self.denied(Some(&error.message)),
+            OciErrorCode::ManifestUnknown
+            | OciErrorCode::NameUnknown
+            | OciErrorCode::NameInvalid
+            | OciErrorCode::BlobUnknown
+            | OciErrorCode::ManifestBlobUnknown
+            | OciErrorCode::NotFound => self.unknown(),
+            OciErrorCode::Toomanyrequests => away(host, &format!("too many requests: {}", short(&error.message))),
+            code => self.refused(format!("registry {host} returned {code:?}: {}", short(&error.message))),
+        }
+    }
+
+    fn unknown(&self) -> PullFailure {
+        PullFailure::new(WhyNot::Unknown, format!("registry {} has no {}", self.image.registry(), self.image))
+    }
+
+    fn denied(&self, said: Option<&str>) -> PullFailure {
+        let (host, image) = (self.image.registry(), self.image);
+        let said = said.map(short).filter(|said| !said.is_empty()).map(|said| format!(" ({said})")).unwrap_or_default();
+        let message = match self.login {
+            Some(login) => {
+                format!("registry {host} denies {image} to user `{}` from {}{said}", login.username, login.from)
+            }
+            None => format!(
+                "registry {host} denies anonymous access to {image}{said}: it does not exist or needs credentials: name a \
+                 Secret of type kubernetes.io/dockerconfigjson in imagePullSecrets, or a file in husk.registryCredentials of \
+                 the agent (--creds-file of `husk image pull`)"
+            ),
+        };
+        PullFailure::new(WhyNot::Denied, message)
+    }
+}
+
+impl Content {
+    /// Returns the next chunk, or `None` at the end of the blob.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, PullFailure> {
+        let stream = &mut self.stream.stream;
+        let next = std::future::poll_fn(|context| Pin::new(&mut *stream).poll_next(context));
+        match tokio::time::timeout(self.idle, next).await {
+            Ok(next) => next
+                .transpose()
+                .map_err(|error| away(&self.host, &format!("download interrupted: {}", root_cause(&error)))),
+            Err(_) => Err(away(&self.host, &format!("download interrupted: no data for {:?}", self.idle))),
+        }
+    }
+}
+
+fn away(host: &str, what: &str) -> PullFailure {
+    PullFailure::new(WhyNot::Away, format!("registry {host} can't be reached: {what}"))
+}
+
+/// Returns the message of the innermost error. The outer errors add no detail.
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let mut cause = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    cause.to_string()
+}
+
+/// Appends a remedy to the messages of common misconfigurations.
+fn explained(what: &str) -> String {
+    let remedy = match what {
+        _ if what.contains("InvalidContentType") => {
+            "it does not use TLS: if that is intended, list it in husk.registries with `insecure: true` (--insecure)"
+        }
+        _ if what.contains("UnknownIssuer") => {
+            "its certificate is not signed by a trusted CA: set the CA in husk.registries[].caFile (--ca-file)"
+        }
+        _ if what.contains("invalid peer certificate: Expired") || what.contains("NotValidYet") => {
+            "check the system clock"
+        }
+        _ => return what.to_owned(),
+    };
+    format!("{what}; {remedy}")
+}
+
+/// Truncates untrusted text to a single line of limited length.
+fn short(said: &str) -> String {
+    let line: String = said.chars().take(MOST_WORDS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    line.trim().to_owned()
+}

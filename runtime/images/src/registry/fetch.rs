@@ -1,0 +1,295 @@
+//! The steps of a pull: resolve the manifest through any multi-platform indexes, download the blobs that the store
+//! lacks, and import the image.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::client::Registry;
+use super::failure::{PullFailure, WhyNot};
+use super::partial::Partial;
+use super::pull::{Progress, Pull};
+use crate::digest::Digest;
+use crate::gc::Disk;
+use crate::import::MAX_NESTING;
+use crate::layout::MAX_DOCUMENT;
+use crate::oci::{Descriptor, Index, MANIFEST, Manifest};
+use crate::staging::Staging;
+use crate::store::layer_limit;
+use crate::{ImageStore, Imported, Reference};
+
+/// Maximum number of attempts to download a blob. The partial blob is kept for the next pull.
+const TRIES: usize = 4;
+/// Delay between two attempts.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Interval for polling a partial blob that another process has locked.
+const TURN: Duration = Duration::from_millis(200);
+
+/// Pulls the image.
+pub(super) async fn pull(order: &Pull, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+    let image: Reference = order.image.parse().map_err(crate::StoreError::from)?;
+    let store = ImageStore::at(&order.store);
+    let (registry, top, text) = first(order, &image).await?;
+    let (digest, text) = for_this_node(&registry, top, text).await?;
+    let names = names(&image, top, digest);
+    // Most update checks find the image that is already stored. A damaged one is downloaded again.
+    if store.hold(&image.of_content(digest)).is_ok_and(|held| held.is_some()) {
+        store.name(digest, &names)?;
+        return Ok(Imported { digest, names, notes: Vec::new() });
+    }
+    let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
+    let staging = Staging::begin(&store)?;
+    staging.put(MANIFEST, &text)?;
+    let wanted = missing(&store, &registry, &manifest)?;
+    let mut bytes = Progress { done: 0, total: wanted.iter().map(|blob| blob.size).sum() };
+    check_room(&store, &wanted)?;
+    for blob in wanted {
+        let before = bytes.done;
+        let mut told = |done: u64| {
+            bytes.done = before + done;
+            progress(bytes);
+        };
+        fetch(&registry, &store, &staging, blob, &mut told).await?;
+        told(blob.size);
+    }
+    let staged = store.look_at(staging, digest, Path::new(&order.image), &names, None)?;
+    let imported = staged.imported();
+    store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
+    Ok(imported)
+}
+
+/// Tries each login in turn. Returns the client that the registry accepts, and the digest and bytes of the image's
+/// top-level manifest.
+async fn first<'a>(order: &'a Pull, image: &'a Reference) -> Result<(Registry<'a>, Digest, Vec<u8>), PullFailure> {
+    let logins: Vec<_> = match order.logins.as_slice() {
+        [] => vec![None],
+        logins => logins.iter().map(Some).collect(),
+    };
+    let mut denials: Vec<String> = Vec::new();
+    for login in logins {
+        let registry = Registry::new(order, image, login)?;
+        let found = match registry.sign_in().await {
+            Ok(()) => registry.manifest(None).await,
+            Err(error) => Err(error),
+        };
+        match found {
+            Ok((digest, text)) => return Ok((registry, digest, text)),
+            Err(error) if error.why == WhyNot::Denied => denials.push(error.message),
+            Err(error) => return Err(error),
+        }
+    }
+    denials.extend(order.problems.iter().cloned());
+    Err(PullFailure::new(WhyNot::Denied, denials.join("; ")))
+}
+
+/// Resolves a multi-platform image to the manifest for Wasm.
+async fn for_this_node(
+    registry: &Registry<'_>,
+    mut digest: Digest,
+    mut text: Vec<u8>,
+) -> Result<(Digest, Vec<u8>), PullFailure> {
+    for _ in 0..MAX_NESTING {
+        if !is_index(&text) {
+            return Ok((digest, text));
+        }
+        let index: Index =
+            serde_json::from_slice(&text).map_err(|error| registry.refused(format!("invalid OCI index: {error}")))?;
+        let chosen = index.choose().map_err(|detail| registry.refused(detail))?.digest;
+        (digest, text) = registry.manifest(Some(chosen)).await?;
+    }
+    Err(registry.refused("image indexes are nested too deeply"))
+}
+
+/// Returns whether a document is an image index. Its media type is optional.
+fn is_index(text: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Document {
+        #[serde(default)]
+        media_type: String,
+        #[serde(default)]
+        manifests: Option<Value>,
+    }
+    serde_json::from_slice(text).is_ok_and(|document: Document| {
+        Descriptor::new(&document.media_type, Digest::of(text), 0).is_index()
+            || document.media_type.is_empty() && document.manifests.is_some()
+    })
+}
+
+/// Returns the names to record for the image: its tag, and the requested digest if that is the digest of an index.
+fn names(image: &Reference, top: Digest, digest: Digest) -> Vec<String> {
+    let tagged = image.has_tag().then(|| image.tagged());
+    let pinned = (image.digest() == Some(top) && top != digest).then(|| image.image_id(top));
+    tagged.into_iter().chain(pinned).collect()
+}
+
+/// Returns the blobs that the store lacks, without duplicates.
+fn missing<'m>(
+    store: &ImageStore,
+    registry: &Registry<'_>,
+    manifest: &'m Manifest,
+) -> Result<Vec<&'m Descriptor>, PullFailure> {
+    let mut wanted: Vec<&Descriptor> = Vec::new();
+    for (n, blob) in manifest.blobs().enumerate() {
+        let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(|detail| registry.refused(detail))? };
+        if blob.size > limit {
+            let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);
+            return Err(registry.refused(detail));
+        }
+        if !wanted.iter().any(|known| known.digest == blob.digest) && store.checked_blob(blob.digest).is_err() {
+            wanted.push(blob);
+        }
+    }
+    Ok(wanted)
+}
+
+/// Checks for free space before the download starts, because a full disk affects the whole node.
+fn check_room(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFailure> {
+    let there = |blob: &Descriptor| {
+        let path = store.partials().join(blob.digest.hex());
+        std::fs::metadata(path).map_or(0, |metadata| metadata.len()).min(blob.size)
+    };
+    let needed = wanted.iter().fold(0_u64, |sum, blob| sum.saturating_add(blob.size - there(blob)));
+    let disk = Disk::of(store.folder()).map_err(|error| PullFailure::of_disk(store.folder(), &error))?;
+    if needed <= disk.available {
+        return Ok(());
+    }
+    let remedy = "`husk image gc --all` removes unused images";
+    let message = format!(
+        "not enough disk space: the image needs {needed} more bytes, and {} has {} free; {remedy}",
+        store.folder().display(),
+        disk.available
+    );
+    Err(PullFailure::new(WhyNot::NoRoom, message))
+}
+
+/// Downloads a blob into the staging directory.
+async fn fetch(
+    registry: &Registry<'_>,
+    store: &ImageStore,
+    staging: &Staging,
+    blob: &Descriptor,
+    told: &mut dyn FnMut(u64),
+) -> Result<(), PullFailure> {
+    let folder = store.partials();
+    let disk = |error: std::io::Error| PullFailure::of_disk(&folder, &error);
+    let mut partial = take(registry, &folder, blob).await?;
+    // The previous holder of the lock may have committed the blob to the store.
+    if store.checked_blob(blob.digest).is_ok() {
+        return partial.discard().map_err(disk);
+    }
+    let mut tries = TRIES;
+    loop {
+        let is_whole_from_here = partial.len() == 0;
+        match transfer(registry, &mut partial, blob, told).await {
+            Ok(()) if partial.digest() == blob.digest => {
+                return partial.finish(&staging.blob(blob.digest)).map_err(disk);
+            }
+            Ok(()) => {
+                let found = partial.digest();
+                partial.restart().map_err(disk)?;
+                if is_whole_from_here {
+                    partial.discard().map_err(disk)?;
+                    let (wanted, size) = (blob.digest, blob.size);
+                    let detail = format!(
+                        "blob {wanted} of {size} bytes arrived with the digest {found}: it was damaged or changed"
+                    );
+                    return Err(registry.refused(detail));
+                }
+                // The resumed part may have been corrupted by a power loss, so retry from the start.
+            }
+            Err(error) if error.is_passing() && tries > 1 => {
+                tries -= 1;
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(error) => {
+                // Do not leave the disk full.
+                if error.why == WhyNot::NoRoom {
+                    partial.discard().map_err(disk)?;
+                }
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// Locks the partial file of a blob, waiting for as long as another process makes progress on it.
+async fn take(registry: &Registry<'_>, folder: &Path, blob: &Descriptor) -> Result<Partial, PullFailure> {
+    let (mut known, mut since) = (0, Instant::now());
+    loop {
+        let partial = Partial::take(folder, blob.digest, blob.size);
+        if let Some(partial) = partial.map_err(|error| PullFailure::of_disk(folder, &error))? {
+            return Ok(partial);
+        }
+        let bytes = std::fs::metadata(folder.join(blob.digest.hex())).map_or(0, |metadata| metadata.len());
+        if bytes != known {
+            (known, since) = (bytes, Instant::now());
+        }
+        if since.elapsed() > registry.idle() {
+            let detail =
+                format!("another process is fetching blob {} with no progress for {:?}", blob.digest, registry.idle());
+            return Err(PullFailure::new(WhyNot::Node, registry.refused(detail).message));
+        }
+        tokio::time::sleep(TURN).await;
+    }
+}
+
+/// Downloads the missing part of a blob.
+async fn transfer(
+    registry: &Registry<'_>,
+    partial: &mut Partial,
+    blob: &Descriptor,
+    told: &mut dyn FnMut(u64),
+) -> Result<(), PullFailure> {
+    if partial.len() >= blob.size {
+        return Ok(());
+    }
+    let mut content = registry.blob(blob.digest, partial.len()).await?;
+    if !content.goes_on && partial.len() > 0 {
+        partial.restart().map_err(|error| PullFailure::of_disk(partial.path(), &error))?;
+    }
+    while partial.len() < blob.size {
+        let Some(bytes) = content.next().await? else {
+            let detail = format!("blob {} ends after {} of {} bytes", blob.digest, partial.len(), blob.size);
+            return Err(PullFailure::new(WhyNot::Away, registry.refused(detail).message));
+        };
+        // Ignore bytes beyond the declared size. A blob that really is longer then fails the digest check.
+        let rest = usize::try_from(blob.size - partial.len()).unwrap_or(usize::MAX).min(bytes.len());
+        partial.append(&bytes[..rest]).map_err(|error| PullFailure::of_disk(partial.path(), &error))?;
+        told(partial.len());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn index_is_detected_by_media_type_or_content() {
+        for (text, is) in [
+            (r#"{"mediaType": "application/vnd.oci.image.index.v1+json", "manifests": []}"#, true),
+            (r#"{"mediaType": "application/vnd.docker.distribution.manifest.list.v2+json"}"#, true),
+            (r#"{"schemaVersion": 2, "manifests": []}"#, true),
+            (r#"{"mediaType": "application/vnd.oci.image.manifest.v1+json", "manifests": []}"#, false),
+            (r#"{"schemaVersion": 2, "config": {}, "layers": []}"#, false),
+            ("[]", false),
+            ("", false),
+        ] {
+            assert_eq!(is_index(text.as_bytes()), is, "{text}");
+        }
+    }
+
+    #[test]
+    fn image_keeps_its_requested_names() {
+        let [index, manifest] = [Digest::of(b"index"), Digest::of(b"manifest")];
+        let names = |image: String, top| super::names(&image.parse().expect("a name"), top, manifest);
+        assert_eq!(names("a.b/c:1".into(), index), ["a.b/c:1"]);
+        assert_eq!(names("a.b/c".into(), manifest), ["a.b/c:latest"]);
+        assert_eq!(names(format!("a.b/c@{manifest}"), manifest), [""; 0]);
+        assert_eq!(names(format!("a.b/c@{index}"), index), [format!("a.b/c@{index}")]);
+        assert_eq!(names(format!("a.b/c:1@{index}"), index), ["a.b/c:1".to_owned(), format!("a.b/c@{index}")]);
+    }
+}

@@ -1,0 +1,145 @@
+//! A partially downloaded blob. Its file outlives the downloading process, so that the next pull can resume it.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use crate::Digest;
+use crate::digest::Hashing;
+
+/// Number of bytes between syncs, and thus the most that a power loss can lose.
+const SYNC_EVERY: u64 = 4 << 20;
+
+/// A blob download that this process has locked exclusively.
+pub(super) struct Partial {
+    path: PathBuf,
+    /// The locked file, opened for appending, with the running digest of its contents.
+    content: Hashing<File>,
+    unsynced: u64,
+}
+
+impl Partial {
+    /// Opens and locks the partial file of a blob in a directory. Returns `None` while another process holds it.
+    pub(super) fn take(folder: &Path, blob: Digest, size: u64) -> io::Result<Option<Self>> {
+        let path = folder.join(blob.hex());
+        let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Ok(None),
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        // The previous holder may have moved or removed the file between the open and the lock.
+        let is_it = fs::symlink_metadata(&path).and_then(|named| {
+            Ok((named.dev(), named.ino()) == {
+                let own = file.metadata()?;
+                (own.dev(), own.ino())
+            })
+        });
+        if !is_it.is_ok_and(|is_it| is_it) {
+            return Ok(None);
+        }
+        let mut known = Hashing::new(file.try_clone()?.take(size + 1));
+        io::copy(&mut known, &mut io::sink())?;
+        let mut partial = Self { path, content: known.onto(file), unsynced: 0 };
+        if partial.len() > size {
+            partial.restart()?;
+        }
+        Ok(Some(partial))
+    }
+
+    /// Returns the number of bytes downloaded.
+    pub(super) fn len(&self) -> u64 {
+        self.content.passed()
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Appends downloaded bytes.
+    pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.content.write_all(bytes)?;
+        self.unsynced += bytes.len() as u64;
+        if self.unsynced >= SYNC_EVERY {
+            self.content.inner().sync_data()?;
+            self.unsynced = 0;
+        }
+        Ok(())
+    }
+
+    /// Discards the downloaded bytes and starts over.
+    pub(super) fn restart(&mut self) -> io::Result<()> {
+        let file = self.content.inner().try_clone()?;
+        file.set_len(0)?;
+        self.content = Hashing::new(file);
+        Ok(())
+    }
+
+    /// Returns the digest of the bytes downloaded so far.
+    pub(super) fn digest(&self) -> Digest {
+        self.content.digest()
+    }
+
+    /// Syncs the complete blob and moves it to `to`.
+    pub(super) fn finish(self, to: &Path) -> io::Result<()> {
+        self.content.inner().sync_all()?;
+        fs::rename(&self.path, to)
+    }
+
+    /// Deletes the partial file.
+    pub(super) fn discard(self) -> io::Result<()> {
+        fs::remove_file(&self.path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(folder: &Path, size: u64) -> Option<Partial> {
+        Partial::take(folder, Digest::of(b"0123456789"), size).expect("a file")
+    }
+
+    #[test]
+    fn next_download_resumes_partial_file() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let mut first = at(folder.path(), 10).expect("free");
+        first.append(b"01234").expect("written");
+        assert!(at(folder.path(), 10).is_none(), "the file is locked");
+        drop(first);
+        let mut second = at(folder.path(), 10).expect("free");
+        assert_eq!(second.len(), 5);
+        assert_ne!(second.digest(), Digest::of(b"0123456789"));
+        second.append(b"56789").expect("written");
+        assert_eq!((second.len(), second.digest()), (10, Digest::of(b"0123456789")));
+        let to = folder.path().join("whole");
+        second.finish(&to).expect("moved");
+        assert_eq!(fs::read(to).expect("a file"), b"0123456789");
+        assert_eq!(at(folder.path(), 10).expect("free").len(), 0);
+    }
+
+    #[test]
+    fn oversized_or_wrong_partial_restarts() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let path = folder.path().join(Digest::of(b"0123456789").hex());
+        fs::write(&path, b"0123456789abc").expect("written");
+        let mut partial = at(folder.path(), 10).expect("free");
+        assert_eq!(partial.len(), 0);
+        partial.append(b"xy").expect("written");
+        partial.restart().expect("cut");
+        partial.append(b"0123456789").expect("written");
+        assert_eq!((partial.len(), partial.digest()), (10, Digest::of(b"0123456789")));
+        assert_eq!(fs::read(&path).expect("a file"), b"0123456789");
+        partial.discard().expect("removed");
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn unlinked_partial_does_not_block_a_new_one() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let first = at(folder.path(), 10).expect("free");
+        fs::remove_file(first.path()).expect("removed");
+        assert_eq!(at(folder.path(), 10).expect("another one").len(), 0);
+    }
+}

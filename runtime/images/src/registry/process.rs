@@ -1,0 +1,220 @@
+//! Pulls in a child process with resource limits, because the size of a registry's responses and of an image's contents
+//! is unbounded. The child is killed when the caller goes away, and its memory is released when it exits.
+//!
+//! The child reads the request from standard input, and writes progress and the result to standard output, one message
+//! per line.
+
+use std::ffi::OsString;
+use std::io::{self, Read as _, Write as _};
+use std::path::PathBuf;
+use std::process::{ExitCode, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use husk_engine::Image;
+use rustix::process::{Resource, Rlimit, Signal};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Command;
+
+use super::failure::{PullFailure, WhyNot};
+use super::pull::{Progress, Pull};
+use crate::Imported;
+
+/// Memory limit of the child in bytes. It must hold a whole module for validation.
+const MEMORY: u64 = Image::MAX_MODULE + (128 << 20);
+/// Nice value of the child: lower priority than the agent, and no higher than any guest.
+const NICE: i32 = 5;
+/// Maximum size of a request in bytes.
+const MOST_ORDER: u64 = 8 << 20;
+/// Maximum number of bytes read of one message on standard output, and of standard error.
+const MOST_ANSWERS: u64 = 1 << 20;
+const MOST_WORDS: u64 = 16 << 10;
+/// Interval between progress reports.
+const REPORTS: Duration = Duration::from_millis(200);
+
+/// Environment variables that are passed to the child.
+const VARIABLES: [&str; 10] = [
+    "ALL_PROXY",
+    "HTTPS_PROXY",
+    "HTTP_PROXY",
+    "NO_PROXY",
+    "SSL_CERT_DIR",
+    "SSL_CERT_FILE",
+    "all_proxy",
+    "https_proxy",
+    "http_proxy",
+    "no_proxy",
+];
+
+/// A program that pulls images by calling [`pull_as_told`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Puller {
+    /// Path of the program.
+    pub program: PathBuf,
+    /// Arguments of the program.
+    pub arguments: Vec<OsString>,
+}
+
+/// A message from the child, sent as one line.
+#[derive(Debug, Serialize, Deserialize)]
+enum Said {
+    Progress(Progress),
+    Done(Imported),
+    Failed(PullFailure),
+}
+
+/// Runs the pull that is requested on standard input, under resource limits. This is the entry point of a [`Puller`]
+/// program.
+#[must_use = "this is the exit code of the process"]
+pub fn pull_as_told() -> ExitCode {
+    let mut told = Instant::now();
+    let mut progress = |progress: Progress| {
+        if told.elapsed() >= REPORTS {
+            told = Instant::now();
+            say(&Said::Progress(progress));
+        }
+    };
+    let said = match bound_this_process().and_then(|()| order()) {
+        Ok(order) => order.run(&mut progress).map_or_else(Said::Failed, Said::Done),
+        Err(error) => Said::Failed(PullFailure::new(WhyNot::Node, error.to_string())),
+    };
+    say(&said);
+    ExitCode::SUCCESS
+}
+
+fn say(said: &Said) {
+    // Ignore write errors: if the parent is gone, this process is killed as well.
+    let Ok(mut line) = serde_json::to_vec(said) else { return };
+    line.push(b'\n');
+    let _ = io::stdout().lock().write_all(&line).and_then(|()| io::stdout().flush());
+}
+
+fn order() -> io::Result<Pull> {
+    let mut text = Vec::new();
+    io::stdin().lock().take(MOST_ORDER).read_to_end(&mut text)?;
+    serde_json::from_slice(&text)
+        .map_err(|_| io::Error::other("this command is internal to the agent; to pull an image, use `husk image pull`"))
+}
+
+/// Applies the resource limits, lowers the priority, and arranges for this process to be killed when its parent exits.
+fn bound_this_process() -> io::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    let _ = rustix::process::nice(NICE);
+    // Make the OOM killer choose this process before any pod and the agent.
+    let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    // Core dumps are disabled because the memory holds passwords.
+    for (resource, bound) in [(Resource::Data, MEMORY), (Resource::Core, 0)] {
+        let before = rustix::process::getrlimit(resource);
+        let lower = |before: Option<u64>| Some(before.map_or(bound, |before| before.min(bound)));
+        let limit = Rlimit { current: lower(before.maximum), maximum: lower(before.maximum) };
+        rustix::process::setrlimit(resource, limit)?;
+    }
+    Ok(())
+}
+
+impl Puller {
+    /// Pulls an image in a child process and blocks until it is done.
+    ///
+    /// # Errors
+    /// Returns the reason why the pull failed.
+    pub fn run(&self, order: &Pull, progress: &mut (dyn FnMut(Progress) + Send)) -> Result<Imported, PullFailure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime =
+            runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("cannot start Tokio: {error}")))?;
+        runtime.block_on(self.pull(order, progress))
+    }
+
+    /// Pulls an image in a child process. Dropping the future kills the child.
+    pub(crate) async fn pull(
+        &self,
+        order: &Pull,
+        progress: &mut (dyn FnMut(Progress) + Send),
+    ) -> Result<Imported, PullFailure> {
+        let cannot = |error: io::Error| {
+            PullFailure::new(WhyNot::Node, format!("can't start {} to pull an image: {error}", self.program.display()))
+        };
+        let text = serde_json::to_vec(order).map_err(|error| cannot(error.into()))?;
+        let mut process = Command::new(&self.program)
+            .args(&self.arguments)
+            .env_clear()
+            .envs(VARIABLES.iter().filter_map(|name| Some((name, env::var_os(name)?))))
+            .current_dir("/")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(cannot)?;
+        let (stdin, stdout, stderr) = (process.stdin.take(), process.stdout.take(), process.stderr.take());
+        let give = async move {
+            // Ignore write errors: a child that exits before reading everything reports the reason itself.
+            if let Some(mut stdin) = stdin {
+                let _ = stdin.write_all(&text).await;
+            }
+        };
+        let answers = async move {
+            let mut answers = Answers::default();
+            if let Some(mut stdout) = stdout {
+                answers.hear(&mut stdout, progress).await;
+            }
+            answers.last
+        };
+        let words = async move {
+            let mut words = Vec::new();
+            if let Some(stderr) = stderr {
+                let _ = stderr.take(MOST_WORDS).read_to_end(&mut words).await;
+            }
+            String::from_utf8_lossy(&words).trim().to_owned()
+        };
+        let ((), last, words) = tokio::join!(give, answers, words);
+        let status = process.wait().await.map_err(cannot)?;
+        match last {
+            Some(Said::Done(imported)) => Ok(imported),
+            Some(Said::Failed(failure)) => Err(failure),
+            _ => {
+                let why = match words.contains("memory allocation of") {
+                    true => {
+                        format!("the pull needs more than {MEMORY} bytes of memory, which is its limit")
+                    }
+                    false => format!("the pull process ended with {status}: {words}"),
+                };
+                Err(PullFailure::new(WhyNot::Node, why))
+            }
+        }
+    }
+}
+
+/// Parser for the child's output. The line length is limited, because the child processes untrusted input.
+#[derive(Default)]
+struct Answers {
+    line: Vec<u8>,
+    last: Option<Said>,
+}
+
+impl Answers {
+    async fn hear(
+        &mut self,
+        from: &mut (impl tokio::io::AsyncRead + Unpin),
+        progress: &mut (dyn FnMut(Progress) + Send),
+    ) {
+        let mut buffer = [0; 4096];
+        while let Ok(read @ 1..) = from.read(&mut buffer).await {
+            for byte in &buffer[..read] {
+                match byte {
+                    b'\n' => {
+                        match serde_json::from_slice(&self.line) {
+                            Ok(Said::Progress(made)) => progress(made),
+                            Ok(said) => self.last = Some(said),
+                            // Ignore a line that is not a message.
+                            Err(_) => {}
+                        }
+                        self.line.clear();
+                    }
+                    byte if (self.line.len() as u64) < MOST_ANSWERS => self.line.push(*byte),
+                    _ => {}
+                }
+            }
+        }
+    }
+}

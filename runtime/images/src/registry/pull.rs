@@ -1,0 +1,149 @@
+//! A self-contained request to pull one image.
+
+use std::fmt;
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::config::Registries;
+use super::failure::{PullFailure, WhyNot};
+use super::keyring::{Keyring, Login};
+use crate::{ImageStore, Imported, Reference, files};
+
+/// Maximum size of a CA file in bytes. A full set of public root certificates is about a quarter of this.
+const MOST_CERTIFICATES: u64 = 1 << 20;
+
+/// A request to pull an image into a store.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Pull {
+    /// Fully qualified image name.
+    pub(super) image: String,
+    /// Directory of the store.
+    pub(super) store: PathBuf,
+    /// Whether to use plain HTTP.
+    pub(super) insecure: bool,
+    /// PEM certificates of the CAs that verify the registry.
+    pub(super) ca: Option<String>,
+    /// Credentials to try, in order.
+    pub(super) logins: Vec<Login>,
+    /// Descriptions of the credentials that were unusable.
+    pub(super) problems: Vec<String>,
+    /// Timeout for a response from the registry.
+    pub(super) answer: Duration,
+    /// Maximum time without received data during a download.
+    pub(super) idle: Duration,
+}
+
+/// Progress of a pull.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// Number of bytes downloaded.
+    pub done: u64,
+    /// Total size in bytes of the blobs that the store lacked at the start.
+    pub total: u64,
+}
+
+impl Pull {
+    /// Creates a request from the settings of the image's registry. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// Fails if a configured file is unusable, or if this node accepts only images from signed bundles.
+    pub fn new(
+        store: &ImageStore,
+        image: &Reference,
+        registries: &Registries,
+        keys: &Keyring,
+    ) -> Result<Self, PullFailure> {
+        store.allows(Path::new(&image.to_string()), None)?;
+        let known = registries.of(image.registry());
+        let node = |message: String| PullFailure::new(WhyNot::Node, message);
+        let folder = std::path::absolute(store.folder());
+        let folder = folder.map_err(|error| PullFailure::of_disk(store.folder(), &error))?;
+        let ca = known.ca_file.as_ref().map(|path| {
+            let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", known.host, path.display()));
+            let text = files::read(path, MOST_CERTIFICATES).map_err(|error| wrong(error.to_string()))?;
+            let text = String::from_utf8(text).map_err(|_| wrong("no certificates in PEM".into()))?;
+            let has_some = text.contains("-----BEGIN CERTIFICATE-----");
+            if has_some { Ok(text) } else { Err(wrong("no certificates in PEM".into())) }
+        });
+        let mut keys = keys.clone();
+        registries.credentials.iter().for_each(|path| keys.add_file(path));
+        Ok(Self {
+            image: image.to_string(),
+            store: folder,
+            insecure: known.insecure,
+            ca: ca.transpose()?,
+            logins: keys.of(image),
+            problems: keys.problems().to_vec(),
+            answer: registries.patience,
+            idle: registries.patience,
+        })
+    }
+
+    /// Limits the time that the registry may take to respond to a request.
+    #[must_use]
+    pub(crate) fn answered_within(mut self, longest: Duration) -> Self {
+        self.answer = self.answer.min(longest);
+        self
+    }
+
+    /// Runs the pull on the current thread. Downloaded data is kept if it fails.
+    ///
+    /// # Errors
+    /// Returns the reason why the pull failed.
+    pub fn run(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+        self.run_until(std::future::pending(), progress)
+    }
+
+    /// Runs the pull on a blocking thread of this process. Dropping the future cancels it.
+    pub(crate) async fn run_here(self) -> Result<Imported, PullFailure> {
+        let (wanted, unwanted) = oneshot::channel::<()>();
+        let nobody_needs_it = async {
+            let _ = unwanted.await;
+        };
+        let done = husk_engine::task::spawn_blocking(move || self.run_until(nobody_needs_it, &mut |_| {})).await;
+        drop(wanted);
+        done?
+    }
+
+    /// Runs the pull until it finishes or the cancellation future completes.
+    pub(super) fn run_until(
+        &self,
+        nobody_needs_it: impl Future<Output = ()>,
+        progress: &mut dyn FnMut(Progress),
+    ) -> Result<Imported, PullFailure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime =
+            runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("cannot start Tokio: {error}")))?;
+        let done = runtime.block_on(async {
+            tokio::select! {
+                done = self.carry_out(progress) => done,
+                () = nobody_needs_it => Err(PullFailure::new(WhyNot::Node, "the pull was cancelled")),
+            }
+        });
+        // Do not wait for a DNS lookup that is still in progress.
+        runtime.shutdown_background();
+        done
+    }
+
+    #[cfg(feature = "pull")]
+    async fn carry_out(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+        super::fetch::pull(self, progress).await
+    }
+
+    #[cfg(not(feature = "pull"))]
+    async fn carry_out(&self, _: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+        const REMEDY: &str = "import the image with `husk image import`, or add its directory to husk.imageSources";
+        Err(PullFailure::new(WhyNot::Node, format!("this husk is built without registry support: {REMEDY}")))
+    }
+}
+
+/// Omits the passwords.
+impl fmt::Debug for Pull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pull").field("image", &self.image).field("logins", &self.logins).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,158 @@
+//! The staging directory of an import, which stays private until the image is complete.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, Read, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use crate::digest::{Digest, Hashing};
+use crate::error::{StoreError, at, is_full};
+use crate::oci::{Descriptor, LayerKind, Manifest};
+use crate::store::ImageStore;
+use crate::unpack::Unpacker;
+use crate::{files, tree};
+
+/// File that is locked for the duration of the import.
+const OWNER: &str = "owner";
+
+/// The staging directory of one import. It is deleted on drop.
+pub(crate) struct Staging {
+    folder: TempDir,
+    _owner: File,
+}
+
+impl Staging {
+    pub(crate) fn begin(store: &ImageStore) -> Result<Self, StoreError> {
+        // Sweep first, because leftovers from a power loss may occupy space that this import needs. The lock prevents
+        // other sweeps until the owner file is locked.
+        let _lock = store.lock_swept()?;
+        let place = store.staging();
+        let begin = || {
+            let folder = tempfile::Builder::new().tempdir_in(&place)?;
+            let owner = files::create(&folder.path().join(OWNER))?;
+            owner.lock()?;
+            files::make_folder(&folder.path().join("blobs"))?;
+            let root = folder.path().join("root");
+            files::make_folder(&root)?;
+            // Only the agent can traverse the parent directories, and guests that run as other users must be able to
+            // enter the root.
+            fs::set_permissions(&root, Permissions::from_mode(0o755))?;
+            Ok(Self { folder, _owner: owner })
+        };
+        begin().map_err(at(&place))
+    }
+
+    /// Removes the staging directories of imports that have died. The store must be locked.
+    pub(crate) fn sweep(place: &Path) {
+        for entry in fs::read_dir(place).into_iter().flatten().flatten() {
+            let owner = File::open(entry.path().join(OWNER));
+            let alive = owner.is_ok_and(|owner| matches!(owner.try_lock(), Err(TryLockError::WouldBlock)));
+            if !alive && let Err(error) = files::remove(&entry.path()) {
+                tracing::warn!("failed to remove {}: {error}", entry.path().display());
+            }
+        }
+    }
+
+    pub(crate) fn blob(&self, digest: Digest) -> PathBuf {
+        self.folder.path().join("blobs").join(digest.hex())
+    }
+
+    /// Returns the directory of the image's unpacked files.
+    pub(crate) fn root(&self) -> PathBuf {
+        self.folder.path().join("root")
+    }
+
+    /// Stages a blob from memory.
+    pub(crate) fn put(&self, media_type: &str, bytes: &[u8]) -> Result<Descriptor, StoreError> {
+        let digest = Digest::of(bytes);
+        let path = self.blob(digest);
+        if !path.exists() {
+            files::write(&path, bytes).map_err(at(&path))?;
+        }
+        Ok(Descriptor::new(media_type, digest, bytes.len() as u64))
+    }
+
+    /// Stages a blob of at most `limit` bytes under its computed digest. `from` is the source path, for error messages.
+    pub(crate) fn copy(&self, content: impl Read, limit: u64, from: &Path) -> Result<(Digest, u64), StoreError> {
+        let new = self.folder.path().join("new");
+        let mut file = files::create(&new).map_err(at(&new))?;
+        let mut reader = Hashing::new(content.take(limit.saturating_add(1)));
+        io::copy(&mut reader, &mut file).map_err(at(from))?;
+        file.flush().and_then(|()| file.sync_all()).map_err(at(&new))?;
+        let (digest, bytes) = reader.finish();
+        if bytes > limit {
+            return Err(StoreError::refused(from, format!("bigger than this node's limit of {limit} bytes")));
+        }
+        fs::rename(&new, self.blob(digest)).map_err(at(&new))?;
+        Ok((digest, bytes))
+    }
+
+    /// Unpacks the image's layers and creates its working directory. Returns the digest of the file tree.
+    pub(crate) fn unpack(
+        &self,
+        manifest: &Manifest,
+        working_dir: Option<&str>,
+        layer: impl Fn(&Descriptor) -> Result<PathBuf, StoreError>,
+    ) -> Result<Digest, StoreError> {
+        let root = self.root();
+        let mut unpacker = Unpacker::new(&root).map_err(at(&root))?;
+        for (n, descriptor) in manifest.files() {
+            let path = layer(descriptor)?;
+            let refused = |detail: String| StoreError::refused(&path, format!("layer {}: {detail}", descriptor.digest));
+            let kind = LayerKind::of(&descriptor.media_type).map_err(refused)?;
+            let file = files::open(&path).map_err(at(&path))?;
+            let added = unpacker.add(file, kind, &manifest.module_name(n));
+            added.map_err(|error| if is_full(&error) { at(&root)(error) } else { refused(error.to_string()) })?;
+        }
+        working_dir.map_or(Ok(()), |path| unpacker.folder(path)).map_err(at(&root))?;
+        tree::digest(&root).map_err(at(&root))
+    }
+
+    /// Moves the unpacked tree, whose digest is `files`, into the store. The store must be locked.
+    pub(crate) fn place_root(&self, to: &Path, files: Digest) -> Result<(), StoreError> {
+        // Keep an identical tree, because pods may have it open and would be left with an empty directory.
+        if tree::digest(to).is_ok_and(|found| found == files) {
+            return Ok(());
+        }
+        files::remove(to).and_then(|()| fs::rename(self.root(), to)).map_err(at(to))
+    }
+
+    /// Moves the blobs and the unpacked tree, if any, into the store. The store must be locked.
+    pub(crate) fn place(
+        self,
+        store: &ImageStore,
+        digest: Digest,
+        files: Option<Digest>,
+    ) -> Result<Manifest, StoreError> {
+        let blobs = self.folder.path().join("blobs");
+        for entry in fs::read_dir(&blobs).map_err(at(&blobs))? {
+            let entry = entry.map_err(at(&blobs))?;
+            fs::rename(entry.path(), store.blobs().join(entry.file_name())).map_err(at(&store.blobs()))?;
+        }
+        files::sync_folder(&store.blobs()).map_err(at(&store.blobs()))?;
+        let text = fs::read(store.blob(digest)).map_err(at(&store.blob(digest)))?;
+        let manifest = Manifest::parse(&text).map_err(|detail| StoreError::damaged(digest, detail))?;
+        for blob in manifest.blobs() {
+            let path = store.blob(blob.digest);
+            if !path.is_file() {
+                return Err(StoreError::refused(&path, "removed while the image was imported; import it again"));
+            }
+        }
+        if let Some(files) = files {
+            self.place_root(&store.root(digest), files)?;
+        }
+        Ok(manifest)
+    }
+
+    /// Returns the path of the staging directory, for error messages.
+    pub(crate) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Returns the path of a scratch file.
+    pub(crate) fn scratch(&self) -> PathBuf {
+        self.folder.path().join("scratch")
+    }
+}

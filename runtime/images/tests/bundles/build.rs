@@ -1,0 +1,142 @@
+//! Tests for building bundles from manifests and images.
+
+use std::fs;
+
+use husk_engine::{Metering, Target};
+use husk_images::ImageTable;
+use husk_images::bundle::{self, Bundle, BundleError, Plan, Trust, sign};
+
+use crate::support::{World, file, key, no_code, pod};
+
+#[test]
+fn build_is_reproducible_as_tar_and_directory() {
+    let world = World::new();
+    let first = world.build_for("a.tar", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
+    let again = world.build_for("b.tar", &["two", "one"], &[Target::Aarch64, Target::Pulley32]);
+    assert!(fs::read(&first).expect("read") == fs::read(&again).expect("read"));
+    let folder = world.build_for("c", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
+    let digest = |path| Bundle::open(path).expect("a bundle").digest();
+    assert_eq!(digest(&first), digest(&folder));
+    // Signing is reproducible too, and idempotent.
+    let (key, _) = key();
+    sign(&first, &key).expect("signed");
+    sign(&again, &key).expect("signed");
+    sign(&again, &key).expect("signed again");
+    assert!(fs::read(&first).expect("read") == fs::read(&again).expect("read"));
+}
+
+#[test]
+fn summary_lists_pods_images_and_signatures() {
+    let world = World::new();
+    let path = world.build_for("edge.tar", &["one", "two"], &[Target::Riscv64]);
+    let (key, trust) = key();
+    let id = sign(&path, &key).expect("signed");
+    let summary = Bundle::open(&path).expect("whole").summary(&trust).expect("right");
+    assert_eq!(summary.name, "edge");
+    assert_eq!(
+        summary.pods.iter().map(|file| (&*file.file, &*file.pods[0])).collect::<Vec<_>>(),
+        [("one.yaml", "default/one"), ("two.yaml", "default/two")]
+    );
+    let images: Vec<_> = summary.images.iter().map(|image| (&*image.name, &*image.code[0].target)).collect();
+    assert_eq!(images, [("docker.io/library/one:latest", "riscv64"), ("docker.io/library/two:latest", "riscv64")]);
+    assert_eq!(summary.signatures.iter().map(|known| (known.key, known.is_trusted)).collect::<Vec<_>>(), [(id, true)]);
+    let unknown = Bundle::open(&path).expect("whole").summary(&Trust::default()).expect("right");
+    assert!(!unknown.signatures[0].is_trusted);
+}
+
+#[test]
+fn directory_text_and_layout_images_are_bundled() {
+    let world = World::new();
+    fs::create_dir(world.path("tools")).expect("made");
+    fs::rename(world.module("tool"), world.path("tools/tool.wasm")).expect("moved");
+    fs::write(world.path("tools/data"), "of its own").expect("written");
+    let text = r#"(module (func (export "_start")))"#;
+    fs::write(world.path("text.wat"), text).expect("written");
+    // An image from another bundle, whose precompiled code is dropped.
+    let other = world.build_for("other.tar", &["inner"], &[Target::X86_64]);
+    let table = ImageTable::new([
+        ("tools".to_owned(), world.path("tools")),
+        ("text".to_owned(), world.path("text.wat")),
+        ("inner".to_owned(), other),
+    ]);
+    let pods =
+        ["tools", "text", "inner"].map(|image| (file(&format!("{image}.yaml"), &pod(image, image)), world.path(".")));
+    let targets = [Target::Aarch64];
+    let metering = Metering::Epochs;
+    let plan = Plan { name: "all", pods: pods.into(), images: &table, targets: &targets, metering, compile: &no_code };
+    let bundle = bundle::build(plan, &world.path("all.tar")).expect("a bundle");
+    let summary = bundle.summary(&Trust::default()).expect("right");
+    for image in &summary.images {
+        let code: Vec<_> = image.code.iter().map(|code| (&*code.target, &*code.metering)).collect();
+        assert_eq!(code, [("aarch64", "epochs")], "{}", image.name);
+    }
+    world.take(&world.path("all.tar"), &Trust::default()).expect("taken");
+    // The text module was converted to binary.
+    let held = world.store().documents(summary.images[1].digest).expect("there").0;
+    assert!(summary.images[1].name.contains("text") && held.contains("text.wasm"), "{held}");
+}
+
+#[test]
+fn invalid_input_is_reported_and_nothing_is_written() {
+    let world = World::new();
+    let table =
+        ImageTable::new([("app".to_owned(), world.module("app")), ("gone".to_owned(), world.path("gone.wasm"))]);
+    let pinned = format!("app@sha256:{}", "0".repeat(64));
+    type Case<'a> = (&'a str, &'a [(&'a str, String)], &'a str);
+    let cases: &[Case<'_>] = &[
+        (
+            "edge",
+            &[("a.yaml", pod("a", "app")), ("b.yaml", pod("b", "ap"))],
+            "b.yaml, document 1, line 6: spec.containers[0].image: no image `ap`: map it to a file with --image ap=PATH",
+        ),
+        ("edge", &[("a.yaml", pod("a", "./app.wasm"))], "a path cannot be resolved on the node"),
+        ("edge", &[("a.yaml", pod("a", "gone"))], "gone.wasm does not exist"),
+        ("edge", &[("a.yaml", pod("a", "App"))], "couldn't parse image name"),
+        ("edge", &[("a.yaml", pod("a", &pinned))], "has the digest sha256:"),
+        ("edge", &[("a.yaml", "kind: Pod".into())], "apiVersion"),
+        ("edge", &[("a.yaml", pod("a", "app")), ("a.yaml", pod("b", "app"))], "two files have this name"),
+        ("Edge 1", &[("a.yaml", pod("a", "app"))], "`Edge 1` is not a valid bundle name"),
+    ];
+    for (name, files, wanted) in cases {
+        let pods = files.iter().map(|(name, text)| (file(name, text), world.path("manifests"))).collect();
+        let plan = Plan { name, pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &no_code };
+        let said = match bundle::build(plan, &world.path("edge.tar")) {
+            Ok(_) => panic!("build succeeded, expected: {wanted}"),
+            Err(error) => error.to_string(),
+        };
+        assert!(said.contains(wanted), "{said}\ndoes not contain: {wanted}");
+        assert!(!world.path("edge.tar").exists());
+    }
+    let compile = |_, _, _: &[u8]| Err("not that one".to_owned());
+    let pods = vec![(file("a.yaml", &pod("a", "app")), world.path("."))];
+    let targets = [Target::Riscv64];
+    let plan =
+        Plan { name: "edge", pods, images: &table, targets: &targets, metering: Metering::Fuel, compile: &compile };
+    let error = bundle::build(plan, &world.path("edge.tar")).err().expect("refused").to_string();
+    assert!(error.contains("app.wasm: cannot be compiled for riscv64: not that one"), "{error}");
+}
+
+#[test]
+fn build_overwrites_only_layouts() {
+    let world = World::new();
+    world.build("edge", &["one"]);
+    world.build("edge", &["two"]);
+    assert!(Bundle::open(&world.path("edge")).is_ok());
+    fs::create_dir(world.path("photos")).expect("made");
+    fs::write(world.path("photos/cat.png"), "purr").expect("written");
+    let table = ImageTable::new([("app".to_owned(), world.module("app"))]);
+    for (to, wanted) in
+        [("photos", "already exists and is not an OCI layout"), ("gone/edge.tar", "gone/edge.tar: No such file")]
+    {
+        let pods = vec![(file("a.yaml", &pod("a", "app")), world.path("."))];
+        let plan =
+            Plan { name: "edge", pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &no_code };
+        let error: BundleError = bundle::build(plan, &world.path(to)).err().expect("refused");
+        assert!(error.to_string().contains(wanted), "{error}");
+    }
+    assert_eq!(fs::read_to_string(world.path("photos/cat.png")).expect("there"), "purr");
+    let left = fs::read_dir(world.path(".")).expect("listed").flatten();
+    let left: Vec<_> =
+        left.map(|entry| entry.file_name()).filter(|name| name.to_string_lossy().starts_with('.')).collect();
+    assert!(left.is_empty(), "{left:?}");
+}

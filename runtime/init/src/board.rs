@@ -1,0 +1,147 @@
+//! Board configuration: the data partition, the network and the watchdog.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use crate::say::say;
+
+/// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub(crate) struct Board {
+    /// Hostname. Also the node name, unless the agent's configuration sets one.
+    pub(crate) hostname: Option<String>,
+    pub(crate) data: Data,
+    pub(crate) network: Option<Network>,
+    watchdog: Option<Watchdog>,
+}
+
+/// The partition that holds persistent data.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub(crate) struct Data {
+    /// A device path, or `LABEL=name` for ext4.
+    pub(crate) device: String,
+    pub(crate) file_system: String,
+    /// Seconds to wait for the partition before continuing without it. An SD card may take a while to appear.
+    pub(crate) wait_seconds: u64,
+}
+
+impl Default for Data {
+    fn default() -> Self {
+        Self { device: "LABEL=husk-data".into(), file_system: "ext4".into(), wait_seconds: 60 }
+    }
+}
+
+/// Network configuration of the board.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Network {
+    /// Interface name, such as `eth0`. Defaults to the first interface other than loopback.
+    #[serde(default)]
+    pub(crate) interface: Option<String>,
+    /// `dhcp`, or a static address in CIDR notation, such as `192.168.1.7/24`.
+    pub(crate) address: String,
+    #[serde(default)]
+    pub(crate) gateway: Option<Ipv4Addr>,
+    #[serde(default)]
+    pub(crate) nameservers: Vec<Ipv4Addr>,
+}
+
+/// Watchdog configuration: when an unhealthy board is rebooted.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub(crate) struct Watchdog {
+    pub(crate) device: PathBuf,
+    /// Seconds after which the hardware resets the board if the kernel or init hangs.
+    pub(crate) timeout_seconds: u32,
+    /// Seconds after which init reboots the board if the agent is not healthy or the data partition is unusable. 0
+    /// disables this.
+    pub(crate) reboot_after_seconds: u32,
+}
+
+impl Default for Watchdog {
+    fn default() -> Self {
+        // 15 s is the longest timeout that a Raspberry Pi's watchdog supports.
+        Self { device: "/dev/watchdog".into(), timeout_seconds: 15, reboot_after_seconds: 600 }
+    }
+}
+
+impl Board {
+    /// Reads the configuration. Falls back to the defaults on error, because a board that does not boot cannot be
+    /// repaired.
+    pub(crate) fn read(path: &Path) -> Self {
+        match fs::read_to_string(path).map_err(|error| error.to_string()).and_then(|text| Self::parse(&text)) {
+            Ok(board) => board,
+            Err(error) => {
+                say(format_args!("{}: {error}; using the defaults", path.display()));
+                Self::default()
+            }
+        }
+    }
+
+    /// Overrides settings with those in another file, if it exists.
+    pub(crate) fn override_by(&mut self, path: &Path) {
+        let Ok(text) = fs::read_to_string(path) else { return };
+        match Self::parse(&text) {
+            Ok(own) => {
+                self.hostname = own.hostname.or(self.hostname.take());
+                self.network = own.network.or(self.network.take());
+                self.watchdog = own.watchdog.or(self.watchdog.take());
+            }
+            Err(error) => say(format_args!("{}: {error}; ignoring the file", path.display())),
+        }
+    }
+
+    /// Returns the watchdog configuration, or its default.
+    pub(crate) fn watchdog(&self) -> Watchdog {
+        self.watchdog.clone().unwrap_or_default()
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        husk_api::settings(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn board_config_parses_with_defaults() {
+        let board = Board::parse(
+            "hostname: pump-3\ndata: {device: /dev/mmcblk0p2}\nnetwork: {address: 10.0.0.7/24, gateway: 10.0.0.1}\n",
+        )
+        .expect("valid");
+        assert_eq!(board.hostname.as_deref(), Some("pump-3"));
+        assert_eq!(board.data, Data { device: "/dev/mmcblk0p2".into(), ..Data::default() });
+        assert_eq!(board.network.expect("a network").gateway, Some(Ipv4Addr::new(10, 0, 0, 1)));
+        assert_eq!(Board::parse("# nothing\n").unwrap_or_default(), Board::default());
+        for wrong in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {
+            assert!(Board::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn data_partition_overrides_unless_invalid() {
+        let folder = tempfile::tempdir().expect("temp dir");
+        let path = folder.path().join("board.yaml");
+        let mut board =
+            Board::parse("hostname: a\nnetwork: {address: dhcp}\nwatchdog: {timeoutSeconds: 5}").expect("valid");
+        board.override_by(&path);
+        std::fs::write(&path, "hostname: [\n").expect("written");
+        board.override_by(&path);
+        assert_eq!(board.hostname.as_deref(), Some("a"));
+        std::fs::write(&path, "hostname: b\n").expect("written");
+        board.override_by(&path);
+        assert_eq!((board.hostname.as_deref(), board.network.is_some()), (Some("b"), true));
+        assert_eq!(board.watchdog().timeout_seconds, 5);
+        // An override also applies if its value equals the default.
+        std::fs::write(&path, "watchdog: {timeoutSeconds: 15}\n").expect("written");
+        board.override_by(&path);
+        assert_eq!(board.watchdog().timeout_seconds, 15);
+    }
+}

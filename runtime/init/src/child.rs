@@ -1,0 +1,35 @@
+//! Runs this binary as a child process for any work that may fail, because PID 1 must never exit.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use crate::DATA;
+use crate::say::say;
+
+/// Returns a command that runs this binary with `args`. It does not inherit the console's input.
+pub(crate) fn husk(words: &[&str]) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.args(words).stdin(Stdio::null());
+    command
+}
+
+/// Like `husk`, but adds the board's data directory and configuration file.
+pub(crate) fn of_device(words: &[&str], config: &Path) -> Command {
+    let mut command = husk(words);
+    command.arg("--data-dir").arg(Path::new(DATA).join("husk"));
+    if config.is_file() {
+        command.arg("--config").arg(config);
+    }
+    command
+}
+
+/// Runs a command and waits for it. Its exit status is not returned, because PID 1 reaps all children and may reap this
+/// one first.
+pub(crate) fn run(command: &mut Command) {
+    let _ = start(command).map(|mut child| child.wait());
+}
+
+/// Spawns a command. Logs the error if that fails.
+pub(crate) fn start(command: &mut Command) -> Option<Child> {
+    command.spawn().inspect_err(|error| say(format_args!("{command:?}: cannot start: {error}"))).ok()
+}

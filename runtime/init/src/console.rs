@@ -1,0 +1,87 @@
+//! A minimal command prompt on the serial console, for inspecting a board on site.
+
+use std::io::BufRead as _;
+use std::path::PathBuf;
+use std::process::Child;
+use std::sync::mpsc::Sender;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::power::Power;
+use crate::stdio::out;
+use crate::supervise::Happened;
+use crate::{child, journal, mounts};
+
+/// List of the console commands.
+const HELP: &str = "\
+status      show the node and its pods (same as Enter)
+events      show recent events
+get, describe, logs, top …   as in kubectl, for example `logs -f web-husk`; Enter stops the command
+messages    show the persistent log: kernel warnings, init messages and the last output of exited agents
+crashes     show saved kernel crash logs
+reboot      stop the pods gracefully and reboot
+poweroff    stop the pods gracefully and power off";
+
+/// The read-only subcommands that the console accepts.
+const LOOKS: &[&str] = &["get", "describe", "logs", "top"];
+
+/// Time that a command may run before the next input line kills it. Ctrl-C is ignored, because it may be line noise.
+const ITS_TIME: Duration = Duration::from_secs(5);
+
+/// Starts a thread that reads console commands. There is no authentication: physical access implies full control.
+pub(crate) fn watch(tell: &Sender<Happened>) {
+    let tell = tell.clone();
+    thread::spawn(move || {
+        let (stdin, mut screen) = (std::io::stdin().lock(), Screen(None));
+        for line in stdin.split(b'\n').map_while(Result::ok) {
+            screen.clear();
+            // Plugging in a cable can produce bytes that are not UTF-8.
+            let line = String::from_utf8_lossy(&line);
+            let words: Vec<&str> = line.split_whitespace().collect();
+            match words.join(" ").as_str() {
+                "" | "status" => {
+                    screen.show(&["get", "nodes"]);
+                    screen.show(&["get", "pods", "-A"]);
+                }
+                "events" => screen.show(&["get", "events", "-A"]),
+                _ if words.first().is_some_and(|first| LOOKS.contains(first)) => screen.show(&words),
+                "messages" => print(&journal::files()),
+                "crashes" => print(&mounts::crashes()),
+                "help" => out(HELP),
+                "reboot" => drop(tell.send(Happened::Asked(Power::Reboot, "reboot requested on the console"))),
+                "poweroff" => drop(tell.send(Happened::Asked(Power::Off, "poweroff requested on the console"))),
+                other => out(format_args!("unknown command `{other}`; available commands:\n{HELP}")),
+            }
+        }
+    });
+}
+
+/// The child process that is writing to the console, and its start time. It runs in the background, because it may
+/// follow a log forever or wait for a hung agent.
+struct Screen(Option<(Child, Instant)>);
+
+impl Screen {
+    /// Runs a client subcommand with its output on the console.
+    fn show(&mut self, arguments: &[&str]) {
+        self.clear();
+        self.0 = child::start(&mut child::husk(arguments)).map(|child| (child, Instant::now()));
+    }
+
+    fn clear(&mut self) {
+        let Some((mut child, begun)) = self.0.take() else { return };
+        // An error means that the child was already reaped.
+        while let Ok(None) = child.try_wait() {
+            if begun.elapsed() > ITS_TIME {
+                let _ = child.kill();
+                return;
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+fn print(files: &[PathBuf]) {
+    let text: Vec<u8> = files.iter().filter_map(|file| std::fs::read(file).ok()).flatten().collect();
+    // Print line by line: a serial port is slow, and each write blocks other writers.
+    String::from_utf8_lossy(if text.is_empty() { b"no entries" } else { &text }).lines().for_each(out);
+}

@@ -1,0 +1,97 @@
+//! `husk init`: runs this binary as PID 1 on a board that has no other user space.
+//!
+//! It prepares the system, starts the agent and supervises it as systemd would, over the same `sd_notify` protocol. It
+//! is kept small and treats no error as fatal: whatever is broken on the board, the rest keeps running.
+
+mod board;
+mod child;
+mod clock;
+mod console;
+mod dhcp;
+mod disks;
+mod journal;
+mod link;
+mod modules;
+mod mounts;
+mod network;
+mod power;
+mod say;
+mod stdio;
+mod sticks;
+mod supervise;
+mod watchdog;
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+
+use husk_agent::AgentConfiguration;
+
+use self::board::Board;
+use self::power::Power;
+use self::say::say;
+use self::watchdog::Watchdog;
+
+/// Mount point of the persistent data partition.
+const DATA: &str = "/data";
+/// The image's board configuration.
+pub const BOARD: &str = "/etc/husk/board.yaml";
+/// The image's agent configuration.
+const CONFIG: &str = "/etc/husk/config.yaml";
+
+/// Returns whether this process is PID 1 and is named `init`. The kernel passes no subcommand that would identify it.
+pub fn is_called() -> bool {
+    let name = std::env::args_os().next().unwrap_or_default();
+    std::process::id() == 1 && Path::new(&name).file_name().is_some_and(|name| name == "init")
+}
+
+/// Error returned by [`run`] in any process other than process 1. A retry cannot help.
+#[derive(Debug, thiserror::Error)]
+#[error("husk init must be process 1 of a board (rdinit=/init); on this machine, use `husk agent` or `husk install`")]
+pub struct NotProcessOne;
+
+/// Boots the board that `board_file` describes and supervises the agent until the board powers off or reboots.
+pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
+    if std::process::id() != 1 {
+        return Err(NotProcessOne);
+    }
+    mounts::system();
+    say::begin();
+    let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::busy().unwrap_or_default());
+    say(format_args!("husk {version} on {}; kernel boot CPU time {busy:.2} s", std::env::consts::ARCH));
+    let mut board = Board::read(board_file);
+    modules::load(modules::FIRST);
+    let watchdog = Watchdog::start(&board.watchdog());
+    let data = mounts::data(&board.data, &watchdog);
+    board.override_by(&Path::new(DATA).join("board.yaml"));
+    watchdog.set(&board.watchdog());
+    clock::set();
+    for folder in ["pods", "bundles", "trust.d"] {
+        // Needed on a new partition. The agent reports any problem with these directories.
+        let _ = std::fs::create_dir(Path::new(DATA).join(folder));
+    }
+    mounts::keep_crashes();
+    network::start(&board);
+    journal::start();
+    let power = supervise::run(&board, &config(), data, &watchdog);
+    journal::write();
+    clock::keep();
+    mounts::close(data);
+    // A board that can only halt, not power off, must not be reset by the watchdog. One that hangs while rebooting
+    // must be.
+    if power == Power::Off {
+        watchdog.stop();
+    }
+    power.switch()
+}
+
+/// Returns the configuration on the data partition if it is valid, or else the image's. With an invalid one no agent
+/// would start, and the board could not be repaired.
+fn config() -> PathBuf {
+    let own = Path::new(DATA).join("config.yaml");
+    match own.exists().then(|| AgentConfiguration::read(&own)) {
+        Some(Ok(_)) => return own,
+        Some(Err(error)) => say(format_args!("{error}; falling back to {CONFIG}")),
+        None => {}
+    }
+    CONFIG.into()
+}

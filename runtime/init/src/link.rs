@@ -1,0 +1,57 @@
+//! Tracks a network interface and its carrier. Both can come and go: a USB adapter is re-enumerated, or a switch loses
+//! power.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use crate::say::say;
+
+const INTERFACES: &str = "/sys/class/net";
+/// Time after which a missing interface is logged.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Interval at which the interface is polled.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// An interface, between two changes of its carrier.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) name: String,
+    /// The kernel's interface index. A re-enumerated interface has the same name, but a new index and no address.
+    pub(crate) index: u64,
+    changes: u64,
+}
+
+impl Link {
+    /// Waits for the named interface, or for the first one in name order.
+    pub(crate) fn wait_for(wanted: Option<&str>) -> Self {
+        let mut tell_at = Some(Instant::now() + PATIENCE);
+        loop {
+            if let Some(link) = Self::find(wanted) {
+                return link;
+            }
+            if tell_at.take_if(|at| *at < Instant::now()).is_some() {
+                say("no network interface found; continuing without a network until one appears");
+            }
+            thread::sleep(LOOK);
+        }
+    }
+
+    fn find(wanted: Option<&str>) -> Option<Self> {
+        let names = fs::read_dir(INTERFACES).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let name = names.filter(|name| wanted.map_or(name != "lo", |wanted| name == wanted)).min()?;
+        let number = |file| fs::read_to_string(Path::new(INTERFACES).join(&name).join(file)).ok()?.trim().parse().ok();
+        Some(Self { index: number("ifindex")?, changes: number("carrier_changes")?, name })
+    }
+
+    /// Waits for `time` and returns `true`. Returns `false` early if the link changes or is no longer the selected
+    /// interface.
+    pub(crate) fn lasts(&self, wanted: Option<&str>, time: Duration) -> bool {
+        let begun = Instant::now();
+        while Self::find(wanted).as_ref() == Some(self) {
+            let Some(left) = time.checked_sub(begun.elapsed()) else { return true };
+            thread::sleep(left.min(LOOK));
+        }
+        false
+    }
+}

@@ -1,0 +1,194 @@
+//! Configures the board's network. Pods do not depend on it: each has its own loopback address.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd as _;
+use std::path::Path;
+use std::time::Duration;
+use std::{io, mem, thread};
+
+use rustix::net::{AddressFamily, SocketType, socket};
+
+use crate::board::{Board, Network};
+use crate::dhcp;
+use crate::link::Link;
+use crate::say::say;
+
+/// Delay before retrying after the kernel rejects a configuration.
+const AGAIN: Duration = Duration::from_secs(30);
+
+/// IPv4 configuration of an interface.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    pub(crate) ip: Ipv4Addr,
+    pub(crate) prefix: u8,
+    pub(crate) gateway: Option<Ipv4Addr>,
+    pub(crate) nameservers: Vec<Ipv4Addr>,
+}
+
+/// Sets the hostname and brings up the interfaces. Slow steps run in the background, so no pod waits for the network.
+pub(crate) fn start(board: &Board) {
+    if let Some(name) = &board.hostname
+        && let Err(error) = rustix::system::sethostname(name.as_bytes())
+    {
+        say(format_args!("{name}: cannot set the hostname: {error}"));
+    }
+    if let Err(error) = up("lo") {
+        say(format_args!("lo: cannot bring up the interface: {error}"));
+    }
+    let Some(network) = board.network.clone() else { return };
+    let fixed = parse(&network);
+    if fixed.is_none() && network.address != "dhcp" {
+        // Fall back to DHCP: a board without an address could not be repaired remotely.
+        let wrong = &network.address;
+        say(format_args!("network.address: `{wrong}` is not a valid address such as 10.0.0.7/24; using dhcp"));
+    }
+    thread::spawn(move || keep(network.interface.as_deref(), fixed.as_ref()));
+}
+
+/// Keeps an interface configured, with a static address or by DHCP, for as long as the board runs.
+fn keep(interface: Option<&str>, fixed: Option<&Address>) -> ! {
+    let (mut client, mut given) = (dhcp::Client::default(), None);
+    loop {
+        let link = Link::wait_for(interface);
+        given.take_if(|(index, _)| *index != link.index);
+        client.hurry();
+        let mut turn = || -> io::Result<Duration> {
+            up(&link.name)?;
+            let pause = if fixed.is_some() { Duration::MAX } else { client.ask(&link.name) };
+            let address = fixed.or(client.address());
+            if address != given.as_ref().map(|(_, address)| address) {
+                // The old address is removed even if `configure` fails.
+                given = None;
+                configure(&link.name, address)?;
+                given = address.map(|address| (link.index, address.clone()));
+            }
+            Ok(pause)
+        };
+        let refused = |error| {
+            say(format_args!("{}: cannot configure the interface: {error}", link.name));
+            AGAIN
+        };
+        while link.lasts(interface, turn().unwrap_or_else(refused)) {}
+    }
+}
+
+fn parse(network: &Network) -> Option<Address> {
+    let (ip, prefix) = network.address.split_once('/')?;
+    let prefix = prefix.parse().ok().filter(|prefix| *prefix <= 32)?;
+    let (gateway, nameservers) = (network.gateway, network.nameservers.clone());
+    Some(Address { ip: ip.parse().ok()?, prefix, gateway, nameservers })
+}
+
+/// Replaces or removes the address of an interface, and writes the nameservers to `/etc/resolv.conf`.
+fn configure(interface: &str, address: Option<&Address>) -> io::Result<()> {
+    // Clearing the address also removes its routes.
+    let mut request = Request::of(interface)?;
+    request.0.ifr_ifru.ifru_addr = socket_address(Ipv4Addr::UNSPECIFIED);
+    request.order(libc::SIOCSIFADDR)?;
+    let Some(Address { ip, prefix, gateway, nameservers }) = address else {
+        say(format_args!("{interface}: address lost"));
+        return Ok(());
+    };
+    give(interface, *ip, *prefix)?;
+    // Without a gateway the board is still reachable from its own subnet.
+    let by = match gateway.map(|gateway| (gateway, route(gateway))) {
+        Some((gateway, Ok(()))) => format!(" via {gateway}"),
+        Some((gateway, Err(error))) => format!("; cannot use gateway {gateway}: {error}"),
+        None => String::new(),
+    };
+    say(format_args!("{interface}: {ip}/{prefix}{by}"));
+    let servers: String = nameservers.iter().map(|server| format!("nameserver {server}\n")).collect();
+    if !servers.is_empty()
+        && let Err(error) = fs::create_dir_all("/etc").and_then(|()| fs::write(Path::new("/etc/resolv.conf"), servers))
+    {
+        say(format_args!("/etc/resolv.conf: {error}"));
+    }
+    Ok(())
+}
+
+fn give(interface: &str, ip: Ipv4Addr, prefix: u8) -> io::Result<()> {
+    let mask = Ipv4Addr::from(u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0));
+    let mut request = Request::of(interface)?;
+    request.0.ifr_ifru.ifru_addr = socket_address(ip);
+    request.order(libc::SIOCSIFADDR)?;
+    request.0.ifr_ifru.ifru_netmask = socket_address(mask);
+    request.order(libc::SIOCSIFNETMASK)
+}
+
+/// Adds the default route.
+fn route(gateway: Ipv4Addr) -> io::Result<()> {
+    // SAFETY: a plain C struct, for which all zeros is a valid value.
+    let mut route: libc::rtentry = unsafe { mem::zeroed() };
+    route.rt_dst = socket_address(Ipv4Addr::UNSPECIFIED);
+    route.rt_genmask = socket_address(Ipv4Addr::UNSPECIFIED);
+    route.rt_gateway = socket_address(gateway);
+    route.rt_flags = libc::RTF_UP | libc::RTF_GATEWAY;
+    order(libc::SIOCADDRT, &mut route)
+}
+
+fn up(interface: &str) -> io::Result<()> {
+    let mut request = Request::of(interface)?;
+    request.order(libc::SIOCGIFFLAGS)?;
+    // SAFETY: the kernel has just written this member.
+    let flags = unsafe { request.0.ifr_ifru.ifru_flags };
+    request.0.ifr_ifru.ifru_flags = flags | libc::IFF_UP as libc::c_short;
+    request.order(libc::SIOCSIFFLAGS)
+}
+
+/// Argument of an interface ioctl.
+struct Request(libc::ifreq);
+
+impl Request {
+    fn of(interface: &str) -> io::Result<Self> {
+        // SAFETY: a plain C struct, for which all zeros is a valid value.
+        let mut request: libc::ifreq = unsafe { mem::zeroed() };
+        if interface.len() >= request.ifr_name.len() {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        for (to, from) in request.ifr_name.iter_mut().zip(interface.bytes()) {
+            *to = from as _;
+        }
+        Ok(Self(request))
+    }
+
+    fn order(&mut self, what: libc::c_ulong) -> io::Result<()> {
+        order(what, &mut self.0)
+    }
+}
+
+fn order<T>(what: libc::c_ulong, with: &mut T) -> io::Result<()> {
+    let socket = socket(AddressFamily::INET, SocketType::DGRAM, None)?;
+    // SAFETY: every caller passes the struct that its request expects, and the struct outlives the call.
+    match unsafe { libc::ioctl(socket.as_raw_fd(), what as _, with as *mut T) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+fn socket_address(ip: Ipv4Addr) -> libc::sockaddr {
+    // SAFETY: plain C structs, for which all zeros is a valid value. The kernel ABI gives both the same size.
+    unsafe {
+        let mut address: libc::sockaddr_in = mem::zeroed();
+        address.sin_family = libc::AF_INET as _;
+        address.sin_addr.s_addr = u32::from(ip).to_be();
+        mem::transmute::<libc::sockaddr_in, libc::sockaddr>(address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_requires_a_prefix_length() {
+        let of = |address: &str| {
+            parse(&Network { interface: None, address: address.into(), gateway: None, nameservers: Vec::new() })
+        };
+        let address = of("192.168.1.7/24").expect("an address");
+        assert_eq!((address.ip, address.prefix), (Ipv4Addr::new(192, 168, 1, 7), 24));
+        for wrong in ["192.168.1.7", "192.168.1/24", "192.168.1.7/33", "fe80::1/64", "/24", "dhcp"] {
+            assert_eq!(of(wrong), None, "{wrong}");
+        }
+    }
+}

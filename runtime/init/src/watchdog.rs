@@ -1,0 +1,91 @@
+//! The hardware watchdog, which resets the board unless it is fed regularly.
+//!
+//! It has its own feeding thread, because an SD card may stall for longer than the timeout. The thread feeds it only
+//! while init makes progress, from before the data partition is mounted until the kernel restarts.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::ioctl::{Updater, opcode};
+
+use crate::board;
+use crate::say::say;
+
+/// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
+const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);
+/// Interval at which the watchdog is fed.
+const MEAL: Duration = Duration::from_secs(1);
+/// Maximum time between two progress reports. Init exceeds it only if it hangs, for example on an unresponsive SD card.
+const LONGEST_STEP: Duration = Duration::from_secs(180);
+
+/// Handle to the watchdog. Does nothing if the board has none.
+pub(crate) struct Watchdog(Arc<Mutex<State>>);
+
+struct State {
+    device: Option<File>,
+    /// Time of init's last progress report.
+    step: Instant,
+}
+
+impl Watchdog {
+    /// Starts feeding the watchdog, and opens the device if it already exists. Its driver may still be waiting for
+    /// another driver.
+    pub(crate) fn start(board: &board::Watchdog) -> Self {
+        let watchdog = Self(Arc::new(Mutex::new(State { device: None, step: Instant::now() })));
+        let _ = watchdog.open(board);
+        let fed = Self(watchdog.0.clone());
+        thread::spawn(move || {
+            loop {
+                thread::sleep(MEAL);
+                let State { device, step } = &mut *fed.state();
+                if let Some(device) = device.as_mut().filter(|_| step.elapsed() < LONGEST_STEP) {
+                    let _ = device.write_all(b"w");
+                }
+            }
+        });
+        watchdog
+    }
+
+    /// Switches to the given device and timeout, and logs the result.
+    pub(crate) fn set(&self, board: &board::Watchdog) {
+        self.stop();
+        match self.open(board) {
+            Ok(seconds) => say(format_args!("{}: timeout {seconds} s", board.device.display())),
+            Err(error) => say(format_args!(
+                "{}: cannot set the timeout to {} s: {error}",
+                board.device.display(),
+                board.timeout_seconds
+            )),
+        }
+    }
+
+    /// Opens the device and returns its timeout in seconds. A device that rejects the requested timeout keeps running
+    /// with its own.
+    fn open(&self, board: &board::Watchdog) -> io::Result<i32> {
+        let mut state = self.state();
+        let device = state.device.insert(OpenOptions::new().write(true).open(&board.device)?);
+        let mut seconds = i32::try_from(board.timeout_seconds).unwrap_or(i32::MAX);
+        // SAFETY: the kernel reads and writes one integer.
+        unsafe { rustix::ioctl::ioctl(device, Updater::<{ SET_TIMEOUT }, i32>::new(&mut seconds)) }?;
+        Ok(seconds)
+    }
+
+    /// Reports that init is making progress.
+    pub(crate) fn step(&self) {
+        self.state().step = Instant::now();
+    }
+
+    /// Disarms the watchdog with the magic close character.
+    pub(crate) fn stop(&self) {
+        if let Some(mut device) = self.state().device.take() {
+            let _ = device.write_all(b"V");
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

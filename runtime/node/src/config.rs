@@ -1,0 +1,83 @@
+//! Configuration of a [`husk_node::Kubelet`].
+
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use husk_core::NodeConfig;
+use husk_core::backoff::BackoffConfig;
+use husk_core::eviction::EvictionConfig;
+use husk_core::spec::ResourceList;
+use husk_engine::{Bounds, LogConfig, Metering};
+use husk_images::{ImageTable, ImagesConfig};
+
+use crate::host::peripherals::Devices;
+use crate::references::References;
+use crate::security::users::IDS_PER_POD;
+use crate::shares::MemoryQos;
+
+/// The configuration of an agent.
+#[derive(Clone)]
+pub struct AgentConfig {
+    /// Directory for the volumes of pods and the root directories of containers.
+    pub data_dir: PathBuf,
+    /// Directory for the compiled code cache, or `None` for no cache on disk.
+    pub cache_dir: Option<PathBuf>,
+    /// The mapping from image names to modules.
+    pub images: ImageTable,
+    /// Image sources and garbage collection settings.
+    pub images_config: ImagesConfig,
+    /// The peripherals that pods can claim.
+    pub devices: Devices,
+    /// The source of the ConfigMaps, Secrets and Services that pods refer to.
+    pub references: Arc<dyn References>,
+    /// The node's name, which is the `spec.nodeName` of its pods.
+    pub node_name: String,
+    /// The limits that apply to pods.
+    pub limits: NodeLimits,
+}
+
+/// The limits that a node applies to its pods.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeLimits {
+    /// Restart back-off for crashing containers.
+    pub crash_loop: BackoffConfig,
+    /// `terminated-pod-gc-threshold`: the number of terminated pods to keep. The oldest are deleted first; 0 disables
+    /// deletion (TERM-09).
+    pub terminated_pods: usize,
+    /// The sum of `systemReserved` and `kubeReserved`, which is not available to pods.
+    pub reserved: ResourceList,
+    /// Number of user IDs for a pod with its own user namespace, a multiple of 65,536 (META-07).
+    pub ids_per_pod: u32,
+    /// `memoryThrottlingFactor` and `memoryReservationPolicy`.
+    pub memory_qos: MemoryQos,
+    /// Node-pressure eviction settings (RES-09). The thresholds are subtracted from the allocatable resources.
+    pub evictions: EvictionConfig,
+    /// Number of threads that run guests, or `None` for the number of CPUs (`husk.guestThreads`).
+    pub guest_threads: Option<NonZeroU32>,
+    /// Per-container limits on resources that manifests cannot limit.
+    pub bounds: Bounds,
+    /// Size and rate limits of each container's log.
+    pub log: LogConfig,
+    /// The mechanism that preempts running guests (`husk.metering`).
+    pub metering: Metering,
+}
+
+impl Default for NodeLimits {
+    /// Returns upstream's defaults.
+    fn default() -> Self {
+        let terminated_pods = NodeConfig::default().terminated_pod_gc_threshold;
+        Self {
+            crash_loop: BackoffConfig::default(),
+            terminated_pods,
+            reserved: ResourceList::new(),
+            ids_per_pod: IDS_PER_POD,
+            memory_qos: MemoryQos::default(),
+            evictions: EvictionConfig::default(),
+            guest_threads: None,
+            bounds: Bounds::default(),
+            log: LogConfig::default(),
+            metering: Metering::Fuel,
+        }
+    }
+}

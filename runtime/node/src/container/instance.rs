@@ -1,0 +1,88 @@
+//! Operations on a running container instance: signals, termination messages, and exec for probes and hooks.
+
+use husk_core::io::Outcome;
+use husk_core::termination_message;
+use husk_engine::Container;
+use k8s_openapi::api::core::v1::Container as Definition;
+
+/// Maximum number of bytes of an exec's output that are included in a message.
+const MOST_OUTPUT: usize = 10 * 1024;
+
+/// Delivers a stop signal.
+pub(crate) fn signal(container: &Container, name: &str) {
+    if let Err(error) = container.signal(name) {
+        // Validation rejects unknown signal names. If one gets here anyway, the pod must still terminate.
+        tracing::warn!(%error, "cannot send the stop signal; sending SIGTERM instead");
+        let _ = container.signal("SIGTERM");
+    }
+}
+
+/// Returns the first line of a trap's description, or an empty string if there was no trap.
+pub fn reason(detail: Option<String>) -> String {
+    let detail = detail.unwrap_or_default();
+    let (reason, place) = detail.split_once('\n').unwrap_or((&detail, ""));
+    if !place.is_empty() {
+        tracing::debug!(reason, place, "trap");
+    }
+    reason.to_owned()
+}
+
+/// Returns the termination message of an exited container: the cause of any trap, and the container's own message
+/// (STATE-06).
+pub(crate) fn last_words(container: &Container, outcome: Outcome, policy: MessagePolicy) -> String {
+    let mut said = termination_message::from_file(container.last_words());
+    if said.is_empty() && policy == MessagePolicy::FallbackToLogsOnError && outcome.exit_code() != 0 {
+        let lines = container.lines();
+        let lines: Vec<_> =
+            lines.iter().map(|line| [&*line.text, if line.partial { "" } else { "\n" }].concat()).collect();
+        said = termination_message::from_log(lines.iter().map(String::as_str));
+    }
+    termination_message::join(&reason(container.detail()), &said)
+}
+
+/// A container's `terminationMessagePolicy`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum MessagePolicy {
+    /// Use the content of the termination message file.
+    #[default]
+    File,
+    /// Use the end of the log if the file is empty and the container failed.
+    FallbackToLogsOnError,
+}
+
+impl MessagePolicy {
+    /// Returns the policy of a container.
+    pub(crate) fn of(container: &Definition) -> Self {
+        match container.termination_message_policy.as_deref() {
+            Some("FallbackToLogsOnError") => Self::FallbackToLogsOnError,
+            _ => Self::File,
+        }
+    }
+}
+
+/// The failure of a command in a container, with a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ExecFailure {
+    /// The command ran and failed.
+    Failed(String),
+    /// The command could not be run.
+    NotRun(String),
+}
+
+/// Runs a command in the container's context. Dropping the future kills the command.
+pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<(), ExecFailure> {
+    let mut exec = container.exec(command).await.map_err(|error| ExecFailure::NotRun(error.to_string()))?;
+    let done = exec.wait().await;
+    if done.outcome == Outcome::Code(0) {
+        return Ok(());
+    }
+    let how = match done.outcome {
+        Outcome::Code(code) => format!("exit code {code}"),
+        Outcome::Signal(number) => format!("ended by signal {number}"),
+        Outcome::Trap(_) => reason(done.detail),
+    };
+    let kept = &done.output[..done.output.len().min(MOST_OUTPUT)];
+    let output = String::from_utf8_lossy(kept);
+    let output = output.trim_end();
+    Err(ExecFailure::Failed(if output.is_empty() { how } else { format!("{how}: {output}") }))
+}

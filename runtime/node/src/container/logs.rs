@@ -1,0 +1,136 @@
+//! The logs of all pods. Each container has one log across all its instances and pod updates, with the position at
+//! which each instance started.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use husk_api::container_names;
+use husk_core::io::{InstanceRef, PodUid};
+use husk_engine::{Container, Log, LogConfig};
+use k8s_openapi::api::core::v1::Pod;
+use tokio::sync::watch;
+
+/// The logs by pod and container. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub struct Logs {
+    config: LogConfig,
+    outputs: Arc<Mutex<HashMap<PodUid, BTreeMap<String, Output>>>>,
+}
+
+/// The output of a container. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub struct Output {
+    /// The lines that the container wrote.
+    pub log: Log,
+    /// The instances that wrote them.
+    pub instances: watch::Sender<Instances>,
+}
+
+/// The instances of a container whose logs can still be requested.
+#[derive(Clone, Debug, Default)]
+pub struct Instances {
+    /// The running or most recent instance.
+    pub last: Option<Instance>,
+    /// The instance before the most recent one.
+    pub previous: Option<Instance>,
+}
+
+/// An instance and its part of the log.
+#[derive(Clone, Debug)]
+pub struct Instance {
+    /// The instance's number, counted from 0 per container.
+    number: u64,
+    /// Sequence number of the instance's first line.
+    pub first: u64,
+    /// Whether the instance is running.
+    pub state: State,
+}
+
+/// The state of an instance.
+#[derive(Clone, Debug)]
+pub enum State {
+    /// The instance is running.
+    Running(Container),
+    /// The instance has exited. The value is the sequence number of the first line after its output.
+    Ended(u64),
+}
+
+impl Instances {
+    /// Returns the sequence number of the first line after the output of a current or earlier instance, or `None` if it
+    /// is still running.
+    pub fn end_of(&self, instance: &Instance) -> Option<u64> {
+        let oldest =
+            [&self.previous, &self.last].into_iter().flatten().find(|known| known.number >= instance.number)?;
+        match oldest.state {
+            // The instance is no longer tracked. The oldest tracked one started after it ended.
+            _ if oldest.number > instance.number => Some(oldest.first),
+            State::Running(_) => None,
+            State::Ended(end) => Some(end),
+        }
+    }
+
+    /// Returns the container of the latest instance if it is running.
+    pub fn running(&self) -> Option<&Container> {
+        match &self.last.as_ref()?.state {
+            State::Running(container) => Some(container),
+            State::Ended(_) => None,
+        }
+    }
+}
+
+impl Logs {
+    /// Creates an empty set of logs, each of which will have these limits.
+    pub(crate) fn new(config: LogConfig) -> Self {
+        Self { config, outputs: Arc::default() }
+    }
+
+    /// Returns the logs of a pod's containers, creating the missing ones.
+    pub(crate) fn of(&self, uid: &PodUid, pod: &Pod) -> BTreeMap<String, Log> {
+        let mut all = self.lock();
+        let outputs = all.entry(uid.clone()).or_default();
+        for name in container_names(pod.spec.as_ref()) {
+            if !outputs.contains_key(name) {
+                outputs.insert(
+                    name.to_owned(),
+                    Output { log: Log::new(self.config), instances: watch::Sender::default() },
+                );
+            }
+        }
+        outputs.iter().map(|(name, output)| (name.clone(), output.log.clone())).collect()
+    }
+
+    /// Returns the output of a container.
+    pub fn output(&self, pod: &PodUid, container: &str) -> Option<Output> {
+        self.lock().get(pod)?.get(container).cloned()
+    }
+
+    /// Records the start of an instance.
+    pub(crate) fn started(&self, instance: &InstanceRef, container: &Container) {
+        let Some(output) = self.output(&instance.pod, &instance.container) else { return };
+        output.instances.send_modify(|instances| {
+            let number = instances.last.as_ref().map_or(0, |last| last.number + 1);
+            let new = Instance { number, first: container.first_line(), state: State::Running(container.clone()) };
+            instances.previous = instances.last.replace(new);
+        });
+    }
+
+    /// Records the exit of the latest instance. All its output must already be in the log.
+    pub(crate) fn ended(&self, instance: &InstanceRef) {
+        let Some(output) = self.output(&instance.pod, &instance.container) else { return };
+        output.instances.send_modify(|instances| {
+            if let Some(last) = &mut instances.last {
+                last.state = State::Ended(output.log.written());
+            }
+        });
+    }
+
+    /// Removes a pod's logs. Existing handles to them stay valid.
+    pub(crate) fn forget(&self, uid: &PodUid) {
+        self.lock().remove(uid);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<PodUid, BTreeMap<String, Output>>> {
+        // The map is consistent between any two changes, so poisoning can be ignored.
+        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,512 @@
+//! The agent's main task, which feeds inputs to the core and executes its actions.
+//!
+//! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
+
+mod checkpoint;
+mod containers;
+mod disks;
+mod measuring;
+mod on_disk;
+mod pressure;
+mod restore;
+mod sandboxes;
+mod views;
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time;
+
+use husk_api::{core_meta, core_spec};
+use husk_core::event::EventKind;
+use husk_core::eviction::EvictionConfig;
+use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
+use husk_core::{Action, Input, Instant, Node, NodeConfig};
+use husk_engine::{Container, Engine, StartError};
+use husk_images::Found;
+use k8s_openapi::api::core::v1::LinuxContainerUser;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
+
+use self::disks::Disks;
+use self::on_disk::Measuring;
+use self::pressure::Shortages;
+use self::restore::DeferredRecord;
+use crate::checkpoint::Keeper;
+use crate::config::AgentConfig;
+use crate::container::instance::{self, MessagePolicy};
+use crate::container::logs::Logs;
+use crate::hooks::Remark;
+use crate::host::clock::Clock;
+use crate::net::addresses::Addresses;
+use crate::pod::directory::{pod_folder, remove};
+use crate::pod::sandbox::{Ground, Sandbox};
+use crate::pod::upkeep::Updating;
+use crate::pod::{LocalPod, Work};
+use crate::probes::Turns;
+use crate::stats::histories::Histories;
+use crate::stats::measures::Measures;
+use crate::stats::metrics::Metrics;
+use crate::updates::Notice;
+use crate::updates::pod_state::PodState;
+
+/// Time that the agent waits for its guests at shutdown. A killed guest exits at its next preemption check.
+const SHUTDOWN: time::Duration = time::Duration::from_secs(10);
+
+/// A request from the agent's owner to the driver.
+pub(crate) enum Command {
+    /// Create or update a pod.
+    Apply(Box<LocalPod>),
+    /// Delete a pod.
+    Delete {
+        /// The pod's UID.
+        pod: PodUid,
+        /// Grace period in seconds. Defaults to the pod's own.
+        grace_seconds: Option<i64>,
+    },
+    /// Pass an input to the core.
+    Tell(Box<Input>),
+    /// Run image garbage collection.
+    CollectImages,
+    /// Set the eviction thresholds.
+    SetEvictions(EvictionConfig),
+    /// Drop the deferred records of static pods that no manifest has claimed.
+    ForgetUnclaimed,
+    /// Reply immediately, to show that the driver is responsive.
+    Answer(oneshot::Sender<()>),
+    /// Reply with the states of all pods.
+    Look(oneshot::Sender<Vec<PodState>>),
+    /// Stop, as if the command channel had closed.
+    End,
+}
+
+/// The result of a task that the driver spawned.
+enum Answer {
+    /// An input for the core.
+    Fact(Input),
+    /// An instance's image is available.
+    Image { instance: InstanceRef, found: Found },
+    /// The result of setting up a pod's sandbox.
+    SetUp { pod: PodUid, attempt: u32, version: u64, result: Result<Sandbox, (&'static str, String)> },
+    /// The result of running a hook.
+    Hook { instance: InstanceRef, hook: Hook, result: Result<Option<Remark>, String> },
+    /// The result of creating an instance. It runs only after the core knows of it, so that a stop request can
+    /// terminate it gracefully.
+    Created { instance: InstanceRef, version: u64, result: Result<(Container, LinuxContainerUser), StartError> },
+    /// The volumes of running pods are up to date.
+    Updated,
+    /// A measurement of the disk.
+    SawDisk(pressure::Seen),
+    /// Image garbage collection finished, with the reason and message of a warning event if it had a problem.
+    Collected(Option<(&'static str, String)>),
+}
+
+/// The state of an instance between its start and its exit.
+enum Slot {
+    /// The instance is being created. If `kill` is set, it is killed as soon as it exists.
+    Starting { kill: bool },
+    /// The instance is running.
+    Running(Container),
+}
+
+/// The dependencies of a driver.
+pub(crate) struct Tools {
+    pub(crate) ground: Ground,
+    pub(crate) engine: Engine,
+    pub(crate) addresses: Addresses,
+    pub(crate) clock: Clock,
+    pub(crate) logs: Logs,
+    pub(crate) metrics: Metrics,
+    pub(crate) measures: Measures,
+    pub(crate) histories: Histories,
+    /// Publishes the node's pressure conditions that are currently true.
+    pub(crate) short_of: watch::Sender<BTreeSet<&'static str>>,
+}
+
+/// A queued step that results from the core's actions.
+enum Order {
+    /// Execute an action.
+    Do(Action),
+    /// Publish an update that was captured when the core returned the action.
+    Tell(Notice),
+}
+
+pub(crate) struct Driver {
+    config: AgentConfig,
+    ground: Ground,
+    node: Node,
+    engine: Engine,
+    addresses: Arc<Addresses>,
+    clock: Clock,
+    /// The checkpointer, or `None` if no state outlives the agent.
+    keeper: Option<Arc<dyn Keeper>>,
+    /// Records that are restored when their pod is applied.
+    deferred: HashMap<PodUid, DeferredRecord>,
+    told_shut_down: bool,
+    pods: HashMap<PodUid, LocalPod>,
+    instances: HashMap<InstanceRef, Slot>,
+    hooks: HashMap<(InstanceRef, Hook), AbortHandle>,
+    /// Image pulls in progress.
+    pulls: HashMap<InstanceRef, AbortHandle>,
+    updating: Updating,
+    turns: Turns,
+    disks: Disks,
+    shortages: Shortages,
+    measuring: Measuring,
+    short_of: watch::Sender<BTreeSet<&'static str>>,
+    answer: mpsc::UnboundedSender<Answer>,
+    answers: mpsc::UnboundedReceiver<Answer>,
+    notices: broadcast::Sender<Notice>,
+    logs: Logs,
+    metrics: Metrics,
+    measures: Measures,
+    histories: Histories,
+}
+
+impl Driver {
+    pub(crate) fn new(config: AgentConfig, tools: Tools, notices: broadcast::Sender<Notice>) -> Self {
+        let Tools { ground, engine, addresses, clock, logs, metrics, measures, histories, short_of } = tools;
+        let (answer, answers) = mpsc::unbounded_channel();
+        engine.set_memory_limit(ground.machine.memory_for_pods());
+        let node = NodeConfig {
+            node_name: config.node_name.clone(),
+            crash_loop: config.limits.crash_loop,
+            terminated_pod_gc_threshold: config.limits.terminated_pods,
+            ..NodeConfig::default()
+        };
+        Self {
+            config,
+            ground,
+            node: Node::new(node),
+            engine,
+            addresses: Arc::new(addresses),
+            clock,
+            keeper: None,
+            deferred: HashMap::new(),
+            told_shut_down: false,
+            pods: HashMap::new(),
+            instances: HashMap::new(),
+            hooks: HashMap::new(),
+            pulls: HashMap::new(),
+            updating: Updating::No,
+            turns: Turns::default(),
+            disks: Disks::default(),
+            shortages: Shortages::new(),
+            measuring: Measuring::default(),
+            short_of,
+            answer,
+            answers,
+            notices,
+            logs,
+            metrics,
+            measures,
+            histories,
+        }
+    }
+
+    /// Runs until the command channel closes.
+    pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+        let mut collection = self.ground.images.collections();
+        let mut looks = disks::looks();
+        let mut measurements = measuring::measurements();
+        let [mut memory, mut shortages] = pressure::looks();
+        let mut storage = on_disk::looks();
+        let mut changes = self.ground.references.changes();
+        loop {
+            while self.carry_out_all() {}
+            self.give_up_pulls();
+            if self.node.is_shut_down() && !self.told_shut_down {
+                self.told_shut_down = true;
+                self.tell(Notice::ShutDown { at: self.now() });
+            }
+            let wake = self.node.next_wake().map(|at| self.clock.until(at));
+            let sleep = async {
+                match wake {
+                    Some(time) => tokio::time::sleep(time).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                command = commands.recv() => match command {
+                    Some(Command::End) | None => return self.abandon().await,
+                    Some(command) => self.command(command),
+                },
+                Some(answer) = self.answers.recv() => self.answered(answer),
+                Ok(()) = changes.changed() => self.references_changed(),
+                () = sleep => self.node.advance(self.now()),
+                _ = collection.tick() => self.collect_images(),
+                _ = looks.tick() => self.look_at_disks(),
+                _ = measurements.tick() => self.measure(),
+                _ = memory.tick(), if !self.instances.is_empty() => self.look_at_memory(),
+                _ = shortages.tick() => self.look_what_is_left(),
+                _ = storage.tick(), if !self.instances.is_empty() => self.hold_to_storage_limits(),
+            }
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    fn fact(&mut self, input: Input) {
+        let now = self.now();
+        self.histories.input(now, &input);
+        self.node.handle(now, input);
+    }
+
+    fn command(&mut self, command: Command) {
+        match command {
+            Command::Apply(local) => {
+                let (meta, spec) = (core_meta(&local.pod), core_spec(&local.pod));
+                self.metrics.take(&local.pod, self.ground.users.gives_range(&local.pod));
+                self.ground.images.reserve(&PodUid::from(meta.uid.as_str()), local.image_names().collect());
+                match self.pods.entry(PodUid::from(meta.uid.as_str())) {
+                    Entry::Occupied(known) => {
+                        let known = known.into_mut();
+                        let file = local.file().filter(|file| known.file() != Some(file)).map(str::to_owned);
+                        known.update(*local);
+                        if let Some(file) = file {
+                            let pod = PodUid::from(meta.uid.as_str());
+                            self.tell(Notice::Moved { at: self.now(), pod, file });
+                        }
+                        // Downward API volumes may contain the labels and annotations.
+                        self.update_volumes();
+                    }
+                    Entry::Vacant(unknown) => {
+                        unknown.insert(*local);
+                        self.restore_deferred(&PodUid::from(meta.uid.as_str()));
+                    }
+                }
+                self.fact(Input::Applied { meta, spec: Box::new(spec) });
+            }
+            Command::Delete { pod, grace_seconds } => self.fact(Input::DeleteRequested { pod, grace_seconds }),
+            Command::Tell(input) => self.fact(*input),
+            Command::CollectImages => self.collect_images(),
+            Command::SetEvictions(config) => self.set_evictions(config),
+            Command::ForgetUnclaimed => self.forget_unclaimed(),
+            // The caller may have stopped waiting.
+            Command::Answer(reply) => drop(reply.send(())),
+            Command::Look(reply) => {
+                // The caller may have stopped waiting.
+                let _ = reply.send(self.states());
+            }
+            // Handled in `run`.
+            Command::End => {}
+        }
+    }
+
+    fn answered(&mut self, answer: Answer) {
+        match answer {
+            Answer::Fact(input) => {
+                if let Input::Exited { instance, .. } = &input {
+                    self.logs.ended(instance);
+                    self.instances.remove(instance);
+                }
+                if let Input::TornDown { pod, .. } = &input
+                    && let Some(local) = self.pods.get_mut(pod)
+                {
+                    local.work = Work::None;
+                }
+                self.fact(input);
+            }
+            Answer::Image { instance, found } => {
+                let (image_id, pulled) = (found.id.clone(), found.pulled);
+                if let Some(local) = self.pods.get_mut(&instance.pod) {
+                    local.images.insert(instance.container.to_string(), found);
+                }
+                self.fact(Input::ImageReady { instance, image_id, pulled });
+            }
+            Answer::SetUp { pod, attempt, version, result } => self.was_set_up(pod, attempt, version, result),
+            Answer::Created { instance, version, result } => self.created(instance, version, result),
+            Answer::SawDisk(seen) => self.saw_disk(seen),
+            Answer::Collected(wrong) => {
+                if let Some((reason, message)) = wrong {
+                    self.tell(Notice::Node { at: self.now(), kind: EventKind::Warning, reason, message });
+                }
+            }
+            Answer::Updated => {
+                if std::mem::take(&mut self.updating) == Updating::AndAgain {
+                    self.update_volumes();
+                }
+            }
+            Answer::Hook { instance, hook, result } => {
+                self.hooks.remove(&(instance.clone(), hook));
+                if let Ok(Some(Remark { reason, message })) = &result {
+                    let (instance, message) = (instance.clone(), message.clone());
+                    self.fact(Input::Remark { instance, reason: (*reason).into(), message });
+                }
+                self.fact(Input::HookDone { instance, hook, result: result.map(|_| ()) });
+            }
+        }
+    }
+
+    fn created(
+        &mut self,
+        instance: InstanceRef,
+        version: u64,
+        result: Result<(Container, LinuxContainerUser), StartError>,
+    ) {
+        let slot = self.instances.remove(&instance);
+        let (container, user) = match result {
+            Ok(created) => created,
+            Err(StartError { reason, message, .. }) => {
+                if let Some(local) = self.pods.get_mut(&instance.pod) {
+                    local.wants = true;
+                }
+                self.fact(Input::StartFailed { instance, reason: reason.into(), message });
+                if version != self.ground.version() {
+                    self.references_changed();
+                }
+                return;
+            }
+        };
+        if matches!(slot, Some(Slot::Starting { kill: true })) {
+            container.kill();
+        }
+        self.logs.started(&instance, &container);
+        self.instances.insert(instance.clone(), Slot::Running(container.clone()));
+        let id = container.id().to_owned();
+        if let Some(local) = self.pods.get_mut(&instance.pod) {
+            local.users.insert(instance.container.to_string(), user);
+        }
+        self.fact(Input::Started { instance: instance.clone(), id });
+        let checkpoint = self.checkpoint_before_start(&instance);
+        let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
+        let policy = definition.map(MessagePolicy::of).unwrap_or_default();
+        let answer = self.answer.clone();
+        husk_engine::task::spawn(async move {
+            tokio::select! {
+                () = checkpoint => container.start(),
+                _ = container.wait() => {}
+            }
+            let outcome = container.wait().await;
+            let message = instance::last_words(&container, outcome, policy);
+            let _ = answer.send(Answer::Fact(Input::Exited { instance, outcome, message }));
+        });
+    }
+
+    /// Executes the core's pending actions. Returns `false` if there were none.
+    fn carry_out_all(&mut self) -> bool {
+        let mut orders = Vec::new();
+        while let Some(action) = self.node.poll_action() {
+            self.histories.action(self.now(), &action);
+            match action {
+                // Persist before publishing, so that a status that was observed is not lost.
+                Action::Persist { pod, urgency } => self.persist(&pod, urgency),
+                Action::StatusChanged { pod } => {
+                    self.grant(&pod);
+                    orders.extend(self.status_of(pod).map(Order::Tell));
+                }
+                other => orders.push(Order::Do(other)),
+            }
+        }
+        self.histories.settled(self.now(), &self.node);
+        let some = !orders.is_empty();
+        for order in orders {
+            match order {
+                Order::Do(action) => self.carry_out(action),
+                Order::Tell(notice) => self.tell(notice),
+            }
+        }
+        some
+    }
+
+    fn persist(&self, pod: &PodUid, urgency: Urgency) {
+        if let (Some(keeper), Some(record)) = (&self.keeper, self.node.record(pod)) {
+            keeper.persist(self.now(), &record, urgency);
+        }
+    }
+
+    fn carry_out(&mut self, action: Action) {
+        match action {
+            Action::SetUp { pod, attempt } => self.set_up(pod, attempt),
+            Action::PullImage { instance } => self.pull(instance),
+            Action::Start { instance } => self.start(instance),
+            Action::Signal { instance, signal } => {
+                if let Some(Slot::Running(container)) = self.instances.get(&instance) {
+                    instance::signal(container, &signal);
+                }
+            }
+            Action::Kill { instance } => match self.instances.get_mut(&instance) {
+                Some(Slot::Running(running)) => running.kill(),
+                Some(Slot::Starting { kill }) => *kill = true,
+                // The instance has already exited, and the core has been notified.
+                None => {}
+            },
+            Action::RunProbe { instance, kind, run, timeout } => self.probe(instance, kind, run, timeout),
+            Action::RunHook { instance, hook } => self.run_hook(instance, hook),
+            Action::CancelHook { instance, hook } => {
+                if let Some(task) = self.hooks.remove(&(instance, hook)) {
+                    task.abort();
+                }
+            }
+            Action::UpdateResources { instance, revision, resources } => {
+                self.update_resources(instance, revision, &resources);
+            }
+            Action::Teardown { pod, attempt } => self.tear_down(pod, attempt),
+            Action::StatusChanged { .. } | Action::Persist { .. } => {}
+            // Only the object is gone. The pod's containers may still be running and are torn down afterwards.
+            Action::Gone { pod } => self.tell(Notice::Gone { at: self.now(), pod }),
+            Action::Forget { pod } => {
+                self.pods.remove(&pod);
+                self.ground.images.release(&pod);
+                self.logs.forget(&pod);
+                self.tell(Notice::Forgotten { at: self.now(), pod });
+            }
+            Action::Record { event } => self.tell(Notice::Event { at: self.now(), event: Arc::new(event) }),
+        }
+    }
+
+    fn tell(&self, notice: Notice) {
+        self.metrics.observe(&notice);
+        // There may be no subscribers.
+        let _ = self.notices.send(notice);
+    }
+
+    fn answer_async(&self, work: impl Future<Output = Answer> + Send + 'static) -> AbortHandle {
+        let answer = self.answer.clone();
+        let task = husk_engine::task::spawn(async move {
+            let _ = answer.send(work.await);
+        });
+        task.abort_handle()
+    }
+
+    fn answer_blocking(&self, work: impl FnOnce() -> Answer + Send + 'static) {
+        let answer = self.answer.clone();
+        husk_engine::task::detach(move || {
+            let _ = answer.send(work());
+        });
+    }
+
+    /// Kills all guests and cleans up after the pods when the driver stops.
+    async fn abandon(mut self) {
+        self.hooks.drain().for_each(|(_, task)| task.abort());
+        self.pulls.drain().for_each(|(_, task)| task.abort());
+        for slot in self.instances.values_mut() {
+            match slot {
+                Slot::Starting { kill } => *kill = true,
+                Slot::Running(running) => running.kill(),
+            }
+        }
+        let quiet = async {
+            while self.is_busy() {
+                // Actions that the core returns from here on are not executed.
+                let Some(answer) = self.answers.recv().await else { break };
+                self.answered(answer);
+            }
+        };
+        if tokio::time::timeout(SHUTDOWN, quiet).await.is_err() {
+            tracing::warn!("guests are still running after being killed");
+        }
+        // Keep the volumes if the pods will be restored.
+        if self.keeper.is_none() {
+            for pod in self.pods.keys() {
+                remove(&pod_folder(&self.config.data_dir, pod));
+            }
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.instances.is_empty() || self.pods.values().any(|local| !matches!(local.work, Work::None))
+    }
+}

@@ -1,0 +1,250 @@
+//! The core's actions on a container: image pulls, starts, resizes, probes and hooks.
+
+use std::time;
+
+use husk_core::Input;
+use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
+use husk_core::memory::Throttle;
+use husk_core::spec::{ProbeKind, PullPolicy, Resources};
+use husk_engine::{Container, StartError};
+use husk_images::{Asker, News, NoImage};
+use tokio::task::AbortHandle;
+
+use super::{Answer, Driver, Slot};
+use crate::pod::LocalPod;
+use crate::pod::directory::pod_folder;
+use crate::pod::start::{self, Prepared};
+use crate::pod::target_view::TargetView;
+use crate::probes::{self, Target};
+use crate::{hooks, shares};
+
+impl Driver {
+    pub(super) fn pull(&mut self, instance: InstanceRef) {
+        let Some(local) = self.pods.get(&instance.pod) else { return };
+        let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
+        let (images, engine, base) = (self.ground.images.clone(), self.engine.clone(), local.base.clone());
+        let policy = self.pull_policy(&instance).unwrap_or_default();
+        let asker = self.asker(&instance, &image, local);
+        let wanted = instance.clone();
+        let task = self.answer_async(async move {
+            let found = match images.ensure(&image, &base, policy, &asker).await {
+                Ok(found) => match engine.prepare(&found.image).await {
+                    Ok(()) => Ok(found),
+                    // The image is present. A compile error is reported when the container is created.
+                    Err(error) if error.is_of_compiler() => Ok(found),
+                    Err(error) => Err(error.into()),
+                },
+                Err(error) => Err(error),
+            };
+            match found {
+                Ok(found) => Answer::Image { instance, found },
+                Err(NoImage { reason, message }) => {
+                    Answer::Fact(Input::ImageFailed { instance, reason: reason.into(), message })
+                }
+            }
+        });
+        self.pulls.insert(wanted, task);
+    }
+
+    /// Returns the credentials for a pull, and a callback that turns its progress into events.
+    fn asker(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> Asker {
+        let (keys, missing) = self.ground.keys(&local.pod);
+        let (answer, instance, image) = (self.answer.clone(), instance.clone(), image.to_owned());
+        let tell = move |input| drop(answer.send(Answer::Fact(input)));
+        let remark = |instance: &InstanceRef, reason: &'static str, message| Input::Remark {
+            instance: instance.clone(),
+            reason: reason.into(),
+            message,
+        };
+        let told = move |news| match news {
+            News::Begun => {
+                if !missing.is_empty() {
+                    // Upstream's message.
+                    let names = missing.join(", ");
+                    let message = format!(
+                        "Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed."
+                    );
+                    tell(remark(&instance, "FailedToRetrieveImagePullSecret", message));
+                }
+                tell(Input::ImagePulling { instance: instance.clone() });
+            }
+            News::InVain(why) => {
+                let message = format!("Failed to pull image \"{image}\": {why}; using the image on the node");
+                tell(remark(&instance, "Failed", message));
+            }
+        };
+        Asker { keys, told: Box::new(told) }
+    }
+
+    /// Cancels the pulls that no container is waiting for.
+    pub(super) fn give_up_pulls(&mut self) {
+        self.pulls.retain(|instance, task| {
+            let is_wanted = self.node.awaits_image(instance);
+            if !is_wanted {
+                task.abort();
+            }
+            is_wanted
+        });
+    }
+
+    /// Runs image garbage collection, keeping the images that this node's pods may need.
+    pub(super) fn collect_images(&self) {
+        let wanted = self.pods.values().flat_map(LocalPod::image_names).collect();
+        let images = self.ground.images.clone();
+        self.answer_async(async move { Answer::Collected(images.collect_and_tell(wanted).await) });
+    }
+
+    pub(super) fn pull_policy(&self, instance: &InstanceRef) -> Option<PullPolicy> {
+        let spec = self.node.spec(&instance.pod)?;
+        spec.container(&instance.container).map(|(_, container)| container.image_pull_policy)
+    }
+
+    pub(super) fn start(&mut self, instance: InstanceRef) {
+        let Some(local) = self.pods.get(&instance.pod) else { return };
+        let target = local.target_of(&instance.container).and_then(|target| {
+            let folder = pod_folder(&self.config.data_dir, &instance.pod).join("targets").join(&*instance.container);
+            let output = self.logs.output(&instance.pod, &target.name)?;
+            Some(start::Target { container: target.clone(), output, folder })
+        });
+        let allocated = self.node.allocated(&instance.pod, &instance.container);
+        let throttle = allocated.and_then(|resources| self.throttle(&instance.pod, resources));
+        let start = match local.start(&instance, allocated, throttle, target) {
+            Ok(start) => start,
+            Err(message) => {
+                let (reason, message) = ("CreateContainerConfigError".into(), message.to_owned());
+                return self.fact(Input::StartFailed { instance, reason, message });
+            }
+        };
+        let log = local.logs.get(&*instance.container).cloned().unwrap_or_default();
+        let (engine, ground) = (self.engine.clone(), self.ground.clone());
+        self.instances.insert(instance.clone(), Slot::Starting { kill: false });
+        self.answer_async(async move {
+            let version = ground.version();
+            let config = husk_engine::task::spawn_blocking(move || start.config(&ground)).await;
+            let config = config
+                .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
+            let result = match config {
+                Ok(Prepared { config, view, user }) => engine.create(config, log).await.map(|container| {
+                    if let Some(view) = view {
+                        husk_engine::task::spawn(shown_while(container.clone(), view));
+                    }
+                    (container, user)
+                }),
+                Err(error) => Err(error),
+            };
+            Answer::Created { instance, version, result }
+        });
+    }
+
+    /// Applies the allocated resources to a running instance (RES-11).
+    pub(super) fn update_resources(&mut self, instance: InstanceRef, revision: u32, resources: &Resources) {
+        // A starting instance has the resources that were allocated at its start. The core retries.
+        let changed = match self.instances.get(&instance) {
+            Some(Slot::Running(running)) => {
+                let changed = running.change_memory_limit(shares::memory_limit(resources));
+                if changed.is_ok() {
+                    running.change_memory_throttle(self.throttle(&instance.pod, resources));
+                    running.change_cpu(shares::of_container(resources));
+                }
+                changed.map_err(|error| error.to_string())
+            }
+            _ => Err("the container is not running".to_owned()),
+        };
+        self.fact(match changed {
+            Ok(()) => Input::ResourcesUpdated { instance, revision },
+            Err(message) => Input::ResourcesFailed { instance, revision, message },
+        });
+    }
+
+    /// Returns the memory throttle for a container with the given allocated resources (RES-10).
+    fn throttle(&self, pod: &PodUid, granted: &Resources) -> Option<Throttle> {
+        let allocatable = self.ground.machine.memory_for_pods()?;
+        self.config.limits.memory_qos.throttle(self.node.spec(pod)?, granted, allocatable)
+    }
+
+    /// Applies the allocated resources to the pod as a whole. There is no action for this; it follows each status
+    /// change.
+    pub(super) fn grant(&self, pod: &PodUid) {
+        let share = self.pods.get(pod).and_then(|local| local.share.as_ref());
+        if let (Some(share), Some(spec)) = (share, self.node.spec(pod)) {
+            share.change_cpu(shares::of_pod(spec));
+            share.keep_memory(self.config.limits.memory_qos.reservation(spec));
+            // Retried at the next status change. Until then the old limit applies.
+            if let Err(error) = share.change_memory_limit(shares::memory_of_pod(spec)) {
+                tracing::debug!(%pod, %error, "the pod holds more memory than it was granted");
+            }
+        }
+    }
+
+    pub(super) fn probe(&mut self, instance: InstanceRef, kind: ProbeKind, run: u32, timeout: time::Duration) {
+        let found = self.pods.get(&instance.pod).and_then(|local| {
+            let probe = local.probe(&instance.container, kind)?.clone();
+            let container = local.container(&instance.container)?.clone();
+            Some((probe, container, local.sandbox.as_ref()?.address.ip()))
+        });
+        let (Some((probe, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
+        else {
+            // The instance has exited. The core will receive the exit and discard this result.
+            let (result, message) = (ProbeOutcome::Failure, "the container is not running".into());
+            return self.fact(Input::ProbeResult { instance, kind, run, result, message });
+        };
+        let (running, turns, metrics) = (running.clone(), self.turns.clone(), self.metrics.clone());
+        self.answer_while_running(running.clone(), async move {
+            let target = Target { container: &container, running: &running, ip };
+            let ((result, message), took) = turns.take(probes::run(&probe, target, timeout)).await;
+            metrics.probed(&instance, kind, result, took);
+            Answer::Fact(Input::ProbeResult { instance, kind, run, result, message })
+        });
+    }
+
+    pub(super) fn run_hook(&mut self, instance: InstanceRef, hook: Hook) {
+        let found = self.pods.get(&instance.pod).and_then(|local| {
+            let handler = local.hook(&instance.container, hook)?.clone();
+            let container = local.container(&instance.container)?.clone();
+            Some((handler, container, local.sandbox.as_ref()?.address.ip()))
+        });
+        let (Some((handler, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
+        else {
+            let result = Err("the container is not running".into());
+            return self.fact(Input::HookDone { instance, hook, result });
+        };
+        let (running, key) = (running.clone(), (instance.clone(), hook));
+        let task = self.answer_while_running(running.clone(), async move {
+            running.started().await;
+            let target = Target { container: &container, running: &running, ip };
+            Answer::Hook { instance, hook, result: hooks::run(&handler, target).await }
+        });
+        self.hooks.insert(key, task);
+    }
+
+    /// Runs a probe or a hook, and abandons it without a result if its container exits first.
+    ///
+    /// A failure that the exit causes must not reach the core before the exit does. The core would stop the container for that
+    /// failure, and under `OnFailure` it would restart a container that has succeeded.
+    fn answer_while_running(
+        &self,
+        container: Container,
+        work: impl Future<Output = Answer> + Send + 'static,
+    ) -> AbortHandle {
+        let sender = self.answer.clone();
+        let task = husk_engine::task::spawn(async move {
+            tokio::select! {
+                _ = container.wait() => {}
+                answer = work => {
+                    if container.outcome().is_none() {
+                        let _ = sender.send(answer);
+                    }
+                }
+            }
+        });
+        task.abort_handle()
+    }
+}
+
+/// Keeps an ephemeral container's view of its target up to date while the container runs.
+async fn shown_while(container: Container, view: TargetView) {
+    tokio::select! {
+        _ = container.wait() => {}
+        () = view.keep() => {}
+    }
+}

@@ -1,0 +1,76 @@
+//! Restores the pods of the agent's previous run from their records (TERM-11).
+
+use husk_api::{core_meta, core_spec};
+use husk_core::Input;
+use husk_core::io::PodUid;
+use husk_core::record::{Interruption, PodRecord};
+
+use super::Driver;
+use crate::checkpoint::{Continuation, Restored};
+use crate::pod::LocalPod;
+use crate::updates::Notice;
+
+/// A record that is restored when its pod is applied.
+pub(super) struct DeferredRecord {
+    record: PodRecord,
+    after: Interruption,
+}
+
+impl Driver {
+    /// Takes over the pods of the previous run.
+    pub(crate) fn go_on(&mut self, before: Continuation) {
+        let Continuation { after, pods, deferred, keeper, .. } = before;
+        self.keeper = Some(keeper);
+        self.deferred =
+            deferred.into_iter().map(|record| (record.uid().clone(), DeferredRecord { record, after })).collect();
+        if !pods.is_empty() {
+            self.node.spread_probes(self.now());
+        }
+        for Restored { record, pod, deletion, base } in pods {
+            let uid = record.uid().clone();
+            let logs = self.logs.of(&uid, &pod);
+            let local = LocalPod::new(pod, base, &self.config.node_name, logs);
+            self.ground.images.reserve(&uid, local.image_names().collect());
+            self.metrics.take(&local.pod, self.ground.users.gives_range(&local.pod));
+            let (meta, spec) = (core_meta(&local.pod), Box::new(core_spec(&local.pod)));
+            let ends = record.is_ending() || deletion.is_some();
+            self.pods.insert(uid.clone(), local);
+            self.fact(Input::Restored { record: Box::new(record), after });
+            // The object may be newer than the record. The core gets it before anything is started.
+            if !ends && self.node.status(&uid).is_some() {
+                self.fact(Input::Applied { meta, spec });
+            }
+            deletion.into_iter().for_each(|deletion| self.fact(deletion));
+            self.reserve_previous_address(&uid);
+        }
+    }
+
+    /// Restores a newly applied pod from its deferred record, if it has one.
+    pub(super) fn restore_deferred(&mut self, uid: &PodUid) {
+        let Some(DeferredRecord { record, after }) = self.deferred.remove(uid) else { return };
+        self.fact(Input::Restored { record: Box::new(record), after });
+        self.reserve_previous_address(uid);
+        // The core reports only changes, and a terminal pod has none.
+        if let Some(status) = self.status_of(uid.clone()) {
+            self.tell(status);
+        }
+    }
+
+    /// Drops the deferred records of static pods whose manifests are gone.
+    pub(super) fn forget_unclaimed(&mut self) {
+        let unclaimed: Vec<_> = self.deferred.extract_if(|_, deferred| deferred.record.meta().is_static).collect();
+        for (pod, _) in unclaimed {
+            self.tell(Notice::Forgotten { at: self.now(), pod });
+        }
+    }
+
+    /// Reserves the address of a restored pod before a new pod can take it. That of a terminated pod may belong to another by now.
+    fn reserve_previous_address(&mut self, uid: &PodUid) {
+        let is_active = self.node.record(uid).is_some_and(|record| !record.is_ending());
+        let status = self.node.status(uid).filter(|_| is_active);
+        let ip = status.and_then(|status| status.pod_ips.first()?.parse().ok());
+        if let (Some(ip), Some(local)) = (ip, self.pods.get_mut(uid)) {
+            local.reserved = self.addresses.take_this(ip).ok();
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Execution of lifecycle hooks: exec in the container, and HTTP GET.
+
+use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
+
+use crate::container::instance::{ExecFailure, exec};
+use crate::probes::http::{self, Caller, GetError};
+use crate::probes::{ConnectionError, Endpoint, Reach, Target};
+
+/// The result of a hook that ran, with an optional warning.
+pub(crate) type Done = Option<Remark>;
+
+/// A warning about a hook, to be recorded as an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Remark {
+    /// The event's reason.
+    pub(crate) reason: &'static str,
+    /// The event's message.
+    pub(crate) message: String,
+}
+
+/// Runs a hook to completion. `sleep` hooks are timed by the core.
+pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Result<Done, String> {
+    match (&handler.exec, &handler.http_get) {
+        (Some(action), _) => {
+            let done = exec(target.running, action.command.as_deref().unwrap_or_default()).await;
+            done.map(|()| None).map_err(|(ExecFailure::Failed(message) | ExecFailure::NotRun(message))| message)
+        }
+        (None, Some(action)) => {
+            get(action, &target.endpoint(action.host.as_deref(), &action.port)?, &target.reach()).await
+        }
+        (None, None) => Err("this kind of hook is not supported yet: use exec, httpGet or sleep".into()),
+    }
+}
+
+/// Runs an HTTP hook. Any response status counts as delivered (HOOK-03).
+async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) -> Result<Done, String> {
+    let error = match deliver(action, endpoint, reach).await {
+        Ok(()) => return Ok(None),
+        Err(error) => error,
+    };
+    if !matches!(error, GetError::NoAnswer { error: ConnectionError::NotTls, .. }) {
+        return Err(error.to_string());
+    }
+    // Fall back to HTTP, because older kubelets ignored a hook's scheme and some manifests rely on that.
+    match deliver(&in_the_clear(action), endpoint, reach).await {
+        Ok(()) => {
+            let message =
+                format!("request to HTTPS lifecycle hook {endpoint} got HTTP response, retry with HTTP succeeded");
+            Ok(Some(Remark { reason: "LifecycleHTTPFallback", message }))
+        }
+        Err(_) => Err(error.to_string()),
+    }
+}
+
+/// Sends the request and waits for the body of the response, because a handler may send its headers before it has finished.
+async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) -> Result<(), GetError> {
+    http::get(action, endpoint, Caller::Hook, reach).await?.discard_body().await;
+    Ok(())
+}
+
+/// Returns the same request over plain HTTP, without the `Authorization` header.
+fn in_the_clear(action: &HTTPGetAction) -> HTTPGetAction {
+    let mut action = HTTPGetAction { scheme: Some("HTTP".into()), ..action.clone() };
+    if let Some(headers) = &mut action.http_headers {
+        headers.retain(|header| !header.name.eq_ignore_ascii_case("authorization"));
+    }
+    action
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Runs a hook against a server that sends `head` and then `bytes` bytes of body, one per turn of the event loop, and keeps the
+    /// connection open. Returns how many it had sent when the hook ended.
+    async fn sent_before_hook_ends(head: &str, bytes: usize) -> usize {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let endpoint = Endpoint { host: "127.0.0.1".into(), port: listener.local_addr().expect("an address").port() };
+        let sent = AtomicUsize::new(0);
+        let server = async {
+            let mut lines = BufReader::new(listener.accept().await.expect("a connection").0).lines();
+            while lines.next_line().await.expect("a request").is_some_and(|line| !line.is_empty()) {}
+            let stream = lines.get_mut();
+            stream.write_all(head.as_bytes()).await.expect("the head is sent");
+            for _ in 0..bytes {
+                tokio::task::yield_now().await;
+                sent.fetch_add(usize::from(stream.write_all(b"x").await.is_ok()), Ordering::Relaxed);
+            }
+            std::future::pending::<()>().await;
+        };
+        let (action, reach) = (HTTPGetAction::default(), |address: SocketAddr| address);
+        tokio::select! {
+            result = get(&action, &endpoint, &reach) => assert_eq!(result, Ok(None)),
+            () = server => unreachable!("the server never returns"),
+        }
+        sent.load(Ordering::Relaxed)
+    }
+
+    #[tokio::test]
+    async fn http_hook_waits_for_the_response_body() {
+        assert_eq!(sent_before_hook_ends("HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n", 1000).await, 1000);
+    }
+
+    #[tokio::test]
+    async fn http_hook_skips_an_oversized_body() {
+        assert_eq!(sent_before_hook_ends("HTTP/1.1 200 OK\r\ncontent-length: 20000\r\n\r\n", 0).await, 0);
+    }
+}

@@ -1,0 +1,317 @@
+//! `husk.devices`: the node's peripherals, keyed by the resource names that pods claim.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use husk_api::duration::ConfigDuration;
+use husk_engine::DeviceKind;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
+use serde::{Deserialize, Serialize};
+
+/// Default baud rate of a serial port.
+const BAUD_RATE: u32 = 115_200;
+/// Default SPI clock rate, which every chip supports.
+const SPI_HERTZ: u32 = 1_000_000;
+
+/// Peripherals by resource name, such as `gpio.husk.dev/relay-1`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(transparent)]
+pub struct NamedDevices(pub BTreeMap<String, DeviceConfiguration>);
+
+/// The configuration of a peripheral. The prefix of its resource name determines the kind.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(untagged)]
+pub enum DeviceConfiguration {
+    /// `gpio.husk.dev/…`
+    Gpio(GpioLine),
+    /// `i2c.husk.dev/…`
+    I2c(I2cBus),
+    /// `spi.husk.dev/…`
+    Spi(SpiChip),
+    /// `pwm.husk.dev/…`
+    Pwm(PwmChannel),
+    /// `adc.husk.dev/…`
+    Adc(AdcChannel),
+    /// `serial.husk.dev/…`
+    Serial(SerialPort),
+}
+
+/// A digital pin.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct GpioLine {
+    /// The GPIO chip, as a name such as `gpiochip0` or a path.
+    pub chip: PathBuf,
+    /// The line's number on the chip, or its name.
+    pub line: LineId,
+    /// Whether the pin is an input or an output.
+    pub direction: Direction,
+    /// Whether the pin is active when the line is low (false).
+    #[serde(default)]
+    pub active_low: bool,
+    /// State of an output while no container holds it (inactive).
+    pub safe: Option<PinState>,
+}
+
+/// Identifier of a line on a GPIO chip.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(untagged)]
+pub enum LineId {
+    /// The line's number.
+    Number(u32),
+    /// The line's name in the board's device tree.
+    Name(String),
+}
+
+/// The direction of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Direction {
+    /// The pin is read.
+    Input,
+    /// The pin is driven.
+    Output,
+}
+
+/// The logical state of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PinState {
+    /// The pin is on.
+    Active,
+    /// The pin is off.
+    Inactive,
+}
+
+/// An I2C bus, optionally restricted to some addresses.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct I2cBus {
+    /// Path of the bus, such as `/dev/i2c-1`.
+    pub path: PathBuf,
+    /// Addresses that the claiming container may access. Defaults to all addresses.
+    pub addresses: Option<Vec<u8>>,
+}
+
+/// A device on an SPI bus.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SpiChip {
+    /// Path of the device, such as `/dev/spidev0.0`.
+    pub path: PathBuf,
+    /// Maximum clock rate in Hz (1000000).
+    #[serde(default = "spi_hertz")]
+    pub max_speed_hz: u32,
+    /// The SPI mode, 0 to 3 (0).
+    #[serde(default)]
+    pub mode: u8,
+    /// Whether the least significant bit is sent first (false).
+    #[serde(default)]
+    pub lsb_first: bool,
+}
+
+/// A PWM output.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PwmChannel {
+    /// The PWM chip, as a name such as `pwmchip0` or a path.
+    pub chip: PathBuf,
+    /// The channel's number on the chip (0).
+    #[serde(default)]
+    pub channel: u32,
+    /// Length of one period, such as `20ms` or `40us`.
+    pub period: ConfigDuration,
+    /// Duty cycle in percent while no container holds the channel (0).
+    #[serde(default)]
+    pub safe_percent: u8,
+    /// Whether the output is on when the line is low (false).
+    #[serde(default)]
+    pub active_low: bool,
+}
+
+/// An ADC input.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AdcChannel {
+    /// The IIO device, as a name such as `iio:device0` or a path.
+    pub device: PathBuf,
+    /// The channel's name, such as `voltage0`.
+    pub channel: String,
+}
+
+/// A serial port.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SerialPort {
+    /// Path of the port, such as `/dev/ttyUSB0`.
+    pub path: PathBuf,
+    /// Baud rate in bits per second (115200).
+    #[serde(default = "baud_rate")]
+    pub baud_rate: u32,
+}
+
+fn baud_rate() -> u32 {
+    BAUD_RATE
+}
+
+fn spi_hertz() -> u32 {
+    SPI_HERTZ
+}
+
+impl GpioLine {
+    /// Returns the path of the chip's device file.
+    pub(crate) fn chip(&self) -> PathBuf {
+        Path::new("/dev").join(&self.chip)
+    }
+}
+
+impl PwmChannel {
+    /// Returns the chip's sysfs directory.
+    pub(crate) fn chip(&self) -> PathBuf {
+        Path::new("/sys/class/pwm").join(&self.chip)
+    }
+}
+
+impl AdcChannel {
+    /// Returns the device's sysfs directory.
+    pub(crate) fn device(&self) -> PathBuf {
+        Path::new("/sys/bus/iio/devices").join(&self.device)
+    }
+}
+
+/// The hardware behind a name. Two names for the same hardware would let two pods claim it.
+#[derive(PartialEq)]
+enum Thing<'a> {
+    Line(PathBuf, &'a LineId),
+    Bus(&'a Path),
+    Port(&'a Path),
+    Channel(PathBuf, String),
+}
+
+impl NamedDevices {
+    /// Checks the constraints that the types cannot express.
+    pub fn check(&self) -> Result<(), String> {
+        let mut things: Vec<(Thing<'_>, &str, &DeviceConfiguration)> = Vec::new();
+        for (name, device) in &self.0 {
+            let wrong = |what: String| Err(format!("husk.devices[{name}]{what}"));
+            if let Err(what) = device.check() {
+                return wrong(what);
+            }
+            let thing = device.thing();
+            let same = things.iter().find(|(known, _, other)| *known == thing && !device.shares_with(other));
+            if let Some((_, other, _)) = same {
+                return wrong(format!(": refers to the same device as {other}; remove one of them"));
+            }
+            things.push((thing, name, device));
+        }
+        Ok(())
+    }
+}
+
+impl DeviceConfiguration {
+    fn check(&self) -> Result<(), String> {
+        match self {
+            Self::Gpio(GpioLine { direction: Direction::Input, safe: Some(_), .. }) => {
+                Err(".safe: an input is not driven: leave it out, or set `direction: output`".into())
+            }
+            Self::I2c(I2cBus { addresses: Some(addresses), .. }) if addresses.is_empty() => {
+                Err(".addresses: must not be empty; leave it out to allow all addresses".into())
+            }
+            Self::I2c(I2cBus { addresses: Some(addresses), .. }) => match addresses.iter().find(|a| **a > 0x7f) {
+                Some(address) => Err(format!(".addresses: {address:#x} is more than seven bits, 0x7f")),
+                None => Ok(()),
+            },
+            Self::Spi(SpiChip { mode: 4.., .. }) => Err(".mode: must be from 0 to 3".into()),
+            Self::Spi(SpiChip { max_speed_hz: 0, .. }) => Err(".maxSpeedHz: must be at least 1".into()),
+            Self::Pwm(PwmChannel { safe_percent: 101.., .. }) => Err(".safePercent: must be from 0 to 100".into()),
+            Self::Pwm(PwmChannel { period, .. }) if !(1..=10_000_000_000).contains(&period.0.as_nanos()) => {
+                Err(".period: must be from 1ns to 10s".into())
+            }
+            Self::Adc(AdcChannel { channel, .. }) if !is_channel(channel) => {
+                Err(format!(".channel: `{channel}` is not a valid channel: for in_voltage0_raw, write voltage0"))
+            }
+            Self::Serial(SerialPort { baud_rate: 0, .. }) => Err(".baudRate: must be at least 1".into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn thing(&self) -> Thing<'_> {
+        match self {
+            Self::Gpio(line) => Thing::Line(line.chip(), &line.line),
+            Self::I2c(bus) => Thing::Bus(&bus.path),
+            Self::Spi(chip) => Thing::Port(&chip.path),
+            Self::Serial(port) => Thing::Port(&port.path),
+            Self::Pwm(channel) => Thing::Channel(channel.chip(), channel.channel.to_string()),
+            Self::Adc(channel) => Thing::Channel(channel.device(), channel.channel.clone()),
+        }
+    }
+
+    /// Returns whether both are I2C buses with disjoint address lists, which can be claimed at the same time.
+    fn shares_with(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::I2c(I2cBus { addresses: Some(own), .. }), Self::I2c(I2cBus { addresses: Some(others), .. })) => {
+                own.iter().all(|address| !others.contains(address))
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Returns whether the text is a valid ADC channel name, which becomes part of file names.
+fn is_channel(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
+}
+
+/// Deserialises the configuration of a peripheral of the given kind.
+struct Of(DeviceKind);
+
+impl<'de> DeserializeSeed<'de> for Of {
+    type Value = DeviceConfiguration;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<DeviceConfiguration, D::Error> {
+        Ok(match self.0 {
+            DeviceKind::Gpio => DeviceConfiguration::Gpio(Deserialize::deserialize(deserializer)?),
+            DeviceKind::I2c => DeviceConfiguration::I2c(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Spi => DeviceConfiguration::Spi(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Pwm => DeviceConfiguration::Pwm(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Adc => DeviceConfiguration::Adc(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Serial => DeviceConfiguration::Serial(Deserialize::deserialize(deserializer)?),
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for NamedDevices {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Names;
+
+        impl<'de> Visitor<'de> for Names {
+            type Value = NamedDevices;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("devices by their names, as in `gpio.husk.dev/relay-1: {chip: gpiochip0, line: 3, direction: output}`")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<NamedDevices, A::Error> {
+                let mut devices = BTreeMap::new();
+                while let Some(name) = map.next_key::<String>()? {
+                    let kind = DeviceKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
+                    let Some(kind) = kind else { return Err(A::Error::custom(bad_name(&name))) };
+                    let device = map.next_value_seed(Of(kind))?;
+                    devices.insert(name, device);
+                }
+                Ok(NamedDevices(devices))
+            }
+        }
+
+        deserializer.deserialize_map(Names)
+    }
+}
+
+fn bad_name(name: &str) -> String {
+    let domains = DeviceKind::ALL.map(DeviceKind::domain).join(", ");
+    format!(
+        "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, and NAME has letters, digits, `-`, `_` and `.`, \
+         63 at most"
+    )
+}

@@ -1,0 +1,198 @@
+//! GPIO lines, through version 2 of the kernel's character device API.
+
+use std::fs::File;
+use std::io;
+use std::mem::offset_of;
+use std::os::fd::OwnedFd;
+
+use async_trait::async_trait;
+use embedded_hal::digital::{ErrorKind, ErrorType, InputPin, OutputPin};
+use gpiocdev_uapi::v2::{self, LineEdgeEvent, LineEdgeEventKind, LineFlags, LineRequest, LineValues};
+use husk_engine::{Change, EdgeError, Edges, Hardware, OutputWiring};
+use rustix::fs::OFlags;
+use tokio::io::unix::AsyncFd;
+
+use super::{about, registered};
+use crate::host::peripherals::config::{Direction, GpioLine, LineId, PinState};
+
+/// The consumer label, which `gpioinfo` shows.
+const CONSUMER: &str = "husk";
+/// Size of a kernel edge event, in bytes.
+const EVENT: usize = size_of::<LineEdgeEvent>();
+/// Bit mask of the first line in a request. Each request here has exactly one line.
+const ONLY_LINE: u64 = 1;
+
+// The kernel ABI has the same sizes on 32-bit and 64-bit targets. Fail the build on a target where they differ.
+const _: () = assert!(EVENT == 48 && size_of::<LineRequest>() == 592 && size_of::<v2::LineInfo>() == 256);
+
+pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
+    let path = configuration.chip();
+    let failed = about(&path);
+    let chip = File::open(&path).map_err(|error| failed(error.to_string()))?;
+    let offset = find(&chip, &configuration.line).map_err(&failed)?;
+    let take = |flags: LineFlags, is_high: bool| {
+        v2::get_line(&chip, request(offset, flags, is_high)).map(Line).map_err(|error| {
+            let info = v2::get_line_info(&chip, offset).ok().filter(|info| info.flags.contains(LineFlags::USED));
+            let holder = info.map(|info| match info.consumer.is_empty() {
+                true => " (in use by another consumer)".to_owned(),
+                false => format!(" (in use by {})", String::from(&info.consumer)),
+            });
+            failed(format!("line {offset}: {error}{}", holder.unwrap_or_default()))
+        })
+    };
+    // The engine applies `active_low`. This layer deals only with high and low levels.
+    let active_low = configuration.active_low;
+    match configuration.direction {
+        Direction::Output => {
+            let wiring = OutputWiring { active_low, safe: configuration.safe == Some(PinState::Active) };
+            Ok(Hardware::output(take(LineFlags::OUTPUT, wiring.safe != active_low)?, wiring))
+        }
+        Direction::Input => match take(LineFlags::INPUT | LineFlags::EDGE_RISING | LineFlags::EDGE_FALLING, false) {
+            Ok(line) => {
+                let events = line.0.try_clone().map_err(|error| failed(error.to_string()))?;
+                Ok(Hardware::input(line, active_low, Some(Box::new(Events::Of(events.into())))))
+            }
+            // The chip may not support interrupts. Retry without edge detection.
+            Err(_) => Ok(Hardware::input(take(LineFlags::INPUT, false)?, active_low, None)),
+        },
+    }
+}
+
+/// Returns the offset of a line on its chip.
+fn find(chip: &File, id: &LineId) -> Result<u32, String> {
+    let many = v2::get_chip_info(chip).map_err(|error| format!("not a GPIO chip: {error}"))?.num_lines;
+    match id {
+        LineId::Number(number) if *number < many => Ok(*number),
+        LineId::Number(number) => Err(format!("no line {number}: the chip has {many} lines, numbered from 0")),
+        LineId::Name(name) => {
+            let is_it =
+                |offset: &u32| v2::get_line_info(chip, *offset).is_ok_and(|info| info.name.as_os_str() == &**name);
+            (0..many).find(is_it).ok_or_else(|| format!("no line named `{name}`"))
+        }
+    }
+}
+
+/// Builds the request for one line. An output has its initial level from the moment it is requested.
+fn request(offset: u32, flags: LineFlags, is_high: bool) -> LineRequest {
+    let mut request = LineRequest { consumer: CONSUMER.into(), num_lines: 1, ..LineRequest::default() };
+    request.offsets.set(0, offset);
+    request.config.flags = flags;
+    if flags.contains(LineFlags::OUTPUT) {
+        request.config.add_values(&level(is_high));
+    }
+    request
+}
+
+fn level(is_high: bool) -> LineValues {
+    LineValues { bits: is_high.into(), mask: ONLY_LINE }
+}
+
+/// A requested line, which is held for as long as the file is open.
+struct Line(File);
+
+fn said(error: gpiocdev_uapi::Error) -> ErrorKind {
+    tracing::debug!(%error, "GPIO line operation failed");
+    ErrorKind::Other
+}
+
+impl ErrorType for Line {
+    type Error = ErrorKind;
+}
+
+impl OutputPin for Line {
+    fn set_low(&mut self) -> Result<(), ErrorKind> {
+        v2::set_line_values(&self.0, &level(false)).map_err(said)
+    }
+
+    fn set_high(&mut self) -> Result<(), ErrorKind> {
+        v2::set_line_values(&self.0, &level(true)).map_err(said)
+    }
+}
+
+impl InputPin for Line {
+    fn is_high(&mut self) -> Result<bool, ErrorKind> {
+        let mut values = level(false);
+        v2::get_line_values(&self.0, &mut values).map_err(said)?;
+        Ok(values.bits & ONLY_LINE != 0)
+    }
+
+    fn is_low(&mut self) -> Result<bool, ErrorKind> {
+        Ok(!self.is_high()?)
+    }
+}
+
+/// The edge events of a line. The descriptor is registered lazily with the first runtime that waits on it, which is the
+/// guests' runtime.
+enum Events {
+    Of(OwnedFd),
+    Registered(AsyncFd<OwnedFd>),
+}
+
+impl Events {
+    fn registered(&mut self) -> io::Result<&AsyncFd<OwnedFd>> {
+        if let Self::Of(file) = self {
+            let flags = rustix::fs::fcntl_getfl(&*file)?;
+            rustix::fs::fcntl_setfl(&*file, flags | OFlags::NONBLOCK)?;
+            *self = Self::Registered(registered(file.try_clone()?)?);
+        }
+        match self {
+            Self::Registered(file) => Ok(file),
+            Self::Of(_) => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+
+    async fn read(&mut self) -> io::Result<Change> {
+        let file = self.registered()?;
+        let mut event = [0; EVENT];
+        loop {
+            let mut ready = file.readable().await?;
+            match ready.try_io(|file| Ok(rustix::io::read(file.get_ref(), &mut event)?)) {
+                Ok(Ok(EVENT)) => break,
+                Ok(Ok(_)) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(Err(error)) => return Err(error),
+                Err(_would_block) => {}
+            }
+        }
+        let rising = (LineEdgeEventKind::RisingEdge as u32).to_ne_bytes();
+        Ok(if event[offset_of!(LineEdgeEvent, kind)..].starts_with(&rising) { Change::ToHigh } else { Change::ToLow })
+    }
+}
+
+#[async_trait]
+impl Edges for Events {
+    async fn next(&mut self) -> Result<Change, EdgeError> {
+        self.read().await.map_err(|error| EdgeError(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn output_request_carries_initial_level() {
+        for is_high in [false, true] {
+            let asked = request(5, LineFlags::OUTPUT, is_high);
+            assert_eq!((asked.num_lines, asked.offsets.get(0), asked.config.num_attrs), (1, 5, 1));
+            let first = asked.config.attr(0);
+            assert_eq!((first.mask, first.attr.to_value()), (1, Some(v2::LineAttributeValue::Values(is_high.into()))));
+        }
+    }
+
+    #[tokio::test]
+    async fn kernel_edge_events_become_changes() {
+        let (line, mut kernel) = io::pipe().expect("a pipe");
+        for id in [1_u32, 2, 1] {
+            // `gpio_v2_line_event`: the timestamp, the event ID, and 36 more bytes.
+            kernel.write_all(&[&[7; 8][..], &id.to_ne_bytes(), &[0; 36]].concat()).expect("written");
+        }
+        drop(kernel);
+        let mut events = Events::Of(line.into());
+        for change in [Change::ToHigh, Change::ToLow, Change::ToHigh] {
+            assert_eq!(events.read().await.expect("an event"), change);
+        }
+        assert!(events.read().await.is_err());
+    }
+}

@@ -1,0 +1,151 @@
+//! PWM outputs, through the kernel's sysfs interface.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use embedded_hal::pwm::{ErrorKind, ErrorType, SetDutyCycle};
+use husk_engine::Hardware;
+
+use super::sysfs;
+use crate::host::peripherals::config::PwmChannel;
+
+/// Number of attempts to open an exported channel, while the kernel creates it and udev sets its permissions.
+const LOOKS: u32 = 50;
+const PAUSE: Duration = Duration::from_millis(10);
+
+struct Channel {
+    duty_cycle: PathBuf,
+    period_ns: u64,
+}
+
+pub(super) fn open(configuration: &PwmChannel) -> Result<Hardware, String> {
+    let chip = configuration.chip();
+    let folder = chip.join(format!("pwm{}", configuration.channel));
+    let duty_cycle = folder.join("duty_cycle");
+    if !duty_cycle.exists() {
+        sysfs::write(&chip.join("export"), configuration.channel)?;
+    }
+    wait_for(&duty_cycle)?;
+    let period_ns = u64::try_from(configuration.period.0.as_nanos()).unwrap_or(u64::MAX);
+    let (channel, safe) = (Channel { duty_cycle, period_ns }, of_percent(configuration.safe_percent));
+    let polarity = if configuration.active_low { "inversed" } else { "normal" };
+    let change = Change {
+        period_before_ns: sysfs::read(&folder.join("period"))?,
+        period_ns,
+        on_ns: channel.on_ns(safe),
+        // Some chips start with inverted polarity, where a duty cycle of 0 would be always on.
+        polarity: sysfs::read::<String>(&folder.join("polarity")).is_ok_and(|is| is != polarity).then_some(polarity),
+    };
+    change.make(|file, value| sysfs::write(&folder.join(file), value))?;
+    Ok(Hardware::pwm(channel, safe))
+}
+
+/// The transition from a channel's current settings to the desired ones.
+struct Change {
+    /// The current period, or 0 if the channel has never been used.
+    period_before_ns: u64,
+    period_ns: u64,
+    on_ns: u64,
+    /// The new polarity, or `None` to keep the current one.
+    polarity: Option<&'static str>,
+}
+
+impl Change {
+    /// Writes the settings in a valid order. After each write the kernel checks that the period is non-zero and not
+    /// shorter than the duty cycle.
+    fn make(&self, mut write: impl FnMut(&str, &dyn Display) -> Result<(), String>) -> Result<(), String> {
+        let mut times = [("duty_cycle", self.on_ns), ("period", self.period_ns)];
+        if self.period_before_ns < self.on_ns.max(1) {
+            times.reverse();
+        }
+        for (file, ns) in times {
+            write(file, &ns)?;
+        }
+        if let Some(polarity) = self.polarity {
+            // Some chips reject a polarity change while enabled.
+            write("enable", &0)?;
+            write("polarity", &polarity)?;
+        }
+        write("enable", &1)
+    }
+}
+
+fn wait_for(file: &Path) -> Result<(), String> {
+    for _ in 0..LOOKS {
+        match std::fs::File::options().write(true).open(file) {
+            Ok(_) => return Ok(()),
+            Err(_) => std::thread::sleep(PAUSE),
+        }
+    }
+    std::fs::File::options().write(true).open(file).map(drop).map_err(super::about(file))
+}
+
+fn of_percent(percent: u8) -> u16 {
+    u16::try_from(u32::from(u16::MAX) * u32::from(percent) / 100).unwrap_or(u16::MAX)
+}
+
+impl Channel {
+    fn on_ns(&self, duty: u16) -> u64 {
+        let on = u128::from(self.period_ns) * u128::from(duty) / u128::from(u16::MAX);
+        u64::try_from(on).unwrap_or(self.period_ns)
+    }
+}
+
+impl ErrorType for Channel {
+    type Error = ErrorKind;
+}
+
+impl SetDutyCycle for Channel {
+    fn max_duty_cycle(&self) -> u16 {
+        u16::MAX
+    }
+
+    fn set_duty_cycle(&mut self, duty: u16) -> Result<(), ErrorKind> {
+        let written = sysfs::write(&self.duty_cycle, self.on_ns(duty));
+        written
+            .inspect_err(|error| tracing::debug!(error, "cannot set the PWM duty cycle"))
+            .map_err(|_| ErrorKind::Other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A model of the kernel's state for a channel.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    struct Kernel {
+        period: u64,
+        on: u64,
+        is_inversed: bool,
+        is_enabled: bool,
+    }
+
+    impl Kernel {
+        fn write(&mut self, file: &str, value: &str) -> Result<(), String> {
+            match file {
+                "period" => self.period = value.parse().expect("a number"),
+                "duty_cycle" => self.on = value.parse().expect("a number"),
+                "enable" => self.is_enabled = value == "1",
+                "polarity" if !self.is_enabled => self.is_inversed = value == "inversed",
+                _ => return Err(format!("{file}: EBUSY")),
+            }
+            if self.period == 0 || self.on > self.period { Err(format!("{file}: EINVAL")) } else { Ok(()) }
+        }
+    }
+
+    #[test]
+    fn write_order_is_valid_from_any_state() {
+        for (period, on) in [(0, 0), (100, 0), (100, 100), (1000, 750), (9000, 0), (9000, 9000)] {
+            for (on_ns, is_inversed) in [(0, false), (0, true), (200, false), (200, true), (1000, false)] {
+                let before = Kernel { period, on, is_inversed, is_enabled: period != 0 };
+                let polarity = is_inversed.then_some("normal");
+                let change = Change { period_before_ns: period, period_ns: 1000, on_ns, polarity };
+                let mut kernel = before;
+                assert_eq!(change.make(|file, value| kernel.write(file, &value.to_string())), Ok(()), "{before:?}");
+                assert_eq!(kernel, Kernel { period: 1000, on: on_ns, is_inversed: false, is_enabled: true });
+            }
+        }
+    }
+}

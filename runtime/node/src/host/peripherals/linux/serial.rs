@@ -1,0 +1,105 @@
+//! Serial ports, as terminals in raw mode.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use husk_engine::Hardware;
+use rustix::fs::OFlags;
+use rustix::termios::{ControlModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcsetattr};
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::{about, registered};
+use crate::host::peripherals::config::SerialPort;
+
+struct Terminal(AsyncFd<OwnedFd>);
+
+pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
+    let failed = about(&configuration.path);
+    let file = serial_port(&configuration.path, configuration.baud_rate).map_err(&failed)?;
+    Ok(Hardware::serial(Terminal(registered(file.into()).map_err(failed)?)))
+}
+
+/// Returns a function that checks whether a port is usable. Opening and closing a port toggles DTR, which resets an
+/// Arduino and hangs up a modem. After one successful open, the check therefore opens the port again only if its file
+/// or permissions have changed.
+pub(super) fn look(port: SerialPort) -> impl Fn() -> Result<(), String> {
+    let good = Mutex::new(None);
+    move || {
+        let failed = about(&port.path);
+        let file = std::fs::metadata(&port.path).map_err(&failed)?;
+        let seen = Some((file.ino(), file.rdev(), file.mode(), file.uid(), file.gid()));
+        let mut good = good.lock().unwrap_or_else(PoisonError::into_inner);
+        if *good != seen {
+            serial_port(&port.path, port.baud_rate).map_err(&failed)?;
+            *good = seen;
+        }
+        Ok(())
+    }
+}
+
+/// Opens a serial port in non-blocking mode.
+///
+/// # Errors
+/// Fails if the file is not a serial port or does not support the baud rate.
+pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
+    // Do not wait for the modem control lines, and do not make the port the agent's controlling terminal.
+    let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
+    let flags = i32::try_from(flags.bits()).unwrap_or_default();
+    let file = File::options().read(true).write(true).custom_flags(flags).open(path)?;
+    set(&file, baud_rate).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => io::Error::other(format!("{baud_rate} baud: {error}")),
+        _ => error,
+    })?;
+    Ok(file)
+}
+
+/// Configures the port for 8 data bits, no parity, one stop bit and raw mode.
+fn set(file: &File, baud_rate: u32) -> io::Result<()> {
+    let mut mode = tcgetattr(file)?;
+    mode.make_raw();
+    mode.control_modes |= ControlModes::CLOCAL | ControlModes::CREAD;
+    mode.control_modes -= ControlModes::CSTOPB | ControlModes::CRTSCTS;
+    mode.set_speed(baud_rate)?;
+    tcsetattr(file, OptionalActions::Now, &mode)?;
+    // Discard stale input and unsent output.
+    Ok(tcflush(file, QueueSelector::IOFlush)?)
+}
+
+impl AsyncRead for Terminal {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        loop {
+            let mut ready = ready!(self.0.poll_read_ready(context))?;
+            let room = buffer.initialize_unfilled();
+            if let Ok(read) = ready.try_io(|file| Ok(rustix::io::read(file.get_ref(), &mut *room)?)) {
+                return Poll::Ready(read.map(|length| buffer.advance(length)));
+            }
+        }
+    }
+}
+
+impl AsyncWrite for Terminal {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            let mut ready = ready!(self.0.poll_write_ready(context))?;
+            if let Ok(written) = ready.try_io(|file| Ok(rustix::io::write(file.get_ref(), bytes)?)) {
+                return Poll::Ready(written);
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The kernel has buffered the data and transmits it on its own.
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}

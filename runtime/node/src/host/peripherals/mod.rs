@@ -1,0 +1,264 @@
+//! The node's peripherals: which exist, which are available, and which container may use them (RES-14).
+//!
+//! The node's configuration names a peripheral, and a container claims it in `resources.limits`. The core accounts for
+//! peripherals as it does for CPUs, so that no two pods get the same one. The engine opens them and returns them to
+//! their safe state when the container exits. This module periodically checks that they are present, because a missing
+//! one cannot be allocated.
+
+pub mod config;
+mod linux;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use husk_core::quantity::{Notation, Quantity};
+use husk_core::spec::ResourceList;
+use husk_engine::{Device, DeviceKind};
+use k8s_openapi::api::core::v1::Container;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+pub use self::linux::device;
+pub use self::linux::serial::serial_port;
+
+/// Interval between availability checks.
+const LOOK: Duration = Duration::from_secs(10);
+/// Time after which a peripheral that has not opened is considered unresponsive.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A check in progress. It yields the reason if the peripheral is unavailable.
+type Look = oneshot::Receiver<Result<(), String>>;
+
+/// The peripherals of a node. Clones share the same state.
+#[derive(Clone, Debug)]
+pub struct Devices(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    all: BTreeMap<String, Device>,
+    /// The unavailable peripherals, each with the reason.
+    unusable: watch::Sender<BTreeMap<String, String>>,
+    /// Checks that have not completed.
+    looks: Mutex<BTreeMap<String, Look>>,
+}
+
+impl Default for Devices {
+    fn default() -> Self {
+        Self::new([])
+    }
+}
+
+impl Devices {
+    /// Creates the set. All peripherals count as available until they are first checked.
+    pub fn new(devices: impl IntoIterator<Item = Device>) -> Self {
+        let all = devices.into_iter().map(|device| (device.name().to_owned(), device)).collect();
+        let unusable = watch::Sender::new(BTreeMap::new());
+        Self(Arc::new(Inner { all, unusable, looks: Mutex::default() }))
+    }
+
+    /// Checks which peripherals are available and puts unclaimed ones in their safe state. Does not wait for one that
+    /// hangs.
+    pub async fn look(&self) {
+        let looks: Vec<_> = self.0.all.values().map(|device| (device.name(), self.begin(device))).collect();
+        let over = Instant::now() + PATIENCE;
+        let mut unusable = BTreeMap::new();
+        for (name, look) in looks {
+            let seen = self.seen(name, look, over).await;
+            unusable.extend(seen.err().map(|why| (name.to_owned(), why)));
+        }
+        self.0.unusable.send_if_modified(|known| {
+            let is_news = *known != unusable;
+            *known = unusable;
+            is_news
+        });
+    }
+
+    /// Starts a check, or returns the one that is already in progress.
+    fn begin(&self, device: &Device) -> Look {
+        if let Some(before) = self.under_way().remove(device.name()) {
+            return before;
+        }
+        let (device, (tell, look)) = (device.clone(), oneshot::channel());
+        // Use a dedicated thread: the check may hang forever, and the runtime waits for its own threads at shutdown.
+        let looking = std::thread::Builder::new().spawn(move || drop(tell.send(device.check())));
+        if let Err(error) = looking {
+            tracing::warn!(%error, "cannot spawn a thread to check a device");
+        }
+        look
+    }
+
+    /// Waits for a check until the deadline. A check that is still running is kept for the next caller.
+    async fn seen(&self, name: &str, mut look: Look, over: Instant) -> Result<(), String> {
+        match tokio::time::timeout_at(over, &mut look).await {
+            Ok(seen) => seen.unwrap_or_else(|_| Err("the availability check failed".to_owned())),
+            Err(_) => {
+                self.under_way().insert(name.to_owned(), look);
+                Err("the device does not respond".to_owned())
+            }
+        }
+    }
+
+    fn under_way(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Look>> {
+        self.0.looks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks the peripherals periodically.
+    pub async fn keep(self) {
+        if self.0.all.is_empty() {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(LOOK).await;
+            self.look().await;
+        }
+    }
+
+    /// Returns a receiver for the unavailable peripherals, each with the reason.
+    pub fn unusable(&self) -> watch::Receiver<BTreeMap<String, String>> {
+        self.0.unusable.subscribe()
+    }
+
+    /// Returns the node's capacity, which is one of each peripheral.
+    pub fn capacity(&self) -> ResourceList {
+        self.0.all.keys().map(|name| (name.clone(), Quantity::new(1, Notation::Decimal))).collect()
+    }
+
+    /// Returns the allocatable amounts: 1 for an available peripheral and 0 for an unavailable one.
+    pub fn allocatable(&self) -> ResourceList {
+        let unusable = self.0.unusable.borrow();
+        let usable = |name: &String| i64::from(!unusable.contains_key(name));
+        self.0.all.keys().map(|name| (name.clone(), Quantity::new(usable(name), Notation::Decimal))).collect()
+    }
+
+    /// Returns the peripherals that a container claims.
+    ///
+    /// # Errors
+    /// Fails if the node has no such peripheral. The message lists those that it has.
+    pub(crate) fn of(&self, container: &Container) -> Result<Vec<Device>, String> {
+        claims(container)
+            .map(|name| match self.0.all.get(name) {
+                Some(device) => Ok(device.clone()),
+                None => Err(self.unknown(name)),
+            })
+            .collect()
+    }
+
+    /// Returns the name and the reason for each claimed peripheral that is unknown or unavailable.
+    pub(crate) async fn troubles(&self, container: &Container) -> Vec<(String, String)> {
+        let mut troubles = Vec::new();
+        for name in claims(container) {
+            let trouble = match self.0.all.get(name) {
+                None => Some(self.unknown(name)),
+                Some(device) => self.seen(name, self.begin(device), Instant::now() + PATIENCE).await.err(),
+            };
+            troubles.extend(trouble.map(|why| (name.to_owned(), why)));
+        }
+        troubles
+    }
+
+    fn unknown(&self, name: &str) -> String {
+        let all: Vec<&str> = self.0.all.keys().map(String::as_str).collect();
+        let has = if all.is_empty() { "none".to_owned() } else { all.join(", ") };
+        format!("this node has no device {name}; `husk.devices` of the agent's configuration names {has}")
+    }
+}
+
+/// Returns the names of the peripherals that a container claims.
+fn claims(container: &Container) -> impl Iterator<Item = &str> {
+    let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
+    let wanted = limits.filter(|(name, amount)| {
+        DeviceKind::of_resource(name).is_some() && !Quantity::parse(&amount.0).is_ok_and(|amount| amount.is_zero())
+    });
+    wanted.map(|(name, _)| name.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use husk_engine::{Hardware, Sample};
+    use serde_json::json;
+
+    struct Nothing;
+
+    impl husk_engine::Adc for Nothing {
+        fn read(&mut self) -> Result<Sample, String> {
+            Ok(Sample::default())
+        }
+    }
+
+    fn device(label: &str, is_there: Arc<std::sync::atomic::AtomicBool>) -> Device {
+        Device::new(DeviceKind::Adc, label, move || match is_there.load(std::sync::atomic::Ordering::SeqCst) {
+            true => Ok(Hardware::adc(Nothing)),
+            false => Err("/dev/x: not there".into()),
+        })
+    }
+
+    fn container(limits: serde_json::Value) -> Container {
+        serde_json::from_value(json!({"name": "app", "resources": {"limits": limits}})).expect("a container")
+    }
+
+    // spec: RES-14
+    #[tokio::test]
+    async fn missing_device_is_not_allocatable_until_present() {
+        let is_there = Arc::new(std::sync::atomic::AtomicBool::new(false));
+        let devices = Devices::new([device("a", is_there.clone()), device("b", Arc::new(true.into()))]);
+        let mut news = devices.unusable();
+        devices.look().await;
+        assert!(news.has_changed().expect("the sender exists"));
+        assert_eq!(news.borrow_and_update()["adc.husk.dev/a"], "/dev/x: not there");
+        let amounts =
+            |list: ResourceList| list.into_iter().map(|(name, amount)| format!("{name}={amount}")).collect::<Vec<_>>();
+        assert_eq!(amounts(devices.allocatable()), ["adc.husk.dev/a=0", "adc.husk.dev/b=1"]);
+        assert_eq!(amounts(devices.capacity()), ["adc.husk.dev/a=1", "adc.husk.dev/b=1"]);
+        devices.look().await;
+        assert!(!news.has_changed().expect("the sender exists"), "nothing new");
+        is_there.store(true, std::sync::atomic::Ordering::SeqCst);
+        devices.look().await;
+        assert!(news.borrow_and_update().is_empty());
+        assert_eq!(amounts(devices.allocatable()), ["adc.husk.dev/a=1", "adc.husk.dev/b=1"]);
+    }
+
+    // spec: RES-14
+    #[tokio::test]
+    async fn container_gets_the_devices_it_claims() {
+        let devices = Devices::new([device("a", Arc::new(true.into())), device("b", Arc::new(false.into()))]);
+        let labels = |limits| {
+            let claimed = devices.of(&container(limits));
+            claimed.map(|claimed| claimed.iter().map(|device| device.label().to_owned()).collect::<Vec<_>>())
+        };
+        assert_eq!(
+            labels(json!({"cpu": "1", "adc.husk.dev/a": "1", "adc.husk.dev/b": "0", "ex.com/gpu": "2"})),
+            Ok(vec!["a".into()])
+        );
+        assert_eq!(labels(json!({})), Ok(vec![]));
+        let unknown = labels(json!({"gpio.husk.dev/a": 1})).expect_err("there is none");
+        assert!(
+            unknown.contains("no device gpio.husk.dev/a") && unknown.contains("adc.husk.dev/a, adc.husk.dev/b"),
+            "{unknown}"
+        );
+        let troubles =
+            devices.troubles(&container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1}))).await;
+        let names: Vec<_> = troubles.iter().map(|(name, _)| name.as_str()).collect();
+        assert_eq!(names, ["adc.husk.dev/b", "spi.husk.dev/c"]);
+    }
+
+    // spec: RES-14
+    #[tokio::test]
+    async fn hung_device_times_out_as_unavailable() {
+        let (free, hung) = std::sync::mpsc::channel::<()>();
+        let hung = Mutex::new(hung);
+        let stuck = Device::new(DeviceKind::I2c, "stuck", move || {
+            let _ = hung.lock().map(|hung| hung.recv());
+            Err("it is broken".into())
+        });
+        let devices = Devices::new([stuck]);
+        for _ in 0..2 {
+            devices.look().await;
+            assert_eq!(devices.unusable().borrow()["i2c.husk.dev/stuck"], "the device does not respond");
+        }
+        drop(free);
+        devices.look().await;
+        assert_eq!(devices.unusable().borrow()["i2c.husk.dev/stuck"], "it is broken");
+    }
+}

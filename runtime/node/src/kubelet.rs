@@ -1,0 +1,297 @@
+//! The agent's public interface, which accepts pods and publishes updates about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use husk_core::eviction::EvictionConfig;
+use husk_core::io::PodUid;
+use husk_core::{Input, Instant};
+use husk_engine::{Engine, EngineConfig, EngineError, Log};
+use husk_images::Images;
+use k8s_openapi::api::core::v1::Pod;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use crate::checkpoint::Continuation;
+use crate::config::AgentConfig;
+use crate::container::logs::Logs;
+use crate::driver::{Command, Driver, Tools};
+use crate::host::clock::Clock;
+use crate::host::machine::ThisMachine;
+use crate::host::peripherals::Devices;
+use crate::net::addresses::Addresses;
+use crate::pod::LocalPod;
+use crate::pod::preflight::{self, Trouble};
+use crate::pod::sandbox::Ground;
+use crate::security::users::Users;
+use crate::stats::histories::Histories;
+use crate::stats::measures::Measures;
+use crate::stats::metrics::Metrics;
+use crate::updates::Notice;
+use crate::updates::pod_state::PodState;
+use crate::volumes::Memory;
+
+/// Delay after startup before the files left by the containers of a killed agent are removed.
+const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
+
+/// Maximum number of updates that are buffered for a subscriber.
+const MOST_NOTICES: usize = 8192;
+
+/// An error from starting or stopping an agent.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    /// The Wasm engine cannot start.
+    #[error("the Wasm engine can't start: {0}")]
+    Engine(#[from] EngineError),
+    /// Pod addresses cannot be allocated.
+    #[error("can't allocate pod addresses: {0}")]
+    Addresses(io::Error),
+    /// The data directory cannot be used.
+    #[error("can't use the data directory {path}: {error}")]
+    Data {
+        /// Path of the directory.
+        path: PathBuf,
+        /// The underlying I/O error.
+        error: io::Error,
+    },
+    /// The agent's task panicked or was cancelled.
+    #[error("agent task panicked or was cancelled: {0}")]
+    Lost(String),
+}
+
+/// A handle to the agent that runs one node's pods in its own task.
+pub struct Kubelet {
+    commands: mpsc::UnboundedSender<Command>,
+    /// A weak sender, so that subscribers see the channel close however the driver ends.
+    notices: broadcast::WeakSender<Notice>,
+    driver: JoinHandle<()>,
+    logs: Logs,
+    metrics: Metrics,
+    measures: Measures,
+    short_of: watch::Sender<BTreeSet<&'static str>>,
+    histories: Histories,
+    engine: Engine,
+    ground: Ground,
+    node_name: String,
+    began: SystemTime,
+}
+
+/// A handle to an applied pod.
+#[derive(Clone, Debug)]
+pub struct PodHandle {
+    /// The pod's `metadata.uid`.
+    pub uid: PodUid,
+    /// The log of each container.
+    pub logs: BTreeMap<String, Log>,
+}
+
+impl Kubelet {
+    /// Starts an agent on the current runtime. Dropping the handle stops the agent and its containers;
+    /// [`shutdown`](Self::shutdown) also waits for them to stop.
+    pub fn start(config: AgentConfig) -> Result<Self, AgentError> {
+        Self::start_with(config, None)
+    }
+
+    /// Starts an agent that restores the pods of the previous run. Their state is kept when the agent stops, so that
+    /// the next run can resume them.
+    pub fn go_on(config: AgentConfig, continuation: Continuation) -> Result<Self, AgentError> {
+        Self::start_with(config, Some(continuation))
+    }
+
+    fn start_with(config: AgentConfig, continuation: Option<Continuation>) -> Result<Self, AgentError> {
+        let path = &config.data_dir;
+        std::fs::create_dir_all(path).map_err(|error| AgentError::Data { path: path.clone(), error })?;
+        let own = EngineConfig::default();
+        let number = |set: Option<NonZeroU32>| set.and_then(|number| usize::try_from(number.get()).ok());
+        let engine = Engine::new(EngineConfig {
+            workers: number(config.limits.guest_threads).unwrap_or(own.workers),
+            metering: config.limits.metering,
+            bounds: config.limits.bounds,
+            cache_dir: config.cache_dir.clone(),
+            cache_bytes: config.images_config.compiled_code_limit,
+            compiler: config.images_config.compiler.clone(),
+            scratch_dir: Some(path.join("containers")),
+            leftovers_after: LEFTOVERS_AFTER,
+            ..own
+        })?;
+        let addresses = Addresses::of_this_user().map_err(AgentError::Addresses)?;
+        let (commands, orders) = mpsc::unbounded_channel();
+        let (notices, _) = broadcast::channel(MOST_NOTICES);
+        let images =
+            Images::new(config.images.clone(), config.images_config.clone(), &config.data_dir, config.limits.metering);
+        let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
+        let users = Users::new(path, config.limits.ids_per_pod);
+        let memory = continuation.as_ref().map_or_else(Memory::none, |before| before.memory.clone());
+        let (references, devices) = (config.references.clone(), config.devices.clone());
+        let ground = Ground { images, references, machine, devices, users, memory };
+        let node_name = config.node_name.clone();
+        let clock = Clock::starting_at(continuation.as_ref().map_or(Instant::ZERO, |before| before.now));
+        let began = SystemTime::now() - clock.now().since_epoch();
+        let (logs, watched) = (Logs::new(config.limits.log), notices.downgrade());
+        let (measures, histories) = (Measures::new(clock.now()), Histories::new(clock));
+        let metrics = Metrics::new(&node_name, began, measures.clone());
+        let short_of = watch::Sender::new(BTreeSet::new());
+        let tools = Tools {
+            ground: ground.clone(),
+            engine: engine.clone(),
+            addresses,
+            clock,
+            logs: logs.clone(),
+            metrics: metrics.clone(),
+            measures: measures.clone(),
+            histories: histories.clone(),
+            short_of: short_of.clone(),
+        };
+        let mut driver = Driver::new(config, tools, notices);
+        if let Some(before) = continuation {
+            driver.go_on(before);
+        }
+        let driver = husk_engine::task::spawn(driver.run(orders));
+        Ok(Self {
+            commands,
+            notices: watched,
+            driver,
+            logs,
+            metrics,
+            measures,
+            short_of,
+            histories,
+            engine,
+            ground,
+            node_name,
+            began,
+        })
+    }
+
+    /// Returns all problems that are known to prevent a pod from running on this node. `base` is the directory of its
+    /// manifest.
+    pub async fn preflight(&self, pod: &Pod, base: &Path) -> Vec<Trouble> {
+        preflight::check(pod, base, &self.ground, &self.engine).await
+    }
+
+    /// Returns the node's Prometheus metrics.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Returns the resource usage samples.
+    pub fn measures(&self) -> &Measures {
+        &self.measures
+    }
+
+    /// Returns a receiver for the node's pressure conditions that are true (RES-09).
+    pub fn short_of(&self) -> watch::Receiver<BTreeSet<&'static str>> {
+        self.short_of.subscribe()
+    }
+
+    /// Sets the eviction thresholds. No pod is evicted before the first call.
+    pub fn set_evictions(&self, config: EvictionConfig) {
+        let _ = self.commands.send(Command::SetEvictions(config));
+    }
+
+    /// Returns the machine's capacity and allocatable resources.
+    pub fn machine(&self) -> &ThisMachine {
+        &self.ground.machine
+    }
+
+    /// Returns the peripherals that pods can claim.
+    pub fn devices(&self) -> &Devices {
+        &self.ground.devices
+    }
+
+    /// Returns the node's image manager.
+    pub fn images(&self) -> &Images {
+        &self.ground.images
+    }
+
+    /// Returns the output and the running instances of all containers.
+    pub fn logs(&self) -> &Logs {
+        &self.logs
+    }
+
+    /// Returns the recorded timelines of current and recently deleted pods.
+    pub fn histories(&self) -> &Histories {
+        &self.histories
+    }
+
+    /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID.
+    pub fn apply(&self, pod: Pod, base: PathBuf) -> PodHandle {
+        let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
+        let logs = self.logs.of(&uid, &pod);
+        let local = LocalPod::new(pod, base, &self.node_name, logs.clone());
+        let handle = PodHandle { uid, logs };
+        // If the driver is gone, subscribers see their channel close.
+        let _ = self.commands.send(Command::Apply(Box::new(local)));
+        handle
+    }
+
+    /// Requests the deletion of a pod. The grace period defaults to the pod's own.
+    pub fn delete(&self, pod: &PodUid, grace_seconds: Option<i64>) {
+        let _ = self.commands.send(Command::Delete { pod: pod.clone(), grace_seconds });
+    }
+
+    /// Passes the core an input that is not about a container, such as a node change, a shutdown or a condition set by
+    /// a client.
+    pub fn tell(&self, fact: Input) {
+        let _ = self.commands.send(Command::Tell(Box::new(fact)));
+    }
+
+    /// Runs image garbage collection immediately.
+    pub fn collect_images(&self) {
+        let _ = self.commands.send(Command::CollectImages);
+    }
+
+    /// Drops the records of the previous run's static pods that have not been applied again.
+    pub fn forget_unclaimed(&self) {
+        let _ = self.commands.send(Command::ForgetUnclaimed);
+    }
+
+    /// Returns the current state of all pods, or `None` if the agent has stopped.
+    pub async fn pods(&self) -> Option<Vec<PodState>> {
+        let (reply, pods) = oneshot::channel();
+        let _ = self.commands.send(Command::Look(reply));
+        pods.await.ok()
+    }
+
+    /// Checks that the agent's task responds. It replies between any two steps of its work, so no reply means that it
+    /// is hung or has stopped.
+    pub fn answers(&self) -> impl Future<Output = bool> + use<> {
+        let (reply, answer) = oneshot::channel();
+        let _ = self.commands.send(Command::Answer(reply));
+        async { answer.await.is_ok() }
+    }
+
+    /// Subscribes to updates. The channel closes when the agent stops, through [`shutdown`](Self::shutdown) or a panic.
+    pub fn watch(&self) -> broadcast::Receiver<Notice> {
+        match self.notices.upgrade() {
+            Some(notices) => notices.subscribe(),
+            None => broadcast::channel(1).1,
+        }
+    }
+
+    /// Stops the agent: kills all running containers and waits briefly until the pods are cleaned up.
+    pub async fn shutdown(self) -> Result<(), AgentError> {
+        let Self { commands, driver, .. } = self;
+        drop(commands);
+        driver.await.map_err(|error| AgentError::Lost(error.to_string()))
+    }
+
+    /// Stops the agent like `shutdown`, but through a shared reference.
+    pub async fn end(&self) {
+        let _ = self.commands.send(Command::End);
+        self.commands.closed().await;
+    }
+
+    /// Returns the node's name, which is the `spec.nodeName` of its pods.
+    pub fn node_name(&self) -> &str {
+        &self.node_name
+    }
+
+    /// Returns the wall-clock time of [`husk_core::Instant::ZERO`], according to the clock when the agent started.
+    pub fn epoch(&self) -> SystemTime {
+        self.began
+    }
+}

@@ -1,0 +1,187 @@
+//! The agent's state for one pod: the object and the resources created for it.
+
+pub mod directory;
+pub(crate) mod preflight;
+pub(crate) mod process;
+pub(crate) mod sandbox;
+pub(crate) mod start;
+pub(crate) mod target_view;
+pub(crate) mod upkeep;
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use husk_api::containers;
+use husk_api::static_pod::file;
+use husk_core::io::{Hook, InstanceRef};
+use husk_core::memory::Throttle;
+use husk_core::spec::{ProbeKind, Resources};
+use husk_engine::Log;
+use husk_images::Found;
+use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, Probe};
+use tokio::sync::Notify;
+
+use crate::container::ephemeral::ephemeral_containers;
+use crate::net::addresses::Address;
+use crate::pod::sandbox::Sandbox;
+use crate::pod::start::{Start, Target};
+use crate::pod::upkeep::Kept;
+
+/// A pod on this node.
+pub(crate) struct LocalPod {
+    /// The Pod object.
+    pub(crate) pod: Arc<Pod>,
+    /// The pod's ephemeral containers, converted to ordinary containers.
+    ephemeral: Vec<Container>,
+    /// The directory against which the pod's image paths are resolved.
+    pub(crate) base: PathBuf,
+    /// One log per container, shared by all its instances.
+    pub(crate) logs: BTreeMap<String, Log>,
+    /// The resolved images, by container.
+    pub(crate) images: BTreeMap<String, Found>,
+    /// The user of each container that this run of the agent has started.
+    pub(crate) users: BTreeMap<String, LinuxContainerUser>,
+    /// The address that the pod had in the agent's previous run.
+    pub(crate) reserved: Option<Address>,
+    /// The pod's sandbox, once it is set up.
+    pub(crate) sandbox: Option<Arc<Sandbox>>,
+    /// The pod-level CPU and memory account in the engine. It exists for as long as the sandbox does.
+    pub(crate) share: Option<husk_engine::Pod>,
+    /// Whether a setup or start failed, possibly because a referenced object is missing.
+    pub(crate) wants: bool,
+    /// The sandbox operation in progress.
+    pub(crate) work: Work,
+}
+
+/// A sandbox operation that has not completed yet.
+#[derive(Debug, Default)]
+pub(crate) enum Work {
+    /// No operation is in progress.
+    #[default]
+    None,
+    /// The sandbox is being set up. If a teardown is requested meanwhile, it runs after the setup completes.
+    SettingUp {
+        /// The attempt number of the requested teardown.
+        then_tear_down: Option<u32>,
+        /// Notified when a teardown is requested, to cancel the pulls of image volumes.
+        unwanted: Arc<Notify>,
+    },
+    /// The sandbox is being torn down.
+    TearingDown,
+}
+
+impl LocalPod {
+    /// Creates the state of a pod that has no resources yet.
+    pub(crate) fn new(mut pod: Pod, base: PathBuf, node_name: &str, logs: BTreeMap<String, Log>) -> Self {
+        if let Some(spec) = &mut pod.spec {
+            spec.node_name.get_or_insert_with(|| node_name.to_owned());
+        }
+        let ephemeral = ephemeral_containers(pod.spec.as_ref()).collect();
+        Self {
+            pod: Arc::new(pod),
+            ephemeral,
+            base,
+            logs,
+            images: BTreeMap::new(),
+            users: BTreeMap::new(),
+            reserved: None,
+            sandbox: None,
+            share: None,
+            wants: false,
+            work: Work::None,
+        }
+    }
+
+    /// Replaces the object, keeping the pod's resources.
+    pub(crate) fn update(&mut self, new: Self) {
+        let mut pod = new.pod;
+        Arc::make_mut(&mut pod).status.clone_from(&self.pod.status);
+        (self.pod, self.ephemeral, self.base, self.logs) = (pod, new.ephemeral, new.base, new.logs);
+    }
+
+    /// Returns the manifest file of a static pod.
+    pub(crate) fn file(&self) -> Option<&str> {
+        file(&self.pod)
+    }
+
+    /// Stores the sandbox and sets the pod and host IPs in the object's status.
+    pub(crate) fn set_up(&mut self, sandbox: Sandbox) {
+        let ip = sandbox.address.ip().to_string();
+        let host = Ipv4Addr::LOCALHOST.to_string();
+        let status = Arc::make_mut(&mut self.pod).status.get_or_insert_default();
+        status.pod_ips = Some(vec![PodIP { ip: ip.clone() }]);
+        status.pod_ip = Some(ip);
+        status.host_ips = Some(vec![HostIP { ip: host.clone() }]);
+        status.host_ip = Some(host);
+        self.sandbox = Some(Arc::new(sandbox));
+    }
+
+    /// Returns the image references of the pod's containers and volumes, as written in the spec.
+    pub(crate) fn image_names(&self) -> impl Iterator<Item = String> {
+        let spec = self.pod.spec.as_ref();
+        let all = containers(spec).cloned().chain(ephemeral_containers(spec));
+        let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let mounted = volumes.filter_map(|volume| volume.image.as_ref()?.reference.clone());
+        all.filter_map(|container| container.image).chain(mounted)
+    }
+
+    /// Returns the pod and its sandbox if it has volumes that must be kept up to date.
+    pub(crate) fn kept(&self) -> Option<Kept> {
+        let sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.volumes.follow_objects())?;
+        Some((self.pod.clone(), sandbox.clone()))
+    }
+
+    /// Returns the container with the given name.
+    pub(crate) fn container(&self, name: &str) -> Option<&Container> {
+        containers(self.pod.spec.as_ref()).chain(&self.ephemeral).find(|container| container.name == name)
+    }
+
+    /// Returns the target of an ephemeral container.
+    pub(crate) fn target_of(&self, name: &str) -> Option<&Container> {
+        let mut ephemeral = self.pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+        self.container(ephemeral.find(|container| container.name == name)?.target_container_name.as_deref()?)
+    }
+
+    /// Returns a container's probe of the given kind.
+    pub(crate) fn probe(&self, name: &str, kind: ProbeKind) -> Option<&Probe> {
+        let container = self.container(name)?;
+        match kind {
+            ProbeKind::Liveness => container.liveness_probe.as_ref(),
+            ProbeKind::Readiness => container.readiness_probe.as_ref(),
+            ProbeKind::Startup => container.startup_probe.as_ref(),
+        }
+    }
+
+    /// Returns the handler of a container's hook.
+    pub(crate) fn hook(&self, name: &str, hook: Hook) -> Option<&LifecycleHandler> {
+        let lifecycle = self.container(name)?.lifecycle.as_ref()?;
+        match hook {
+            Hook::PostStart => lifecycle.post_start.as_ref(),
+            Hook::PreStop => lifecycle.pre_stop.as_ref(),
+        }
+    }
+
+    /// Collects everything needed to start an instance with its allocated resources. The error is a message for the
+    /// user.
+    pub(crate) fn start(
+        &self,
+        instance: &InstanceRef,
+        allocated: Option<&Resources>,
+        throttle: Option<Throttle>,
+        target: Option<Target>,
+    ) -> Result<Start, &'static str> {
+        let name = &*instance.container;
+        Ok(Start {
+            pod: self.pod.clone(),
+            container: self.container(name).ok_or("the pod has no such container")?.clone(),
+            image: self.images.get(name).ok_or("the container's image is not present")?.image.clone(),
+            sandbox: self.sandbox.clone().ok_or("the pod has no address yet")?,
+            allocated: allocated.cloned(),
+            throttle,
+            share: self.share.clone(),
+            target,
+        })
+    }
+}

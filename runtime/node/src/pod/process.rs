@@ -1,0 +1,154 @@
+//! The command, arguments and environment of a container's process.
+
+use std::sync::Arc;
+
+use husk_api::{EnvSources, container_env};
+use husk_core::expansion::{Room, TooLong, expand};
+use husk_core::spec::ResourceList;
+use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret, Service};
+
+use crate::pod::sandbox::Ground;
+use crate::volumes::Volumes;
+
+/// The process of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Process {
+    /// The expanded `command`, or empty to use the image's entry point.
+    pub command: Vec<String>,
+    /// The expanded `args`.
+    pub args: Vec<String>,
+    /// The expanded `env`, in order, with each name only once.
+    pub env: Vec<(String, String)>,
+}
+
+impl Process {
+    /// Builds the process of a container. The pod's status must contain its address. The error is a message for the
+    /// user.
+    pub fn of(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, String> {
+        let env = container_env(pod, container, sources).map_err(|error| error.to_string())?;
+        let value = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
+        let mut room = Room::default();
+        let mut words = |list: &Option<Vec<String>>| -> Result<Vec<String>, String> {
+            let expanded = list.iter().flatten().map(|word| expand(word, value, &mut room));
+            expanded.collect::<Result<_, TooLong>>().map_err(|error| error.to_string())
+        };
+        Ok(Self { command: words(&container.command)?, args: words(&container.args)?, env })
+    }
+}
+
+/// The sources from which a container's environment is resolved.
+pub(crate) struct Sources<'a> {
+    /// The container's pod.
+    pub(crate) pod: &'a Pod,
+    /// The node's services.
+    pub(crate) ground: &'a Ground,
+    /// The pod's volumes, once they are set up.
+    pub(crate) volumes: Option<&'a Volumes>,
+    allocatable: Arc<ResourceList>,
+}
+
+impl<'a> Sources<'a> {
+    pub(crate) fn new(pod: &'a Pod, ground: &'a Ground, volumes: Option<&'a Volumes>) -> Self {
+        Self { pod, ground, volumes, allocatable: ground.machine.allocatable() }
+    }
+    fn namespace(&self) -> &str {
+        self.pod.metadata.namespace.as_deref().unwrap_or_default()
+    }
+}
+
+impl EnvSources for Sources<'_> {
+    fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
+        self.ground.references.config_map(self.namespace(), name)
+    }
+
+    fn secret(&self, name: &str) -> Option<Arc<Secret>> {
+        self.ground.references.secret(self.namespace(), name)
+    }
+
+    fn file(&self, volume: &str, path: &str) -> Option<String> {
+        self.volumes?.text(volume, path)
+    }
+
+    fn services(&self) -> Arc<[Service]> {
+        self.ground.references.services()
+    }
+
+    fn allocatable(&self) -> &ResourceList {
+        &self.allocatable
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::{
+        EnvVar, EnvVarSource, ObjectFieldSelector, PodStatus, ResourceFieldSelector, SecretKeySelector,
+    };
+
+    use std::path::Path;
+
+    use husk_core::eviction::EvictionConfig;
+    use husk_engine::Metering;
+
+    use super::*;
+    use crate::host::machine::ThisMachine;
+    use crate::references::MemoryReferences;
+    use husk_images::{ImageTable, Images, ImagesConfig};
+
+    fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
+        let ground = Ground {
+            references: Arc::new(MemoryReferences::default()),
+            images: Images::new(ImageTable::new([]), ImagesConfig::default(), Path::new("/"), Metering::default()),
+            machine: ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default()),
+            devices: crate::host::peripherals::Devices::default(),
+            users: crate::security::users::Users::new(Path::new("/nowhere"), crate::security::users::IDS_PER_POD),
+            memory: crate::volumes::Memory::none(),
+        };
+        Process::of(pod, container, &Sources::new(pod, &ground, None))
+    }
+
+    fn variable(name: &str, value: &str) -> EnvVar {
+        EnvVar { name: name.into(), value: Some(value.into()), value_from: None }
+    }
+
+    fn from(name: &str, source: EnvVarSource) -> EnvVar {
+        EnvVar { name: name.into(), value: None, value_from: Some(source) }
+    }
+
+    #[test]
+    fn variables_expand_in_command_and_args() {
+        let container = Container {
+            command: Some(vec!["sh".into(), "-c".into(), "echo $(GREETING) $$(GREETING) $(MISSING)".into()]),
+            args: Some(vec!["$(NAME)".into()]),
+            env: Some(vec![variable("NAME", "edge"), variable("GREETING", "hello $(NAME)")]),
+            ..Container::default()
+        };
+        let process = process(&Pod::default(), &container).expect("valid");
+        assert_eq!(process.command, ["sh", "-c", "echo hello edge $(GREETING) $(MISSING)"]);
+        assert_eq!(process.args, ["edge"]);
+    }
+
+    #[test]
+    fn env_resolves_field_and_resource_refs() {
+        let status = PodStatus { pod_ip: Some("127.40.0.1".into()), ..PodStatus::default() };
+        let pod = Pod { status: Some(status), ..Pod::default() };
+        let field_ref = ObjectFieldSelector { field_path: "status.podIP".into(), api_version: None };
+        let resource = ResourceFieldSelector { resource: "limits.memory".into(), ..ResourceFieldSelector::default() };
+        let env = vec![
+            from("IP", EnvVarSource { field_ref: Some(field_ref), ..EnvVarSource::default() }),
+            from("MEMORY", EnvVarSource { resource_field_ref: Some(resource), ..EnvVarSource::default() }),
+        ];
+        let container = Container { env: Some(env), ..Container::default() };
+        let process = process(&pod, &container).expect("valid");
+        assert_eq!(process.env[0], ("IP".into(), "127.40.0.1".into()));
+        assert!(process.env[1].1.parse::<u64>().expect("bytes") > 1 << 20);
+    }
+
+    #[test]
+    fn error_names_the_missing_secret() {
+        let key = SecretKeySelector { name: "token".into(), key: "value".into(), optional: None };
+        let source = EnvVarSource { secret_key_ref: Some(key), ..EnvVarSource::default() };
+        let container = Container { env: Some(vec![from("TOKEN", source)]), ..Container::default() };
+        let error = process(&Pod::default(), &container).expect_err("no secret");
+        assert!(error.contains("token"), "{error}");
+    }
+}

@@ -1,0 +1,99 @@
+//! The pod sandbox, which is created before the first container starts: volumes, an address and node-provided files.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use husk_images::{Images, Keyring};
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::host::machine::ThisMachine;
+use crate::host::peripherals::Devices;
+use crate::net::addresses::Address;
+use crate::net::node_files::NodeFiles;
+use crate::references::References;
+use crate::security::users::{UserRange, Users, VolumeOwner};
+use crate::volumes::{Memory, Mounted, Volumes, World};
+
+/// The DNS suffix of pod names.
+pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
+
+/// A pod's address and volumes.
+#[derive(Debug)]
+pub(crate) struct Sandbox {
+    /// The pod's address.
+    pub(crate) address: Address,
+    /// The pod's volumes.
+    pub(crate) volumes: Volumes,
+    /// The images that the pod mounts as volumes.
+    _images: Mounted,
+    /// The pod's range of user IDs, if it has its own user namespace.
+    pub(crate) users: Option<UserRange>,
+    /// The node-provided files, such as `/etc/hosts`.
+    pub(crate) files: NodeFiles,
+}
+
+/// The node-wide services that are needed to create pods.
+#[derive(Clone)]
+pub(crate) struct Ground {
+    /// The source of ConfigMaps, Secrets and Services.
+    pub(crate) references: Arc<dyn References>,
+    /// The image manager.
+    pub(crate) images: Images,
+    /// The machine's resources.
+    pub(crate) machine: ThisMachine,
+    /// The peripherals that pods can claim.
+    pub(crate) devices: Devices,
+    /// The allocator of user IDs, which determine file ownership.
+    pub(crate) users: Users,
+    /// The location of memory-backed volumes.
+    pub(crate) memory: Memory,
+}
+
+impl Ground {
+    /// Returns the inputs from which a pod's volumes are created.
+    pub(crate) fn world<'a>(&'a self, pod: &'a Pod, images: &'a Mounted) -> World<'a> {
+        World { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
+    }
+
+    /// Returns the registry credentials from a pod's `imagePullSecrets`, and the names of the missing Secrets.
+    pub(crate) fn keys(&self, pod: &Pod) -> (Keyring, Vec<String>) {
+        let (mut keys, mut missing) = (Keyring::default(), Vec::new());
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
+        for reference in pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten()) {
+            match self.references.secret(namespace, &reference.name) {
+                Some(secret) => keys.add_secret(&reference.name, &secret),
+                None => missing.push(reference.name.clone()),
+            }
+        }
+        (keys, missing)
+    }
+
+    /// Returns a counter that increases whenever a referenced object may have changed.
+    pub(crate) fn version(&self) -> u64 {
+        *self.references.changes().borrow()
+    }
+}
+
+impl Sandbox {
+    /// Creates the sandbox in the pod's directory. An error holds the reason and the message for an event.
+    pub(crate) fn make(
+        pod: &Pod,
+        images: Mounted,
+        ground: &Ground,
+        address: impl FnOnce() -> io::Result<Address>,
+        folder: &Path,
+    ) -> Result<Self, (&'static str, String)> {
+        let failed = |what: String| ("FailedCreatePodSandBox", what);
+        let users = ground.users.range(pod, folder);
+        let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
+        let (world, owner) = (ground.world(pod, &images), VolumeOwner::of(pod, users));
+        let volumes = Volumes::make(world, &folder.join("volumes"), owner)
+            .map_err(|error| ("FailedMount", error.event_message()))?;
+        let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
+        let files = NodeFiles::write(folder.join("node"), pod, address.ip(), CLUSTER_DOMAIN).map_err(|error| {
+            failed(format!("can't write the node-provided files into {}: {error}", folder.display()))
+        })?;
+        Ok(Self { address, volumes, _images: images, users, files })
+    }
+}

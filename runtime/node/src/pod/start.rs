@@ -1,0 +1,100 @@
+//! The configuration with which a container instance is started.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use husk_core::memory::Throttle;
+use husk_core::spec::Resources;
+use husk_engine::{ContainerConfig, Image, StartError};
+use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
+
+use crate::container::logs::Output;
+use crate::net::node_files;
+use crate::pod::process::{Process, Sources};
+use crate::pod::sandbox::{CLUSTER_DOMAIN, Ground, Sandbox};
+use crate::pod::target_view::TargetView;
+use crate::{security, shares};
+
+/// The inputs for starting an instance.
+pub(crate) struct Start {
+    /// The pod, with its address in the status.
+    pub(crate) pod: Arc<Pod>,
+    /// The container's definition.
+    pub(crate) container: Container,
+    /// The container's image.
+    pub(crate) image: Image,
+    /// The pod's sandbox.
+    pub(crate) sandbox: Arc<Sandbox>,
+    /// The resources that the node allocated to the container.
+    pub(crate) allocated: Option<Resources>,
+    /// The container's memory throttle.
+    pub(crate) throttle: Option<Throttle>,
+    /// The pod-level CPU and memory account.
+    pub(crate) share: Option<husk_engine::Pod>,
+    /// The target container, if this is an ephemeral container that has one.
+    pub(crate) target: Option<Target>,
+}
+
+/// The resolved configuration of an instance.
+pub(crate) struct Prepared {
+    pub(crate) config: ContainerConfig,
+    /// An ephemeral container's view of its target.
+    pub(crate) view: Option<TargetView>,
+    /// The user that the container runs as, as shown in its status.
+    pub(crate) user: LinuxContainerUser,
+}
+
+/// The target of an ephemeral container.
+pub(crate) struct Target {
+    pub(crate) container: Container,
+    pub(crate) output: Output,
+    /// Directory for the files that expose the target.
+    pub(crate) folder: PathBuf,
+}
+
+impl Start {
+    /// Resolves the configuration. This accesses the disk.
+    pub(crate) fn config(self, ground: &Ground) -> Result<Prepared, StartError> {
+        self.find(ground).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
+    }
+
+    fn find(self, ground: &Ground) -> Result<Prepared, String> {
+        let Self { pod, container, image, sandbox, allocated, throttle, share, target } = self;
+        let whom = ground.users.whom(&pod, &container, image.user(), sandbox.users)?;
+        let ip = sandbox.address.ip();
+        let (said, hostname) = node_files::identity(&pod, CLUSTER_DOMAIN)?;
+        let sources = Sources::new(&pod, ground, Some(&sandbox.volumes));
+        let process = Process::of(&pod, &container, &sources)?;
+        let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
+        mounts.extend(sandbox.files.mounts(&mounts));
+        let view = target.map(|Target { container, output, folder }| {
+            // A target whose environment cannot be resolved is not running, so it has no process to show.
+            let process = Process::of(&pod, &container, &sources).unwrap_or_default();
+            TargetView::make(folder, &container.name, process, output)
+        });
+        let view = view.transpose().map_err(|error| format!("can't expose the target container: {error}"))?;
+        mounts.extend(view.iter().flat_map(|view| view.mounts(&mounts)).collect::<Vec<_>>());
+        let mut config = ContainerConfig::new(image);
+        config.mounts = mounts;
+        config.owner = whom.owner;
+        config.command = process.command;
+        config.args = process.args;
+        config.env = process.env;
+        config.working_dir = container.working_dir.clone().filter(|folder| !folder.is_empty());
+        config.read_only_root = security::has_read_only_root(&container);
+        config.network = security::has_network(&container);
+        config.ip = ip;
+        config.hosts = node_files::names(&pod, &hostname, ip);
+        config.hostname = said;
+        config.last_words = container.termination_message_path.clone().filter(|path| !path.is_empty());
+        config.stdin = container.stdin.unwrap_or(false);
+        config.tty = container.tty.unwrap_or(false);
+        config.cpu = allocated.as_ref().map(shares::of_container).unwrap_or_default();
+        config.pod = share;
+        config.devices = ground.devices.of(&container)?;
+        config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
+        config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
+        config.memory_throttle = throttle;
+        Ok(Prepared { config, view, user: whom.shown })
+    }
+}

@@ -1,0 +1,78 @@
+//! Maintenance of the volumes of running pods: updates their files when the source objects change, and enforces their
+//! size limits.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::pod::sandbox::{Ground, Sandbox};
+use crate::volumes::{Limits, Mounted};
+
+/// Minimum interval between measurements of a pod's volumes.
+const PERIOD: Duration = Duration::from_secs(2);
+/// Spend at most 1/50 of a CPU's time on measuring a pod's volumes.
+const SHARE: u32 = 50;
+/// Maximum interval for memory-backed volumes, whatever the cost, because nothing else limits their size.
+const MEMORY_PERIOD: Duration = Duration::from_secs(5);
+
+/// A pod whose volumes exist: its object and its sandbox.
+pub(crate) type Kept = (Arc<Pod>, Arc<Sandbox>);
+
+/// The state of the volume update task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Updating {
+    /// No update is running.
+    #[default]
+    No,
+    /// An update is running.
+    Once,
+    /// An update is running, and another is needed because something changed after it started.
+    AndAgain,
+}
+
+/// Updates the volumes of pods. Blocks while the files are written.
+pub(crate) fn update(ground: &Ground, pods: &[Kept]) {
+    // Image volumes never change.
+    let images = Mounted::default();
+    for (pod, sandbox) in pods {
+        sandbox.volumes.update(ground.world(pod, &images));
+    }
+}
+
+/// Measures a pod's volumes periodically. Returns a message when one exceeds its limit, or `None` when the pod is gone.
+pub(crate) async fn overflow(limits: Limits, sandbox: Weak<Sandbox>) -> Option<String> {
+    let mut pause = PERIOD;
+    loop {
+        tokio::time::sleep(pause).await;
+        let (sandbox, limits) = (sandbox.upgrade()?, limits.clone());
+        let are_of_memory = limits.are_of_memory();
+        let measured = husk_engine::task::spawn_blocking(move || {
+            let began = Instant::now();
+            (limits.exceeded(&sandbox.volumes), began.elapsed())
+        });
+        let (over, took) = measured.await.ok()?;
+        if over.is_some() {
+            return over;
+        }
+        pause = pause_after(took, are_of_memory);
+    }
+}
+
+fn pause_after(took: Duration, are_of_memory: bool) -> Duration {
+    let pause = PERIOD.max(took * SHARE);
+    if are_of_memory { pause.min(MEMORY_PERIOD) } else { pause }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_is_capped_for_memory_volumes() {
+        for (took, on_disk, in_memory) in [(0, 2, 2), (80, 4, 4), (2000, 100, 5)] {
+            let pauses = [false, true].map(|of_memory| pause_after(Duration::from_millis(took), of_memory).as_secs());
+            assert_eq!(pauses, [on_disk, in_memory]);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! TCP connections to a pod's server, or to the `host` that a handler specifies.
+
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+
+use rustix::io::Errno;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+
+/// Limits the number of concurrent DNS lookups, because each occupies a thread until the resolver returns.
+static LOOKUPS: Semaphore = Semaphore::const_new(8);
+
+/// Maps a pod's address to the one that the node connects to. They can differ for ports that the node cannot bind.
+pub(crate) trait Reach: Fn(SocketAddr) -> SocketAddr + Send + Sync {}
+
+impl<F: Fn(SocketAddr) -> SocketAddr + Send + Sync> Reach for F {}
+
+/// A host name or address, and a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    /// The host name or IP address, without brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// An error from connecting to a server or waiting for its response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectionError {
+    /// The TCP connection failed.
+    #[error("dial tcp {address}: {}", in_words(.error))]
+    Dial {
+        /// The address that was dialled.
+        address: SocketAddr,
+        /// The underlying I/O error.
+        error: io::Error,
+    },
+    /// The host name cannot be resolved.
+    #[error("dial tcp: lookup {host}: {error}")]
+    Lookup {
+        /// The host name.
+        host: String,
+        /// The resolver's error.
+        error: io::Error,
+    },
+    /// The server does not support TLS. It most likely serves plain HTTP.
+    #[error("http: server gave HTTP response to HTTPS client")]
+    NotTls,
+    /// The server supports TLS, but the handshake failed.
+    #[error("tls: {0}")]
+    Tls(String),
+    /// The server does not support HTTP/2, which gRPC requires.
+    #[error("{0}")]
+    NotHttp2(String),
+    /// The response is not valid HTTP, or the connection was interrupted.
+    #[error("{}", causes(.0))]
+    Http(#[from] hyper::Error),
+}
+
+impl ConnectionError {
+    /// Returns whether the node lacked the resources to connect, in which case the server's health is unknown.
+    pub(crate) fn is_the_nodes(&self) -> bool {
+        const OURS: [Errno; 5] = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
+        match self {
+            Self::Dial { error, .. } => Errno::from_io_error(error).is_some_and(|error| OURS.contains(&error)),
+            Self::Lookup { .. } | Self::NotTls | Self::Tls(_) | Self::NotHttp2(_) | Self::Http(_) => false,
+        }
+    }
+}
+
+/// Connects to the first of the endpoint's addresses that accepts.
+pub(crate) async fn dial(endpoint: &Endpoint, reach: &impl Reach) -> Result<TcpStream, ConnectionError> {
+    let addresses = lookup(endpoint).await?;
+    let mut last = ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
+    for address in addresses {
+        let connected = async {
+            let stream = TcpStream::connect(reach(address)).await?;
+            stream.set_nodelay(true)?;
+            Ok(stream)
+        };
+        match connected.await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = ConnectionError::Dial { address, error },
+        }
+    }
+    Err(last)
+}
+
+async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError> {
+    let Endpoint { host, port } = endpoint.clone();
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    // The semaphore is never closed.
+    let turn = LOOKUPS.acquire().await;
+    let found = husk_engine::task::spawn_blocking(move || {
+        let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
+        drop(turn);
+        found
+    });
+    let found = found.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    found.map_err(|error| ConnectionError::Lookup { host: endpoint.host.clone(), error })
+}
+
+/// Formats an I/O error as upstream does, without the error number.
+pub(super) fn in_words(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "connect: connection refused".into(),
+        io::ErrorKind::ConnectionReset => "connection reset by peer".into(),
+        io::ErrorKind::HostUnreachable => "connect: no route to host".into(),
+        io::ErrorKind::NetworkUnreachable => "connect: network is unreachable".into(),
+        io::ErrorKind::TimedOut => "i/o timeout".into(),
+        _ => error.to_string(),
+    }
+}
+
+fn causes(error: &hyper::Error) -> String {
+    let mut words = error.to_string();
+    let mut cause = std::error::Error::source(error);
+    while let Some(error) = cause {
+        words = format!("{words}: {error}");
+        cause = error.source();
+    }
+    words
+}

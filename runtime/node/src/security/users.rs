@@ -1,0 +1,334 @@
+//! The mapping of pods to host users, which determines who owns their files (META-06, META-07).
+//!
+//! A pod with `hostUsers: false` has a range of IDs that no other pod on the node has, and its user 0 is the first of
+//! them. The range is recorded on the pod's directory, whose owner is the first ID and whose group is the last. A pod
+//! therefore keeps its range across agent restarts for as long as the directory exists, and the range is freed with the
+//! directory. (Nothing prevents a pod that shares the host's users from running as one of those IDs.)
+
+use std::fs;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use husk_engine::Owner;
+use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
+
+use crate::security::{self, Wanted};
+
+/// Default number of IDs per pod. Ranges start at multiples of it, and the IDs below it are left to the host.
+pub const IDS_PER_POD: u32 = 65_536;
+
+/// Name of the subdirectory of the data directory that holds the pods' directories.
+pub const PODS: &str = "pods";
+
+/// The conventional ID of the user `nobody`.
+const NOBODY: i64 = 65_534;
+
+/// The node's allocator of user IDs.
+#[derive(Clone, Debug)]
+pub(crate) struct Users {
+    /// The parent of the pods' directories.
+    pods: PathBuf,
+    ids_per_pod: u32,
+    /// Whether the agent can change file ownership, which requires root. Otherwise all files belong to the agent's
+    /// user.
+    may_give: bool,
+    /// Serialises the allocation of ranges.
+    taking: Arc<Mutex<()>>,
+}
+
+/// The range of host IDs of one pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct UserRange {
+    first: u32,
+    last: u32,
+}
+
+/// The user that a container runs as.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Whom {
+    /// The host user, or `None` for the agent's own user.
+    pub(crate) owner: Option<Owner>,
+    /// The user as shown in the status, in the pod's own IDs.
+    pub(crate) shown: LinuxContainerUser,
+}
+
+/// The owner of a pod's volumes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct VolumeOwner {
+    range: Option<UserRange>,
+    /// The pod's `fsGroup`.
+    fs_group: Option<u32>,
+}
+
+impl Users {
+    /// Creates the allocator for the pods in the given data directory.
+    pub(crate) fn new(data_dir: &Path, ids_per_pod: u32) -> Self {
+        let may_give = rustix::process::geteuid().is_root() && may_give(data_dir, ids_per_pod);
+        Self { pods: data_dir.join(PODS), ids_per_pod, may_give, taking: Arc::default() }
+    }
+
+    /// Returns whether a pod requests its own IDs and the node can provide them.
+    pub(crate) fn gives_range(&self, pod: &Pod) -> bool {
+        self.may_give && pod.spec.as_ref().and_then(|spec| spec.host_users) == Some(false)
+    }
+
+    /// Returns the range of the pod with this directory, allocating one if needed, or `None` if it uses the host's
+    /// users.
+    pub(crate) fn range(&self, pod: &Pod, folder: &Path) -> io::Result<Option<UserRange>> {
+        if self.gives_range(pod) { self.take(folder).map(Some) } else { Ok(None) }
+    }
+
+    fn take(&self, folder: &Path) -> io::Result<UserRange> {
+        let _taking = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        fs::create_dir_all(folder)?;
+        if let Some(own) = UserRange::of(folder)? {
+            return Ok(own);
+        }
+        let mut taken = Vec::new();
+        for entry in fs::read_dir(&self.pods)? {
+            taken.extend(UserRange::of(&entry?.path())?);
+        }
+        let ranges = (1..).map_while(|n| UserRange::new(n, self.ids_per_pod));
+        let free = ranges.into_iter().find(|range| !taken.iter().any(|other| range.overlaps(*other)));
+        let free = free.ok_or_else(|| io::Error::other("all user ID ranges are in use by other pods"))?;
+        lchown(folder, Some(free.first), Some(free.last))?;
+        Ok(free)
+    }
+
+    /// Returns the user to show for a container, if it can be determined without the image.
+    pub(crate) fn of_manifest(&self, pod: &Pod, container: &Container) -> Option<LinuxContainerUser> {
+        let decides = !self.may_give || security::wanted_user(pod, container).user.is_some();
+        decides.then(|| self.whom(pod, container, None, None).ok().map(|whom| whom.shown)).flatten()
+    }
+
+    /// Resolves the user that a container runs as. `image_user` is the image's user
+    /// ([`Image::user`](husk_engine::Image::user)). The error is a message for the user, with upstream's wording where
+    /// it exists.
+    pub(crate) fn whom(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        image_user: Option<&str>,
+        range: Option<UserRange>,
+    ) -> Result<Whom, String> {
+        let Wanted { user, group } = security::wanted_user(pod, container);
+        let not_root = security::must_not_be_root(pod, container);
+        let of_image = image_user.filter(|_| user.is_none()).map(of_image);
+        let whom = || security::named(pod, container);
+        let (user, group) = match (user, of_image) {
+            (Some(0), _) if not_root => {
+                return Err(format!("container's runAsUser breaks non-root policy {}", whom()));
+            }
+            (Some(user), _) => (user, group.unwrap_or(0)),
+            (None, Some(Ok((0, _)))) if not_root => {
+                return Err(format!("container has runAsNonRoot and image will run as root {}", whom()));
+            }
+            (None, Some(Ok((user, own)))) => (user, group.or(own).unwrap_or(0)),
+            (None, Some(Err(name))) if not_root => {
+                return Err(format!(
+                    "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root {}",
+                    whom()
+                ));
+            }
+            (None, Some(Err(name))) if self.may_give => {
+                return Err(format!(
+                    "the image's user {name:?} is a name, but this node supports only numeric IDs: set runAsUser"
+                ));
+            }
+            // Run as nobody. Upstream rejects this case, because it can get the user only from the image.
+            (None, None) if not_root => (NOBODY, group.unwrap_or(NOBODY)),
+            (None, _) => (0, group.unwrap_or(0)),
+        };
+        if !self.may_give {
+            return Ok(Whom { owner: None, shown: node_user() });
+        }
+        // As in container runtimes, the primary group is listed among the supplementary groups.
+        let more = security::more_groups(pod).map(|(_, id)| id);
+        let shown = user_and_groups(user, group, more);
+        if (user, group, range) == (0, 0, None) {
+            return Ok(Whom { owner: None, shown });
+        }
+        let of_machine = |field: &str, id: i64| {
+            let id = u32::try_from(id).map_err(|_| format!("{field}: {id} is not a valid ID"))?;
+            match range {
+                Some(range) => range.of_machine(id).ok_or_else(|| {
+                    format!("{field}: {id} is outside the {} IDs of a pod with hostUsers: false", range.length())
+                }),
+                None => Ok(id),
+            }
+        };
+        let groups = security::more_groups(pod).map(|(field, id)| of_machine(field, id));
+        let owner = Owner {
+            user: of_machine("runAsUser", user)?,
+            group: of_machine("runAsGroup", group)?,
+            groups: groups.collect::<Result<_, _>>()?,
+        };
+        Ok(Whom { owner: Some(owner), shown })
+    }
+}
+
+/// Returns the agent's own user, as which guests access files if it cannot change ownership.
+fn node_user() -> LinuxContainerUser {
+    let more = rustix::process::getgroups().unwrap_or_default();
+    let id = |id: u32| i64::from(id);
+    user_and_groups(
+        id(rustix::process::geteuid().as_raw()),
+        id(rustix::process::getegid().as_raw()),
+        more.into_iter().map(|group| id(group.as_raw())),
+    )
+}
+
+/// Builds a user whose group list starts with the primary group and has no duplicates.
+fn user_and_groups(uid: i64, gid: i64, more: impl Iterator<Item = i64>) -> LinuxContainerUser {
+    let mut groups = vec![gid];
+    for group in more {
+        if !groups.contains(&group) {
+            groups.push(group);
+        }
+    }
+    LinuxContainerUser { uid, gid, supplemental_groups: Some(groups) }
+}
+
+/// Parses an image's user and group. A non-numeric user name is returned as the error.
+fn of_image(written: &str) -> Result<(i64, Option<i64>), &str> {
+    let (user, group) = written.split_once(':').map_or((written, None), |(user, group)| (user, Some(group)));
+    let user = if user == "root" { Ok(0) } else { user.parse::<u32>().map(i64::from).map_err(|_| user) };
+    Ok((user?, group.and_then(|group| group.parse::<u32>().ok()).map(i64::from)))
+}
+
+/// Returns whether files here can be assigned to a pod's users. Even root cannot do so in a container, or on a file
+/// system without owners.
+fn may_give(data_dir: &Path, ids_per_pod: u32) -> bool {
+    let given =
+        UserRange::new(1, ids_per_pod).ok_or_else(|| io::Error::other("idsPerPod is too large")).and_then(|range| {
+            let probe = tempfile::tempdir_in(data_dir)?;
+            lchown(probe.path(), Some(range.first), Some(range.last))
+        });
+    given
+        .inspect_err(|error| {
+            let folder = data_dir.display();
+            tracing::warn!(
+                "all pod files will belong to the agent's user: can't change file ownership in {folder}: {error}"
+            );
+        })
+        .is_ok()
+}
+
+impl UserRange {
+    /// Returns the `n`th range of `length` IDs, or `None` if it does not fit.
+    fn new(n: u32, length: u32) -> Option<Self> {
+        let first = n.checked_mul(length)?;
+        // The highest ID is reserved to mean no ID.
+        let last = first.checked_add(length - 1).filter(|last| *last < u32::MAX)?;
+        Some(Self { first, last })
+    }
+
+    /// Returns the range of the pod with this directory, if it has one.
+    fn of(folder: &Path) -> io::Result<Option<Self>> {
+        let about = match fs::symlink_metadata(folder) {
+            // Another pod's directory was just removed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            about => about?,
+        };
+        let (first, last) = (about.uid(), about.gid());
+        let is_range = first >= IDS_PER_POD && first % IDS_PER_POD == 0 && last > first;
+        Ok((is_range && (last - first) % IDS_PER_POD == IDS_PER_POD - 1).then_some(Self { first, last }))
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
+
+    fn length(self) -> u32 {
+        self.last - self.first + 1
+    }
+
+    /// Maps one of the pod's IDs to the host ID.
+    fn of_machine(self, id: u32) -> Option<u32> {
+        self.first.checked_add(id).filter(|id| *id <= self.last)
+    }
+}
+
+impl VolumeOwner {
+    /// Returns the volume owner for a pod with the given range, or with the host's IDs.
+    pub(crate) fn of(pod: &Pod, range: Option<UserRange>) -> Self {
+        let fs_group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group);
+        Self { range, fs_group: fs_group.and_then(|group| u32::try_from(group).ok()) }
+    }
+
+    /// Returns whether the pod has an `fsGroup`, which can read the volumes and write to the writable ones.
+    pub(crate) fn has_group(self) -> bool {
+        self.fs_group.is_some()
+    }
+
+    /// Changes the owner of a file or directory, to one of the pod's users if `user` is set.
+    pub(crate) fn give(self, path: &Path, user: Option<u32>) -> io::Result<()> {
+        self.give_by(user, |user, group| lchown(path, user, group))
+    }
+
+    /// Changes the owner of an open file.
+    pub(crate) fn give_open(self, file: impl AsFd) -> io::Result<()> {
+        self.give_by(None, |user, group| fchown(file, user, group))
+    }
+
+    /// Applies the ownership with `chown`. A non-root agent can assign only its own groups, so permission errors are
+    /// ignored.
+    fn give_by(
+        self,
+        user: Option<u32>,
+        chown: impl FnOnce(Option<u32>, Option<u32>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let of_machine = |id: Option<u32>| match self.range {
+            Some(range) => range.of_machine(id.unwrap_or(0)),
+            None => id,
+        };
+        let (user, group) = (of_machine(user), of_machine(self.fs_group));
+        if user.is_none() && group.is_none() {
+            return Ok(());
+        }
+        match chown(user, group) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            done => done,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_aligned_and_end_before_the_last_id() {
+        let range = UserRange::new(3, IDS_PER_POD).expect("a range");
+        assert_eq!((range.first, range.last, range.length()), (196_608, 262_143, 65_536));
+        assert_eq!(
+            (range.of_machine(0), range.of_machine(65_535), range.of_machine(65_536)),
+            (Some(196_608), Some(262_143), None)
+        );
+        let all = (1..).map_while(|n| UserRange::new(n, IDS_PER_POD)).count();
+        // All 32-bit ranges except the host's and the one with the reserved highest ID.
+        assert_eq!(all, 65_534);
+        assert!(
+            range.overlaps(UserRange { first: 0, last: 196_608 })
+                && !range.overlaps(UserRange::new(4, IDS_PER_POD).expect("one"))
+        );
+    }
+
+    #[test]
+    fn image_user_must_be_numeric() {
+        for (written, read) in [
+            ("1000", Ok((1000, None))),
+            ("1000:2000", Ok((1000, Some(2000)))),
+            ("0", Ok((0, None))),
+            ("root", Ok((0, None))),
+            ("1000:staff", Ok((1000, None))),
+            ("app:2000", Err("app")),
+            ("-1", Err("-1")),
+        ] {
+            assert_eq!(of_image(written), read, "{written}");
+        }
+    }
+}

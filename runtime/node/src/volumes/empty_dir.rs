@@ -1,0 +1,187 @@
+//! `emptyDir` volumes: directories that have the lifetime of their pod.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+
+use husk_core::quantity::Quantity;
+use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
+
+use super::usage::usage;
+use super::{Volumes, World, volumes};
+use crate::security::users::VolumeOwner;
+
+/// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable
+/// or the volume already exists on disk.
+pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, world: World<'_>) -> Option<PathBuf> {
+    let medium = source.medium.as_deref().filter(|medium| !medium.is_empty())?;
+    if on_disk.exists() {
+        return None;
+    }
+    let meta = &world.pod.metadata;
+    let folder = match medium {
+        "Memory" => world.memory.make(meta.uid.as_deref().unwrap_or_default()),
+        _ => Err(io::Error::other("this machine has no such medium")),
+    };
+    let refused = |error: &io::Error| {
+        let (pod, volume) = (meta.name.as_deref().unwrap_or_default(), on_disk.display());
+        tracing::warn!(pod, %volume, %error, "an emptyDir of medium {medium} is on the disk");
+    };
+    Some(folder.inspect_err(refused).ok()?.join(on_disk.file_name()?))
+}
+
+/// Creates the directory, keeping any content from the agent's previous run.
+pub(super) fn make(folder: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwner) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(0o777) & 0o7777;
+    owner.give(folder, None)?;
+    // Set the setgid bit so that new files belong to the group too.
+    let mode = if owner.has_group() { mode | 0o2070 } else { mode };
+    fs::set_permissions(folder, Permissions::from_mode(mode))
+}
+
+/// The size limits of a pod's volumes (RES-06).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Limits {
+    /// The name and the own limit of each volume.
+    volumes: Vec<(String, Option<Limit>)>,
+    /// The limit for all the volumes together.
+    together: Option<Limit>,
+    is_of_memory: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Limit {
+    bytes: u64,
+    /// The limit as shown in messages.
+    text: String,
+}
+
+impl Limits {
+    /// Returns the limits of the disk-backed volumes.
+    pub(crate) fn on_disk(spec: Option<&PodSpec>) -> Self {
+        let volumes = own_limits(spec, false).filter(|(_, limit)| limit.is_some()).collect();
+        Self { volumes, ..Self::default() }
+    }
+
+    /// Returns the limits of the memory-backed volumes, for a pod with the given memory limit.
+    pub(crate) fn in_memory(spec: Option<&PodSpec>, memory: Option<&Quantity>) -> Self {
+        let volumes = own_limits(spec, true).collect();
+        Self { volumes, together: memory.and_then(Limit::of), is_of_memory: true }
+    }
+
+    /// Returns whether there is no limit to enforce.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.volumes.is_empty() || self.together.is_none() && self.volumes.iter().all(|(_, limit)| limit.is_none())
+    }
+
+    /// Returns whether these are the limits of memory-backed volumes.
+    pub(crate) fn are_of_memory(&self) -> bool {
+        self.is_of_memory
+    }
+
+    /// Measures the volumes and returns a message if they exceed a limit. For a single volume the message is
+    /// upstream's. The time it takes is proportional to the number of files.
+    pub(crate) fn exceeded(&self, volumes: &Volumes) -> Option<String> {
+        let (mut all, mut in_memory) = (0_u64, 0_u64);
+        for (name, own) in &self.volumes {
+            let Some(made) = volumes.made.get(name) else { continue };
+            let left = self.together.iter().map(|limit| limit.bytes.saturating_sub(all));
+            let most = own.iter().map(|limit| limit.bytes).chain(left).min().unwrap_or(u64::MAX);
+            let Ok(bytes) = usage(&made.path, most) else { continue };
+            if let Some(limit) = own.as_ref().filter(|limit| bytes > limit.bytes) {
+                return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", limit.text));
+            }
+            all = all.saturating_add(bytes);
+            // Count only volumes that are really in memory. One that fell back to the node's disk has a `disk`.
+            in_memory = in_memory.saturating_add(if made.disk.is_none() { bytes } else { 0 });
+            if let Some(limit) = self.together.as_ref().filter(|limit| all > limit.bytes) {
+                return Some(format!("Usage of EmptyDir volumes in memory exceeds the pod's limit {:?}. ", limit.text));
+            }
+        }
+        if self.is_of_memory {
+            volumes.memory.store(in_memory, Ordering::Relaxed);
+        }
+        None
+    }
+}
+
+impl Limit {
+    /// Converts a quantity to a limit. As elsewhere in Kubernetes, 0 means no limit.
+    fn of(quantity: &Quantity) -> Option<Self> {
+        let bytes = u64::try_from(quantity.value()).unwrap_or(u64::MAX);
+        (*quantity > Quantity::ZERO).then(|| Self { bytes, text: quantity.to_string() })
+    }
+}
+
+fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (String, Option<Limit>)> {
+    volumes(spec).filter_map(move |volume| {
+        let source = volume.empty_dir.as_ref()?;
+        let own = source.size_limit.as_ref().and_then(|limit| Limit::of(&Quantity::parse(&limit.0).ok()?));
+        ((source.medium.as_deref() == Some("Memory")) == in_memory).then(|| (volume.name.clone(), own))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use k8s_openapi::api::core::v1::Pod;
+
+    use super::super::Made;
+    use super::*;
+
+    fn pod() -> Pod {
+        let text =
+            "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec:\n  containers: [{name: a, image: x}]\n  volumes:
+  - {name: disk, emptyDir: {}}
+  - {name: small-disk, emptyDir: {sizeLimit: 1Mi}}
+  - {name: none, emptyDir: {sizeLimit: 0}}
+  - {name: mem, emptyDir: {medium: Memory}}
+  - {name: small, emptyDir: {medium: Memory, sizeLimit: 1000k}}
+";
+        let decoded = husk_api::check(text, "pod.yaml");
+        husk_api::pod_of(&decoded.documents[0].object).expect("a pod")
+    }
+
+    fn in_memory(pod: &Pod, memory: Option<&str>) -> Limits {
+        let memory = memory.map(|text| Quantity::parse(text).expect("a quantity"));
+        Limits::in_memory(pod.spec.as_ref(), memory.as_ref())
+    }
+
+    #[test]
+    fn only_limited_volumes_are_measured() {
+        let pod = pod();
+        let names = |limits: &Limits| limits.volumes.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
+        let on_disk = Limits::on_disk(pod.spec.as_ref());
+        assert_eq!((names(&on_disk), on_disk.are_of_memory()), (vec!["small-disk".to_owned()], false));
+        let limits = in_memory(&pod, None);
+        assert_eq!((names(&limits), limits.is_empty()), (vec!["mem".to_owned(), "small".to_owned()], false));
+        let spec = PodSpec { volumes: None, ..PodSpec::default() };
+        assert!(Limits::on_disk(Some(&spec)).is_empty());
+        assert!(Limits::in_memory(Some(&spec), Some(&Quantity::parse("1Mi").expect("a quantity"))).is_empty());
+    }
+
+    #[test]
+    fn memory_volumes_share_the_pod_memory_limit() {
+        let (pod, place) = (pod(), tempfile::tempdir().expect("a directory"));
+        let made = |name: &str, bytes: usize| {
+            let path = place.path().join(name);
+            fs::create_dir(&path).expect("made");
+            fs::write(path.join("file"), vec![7; bytes]).expect("written");
+            (name.to_owned(), Made { path, disk: None, read_only: false, follows: false })
+        };
+        let made = BTreeMap::from([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
+        let volumes = Volumes { made, ..Volumes::default() };
+        assert_eq!(in_memory(&pod, None).exceeded(&volumes), None);
+        assert_eq!(volumes.memory() >> 10, 1600, "the pod's memory usage apart from its guests");
+        assert_eq!(in_memory(&pod, Some("2Mi")).exceeded(&volumes), None);
+        let message = "Usage of EmptyDir volumes in memory exceeds the pod's limit \"1Mi\". ";
+        assert_eq!(in_memory(&pod, Some("1Mi")).exceeded(&volumes).as_deref(), Some(message));
+        fs::write(place.path().join("small/more"), vec![7; 300 << 10]).expect("written");
+        let message = "Usage of EmptyDir volume \"small\" exceeds the limit \"1M\". ";
+        assert_eq!(in_memory(&pod, Some("2Mi")).exceeded(&volumes).as_deref(), Some(message));
+    }
+}

@@ -1,0 +1,60 @@
+//! `image` volumes: the files of an image.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use husk_core::spec::PullPolicy;
+use husk_images::{Asker, Found, Images};
+use k8s_openapi::api::core::v1::{PodSpec, Volume};
+
+use super::{Wrong, volumes};
+
+/// The images that a pod mounts, by volume name. They are not garbage-collected while this value exists.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mounted(BTreeMap<String, Result<Files, String>>);
+
+#[derive(Clone, Debug)]
+enum Files {
+    /// The files of an image in the node's store.
+    Image(Found),
+    /// A directory relative to the manifest. It can be mounted without containing a module.
+    Folder(PathBuf),
+}
+
+impl Mounted {
+    /// Resolves the images, pulling those that are not present. `base` is the directory of the manifest.
+    pub(crate) async fn find(spec: &PodSpec, base: &Path, images: &Images, asker: &Asker) -> Self {
+        let mut found = BTreeMap::new();
+        for volume in volumes(Some(spec)) {
+            let Some(source) = &volume.image else { continue };
+            let name = source.reference.as_deref().unwrap_or_default();
+            let policy = match source.pull_policy.as_deref() {
+                Some("Always") => PullPolicy::Always,
+                Some("Never") => PullPolicy::Never,
+                _ => PullPolicy::IfNotPresent,
+            };
+            let files = if name.starts_with(['.', '/']) && base.join(name).is_dir() {
+                Ok(Files::Folder(base.join(name)))
+            } else {
+                let ensured = images.ensure(name, base, policy, asker).await;
+                ensured.map(Files::Image).map_err(|error| format!("failed to pull image {name:?}: {error}"))
+            };
+            found.insert(volume.name.clone(), files);
+        }
+        Self(found)
+    }
+
+    /// Returns the directory with the files of a volume's image.
+    pub(super) fn folder(&self, volume: &Volume) -> Result<PathBuf, Wrong> {
+        let wrong = |why: String| ("image.reference", why);
+        match self.0.get(&volume.name) {
+            Some(Ok(Files::Folder(folder))) => Ok(folder.clone()),
+            Some(Ok(Files::Image(found))) => match found.image.root() {
+                Some(root) => Ok(root.to_owned()),
+                None => Err(wrong("the image is a module and has no files; use an image that is a directory".into())),
+            },
+            Some(Err(why)) => Err(wrong(why.clone())),
+            None => Err(wrong("the image has not been resolved".into())),
+        }
+    }
+}

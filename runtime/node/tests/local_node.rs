@@ -1,0 +1,103 @@
+//! Tests of the agent's public API, with a guest that never exits by itself.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_core::status::Phase;
+use husk_images::{ImageTable, ImagesConfig};
+use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits, Notice};
+use k8s_openapi::api::core::v1::Pod;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+
+const POD: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: endless, namespace: default, uid: u-1}
+spec:
+  volumes: [{name: data, emptyDir: {}}]
+  containers:
+  - {name: app, image: endless.wat, volumeMounts: [{name: data, mountPath: /data, subPath: a/b}]}
+";
+
+const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
+
+fn node(folder: &Path) -> Kubelet {
+    std::fs::write(folder.join("endless.wat"), GUEST).expect("written");
+    let config = AgentConfig {
+        data_dir: folder.join("data"),
+        cache_dir: None,
+        images: ImageTable::new([]),
+        images_config: ImagesConfig::default(),
+        devices: Devices::default(),
+        references: Arc::new(MemoryReferences::default()),
+        node_name: "test".into(),
+        limits: NodeLimits::default(),
+    };
+    Kubelet::start(config).expect("an agent")
+}
+
+fn pod() -> Pod {
+    let decoded = husk_api::decode(POD, "pod.yaml");
+    let document = decoded.documents.first().unwrap_or_else(|| panic!("{:?}", decoded.errors));
+    let mut pod = husk_api::pod_of(&document.object).expect("a pod");
+    husk_api::default_pod(&mut pod);
+    pod
+}
+
+/// Waits for a matching notice, and panics on timeout.
+async fn until(notices: &mut Receiver<Notice>, wanted: impl Fn(&Notice) -> bool) {
+    let wait = async { while !wanted(&notices.recv().await.expect("the agent is running")) {} };
+    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time");
+}
+
+async fn until_running(notices: &mut Receiver<Notice>) {
+    until(notices, |notice| matches!(notice, Notice::Status { status, .. } if status.phase == Phase::Running)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn force_deleted_pod_leaves_no_files() {
+    let folder = tempfile::tempdir().expect("temp dir");
+    let node = node(folder.path());
+    let mut notices = node.watch();
+    let handle = node.apply(pod(), folder.path().to_owned());
+    until_running(&mut notices).await;
+    assert!(folder.path().join("data/pods/u-1/volumes/data/a/b").is_dir());
+    node.delete(&handle.uid, Some(0));
+    until(&mut notices, |notice| matches!(notice, Notice::Gone { .. })).await;
+    node.shutdown().await.expect("clean shutdown");
+    assert!(!folder.path().join("data/pods/u-1").exists());
+    while notices.try_recv().is_ok() {}
+    assert!(matches!(notices.recv().await, Err(RecvError::Closed)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn immediately_deleted_pod_leaves_no_files() {
+    let folder = tempfile::tempdir().expect("temp dir");
+    let node = node(folder.path());
+    let handle = node.apply(pod(), folder.path().to_owned());
+    node.delete(&handle.uid, Some(0));
+    node.shutdown().await.expect("clean shutdown");
+    assert!(!folder.path().join("data/pods/u-1").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn image_update_keeps_the_sandbox() {
+    let folder = tempfile::tempdir().expect("temp dir");
+    let node = node(folder.path());
+    let mut notices = node.watch();
+    node.apply(pod(), folder.path().to_owned());
+    until_running(&mut notices).await;
+    let mut changed = pod();
+    changed.spec.as_mut().expect("a spec").containers[0].image = Some("./endless.wat".into());
+    node.apply(changed, folder.path().to_owned());
+    // The container is stopped and restarted with the new image, in the existing sandbox.
+    until(&mut notices, |notice| match notice {
+        Notice::Event { event, .. } => &*event.reason == "Started" && event.count == 2,
+        _ => false,
+    })
+    .await;
+    node.shutdown().await.expect("clean shutdown");
+    assert!(!folder.path().join("data/pods/u-1").exists());
+}
