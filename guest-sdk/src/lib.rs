@@ -75,9 +75,9 @@ macro_rules! entry {
 /// `period`, it is called again immediately.
 pub fn run_until_stopped(period: Duration, mut work: impl FnMut()) -> Signal {
     loop {
-        let begun = time::now();
+        let started = time::now();
         work();
-        let pause = period.saturating_sub(time::now() - begun);
+        let pause = period.saturating_sub(time::now() - started);
         if let Some(signal) = signals::wait_for_stop(pause) {
             return signal;
         }

@@ -14,7 +14,7 @@ mod node {
     #[link(wasm_import_module = "husk:mailbox")]
     unsafe extern "C" {
         pub(super) fn message_send(to: *const u8, to_length: usize, message: *const u8, length: usize) -> i32;
-        pub(super) fn message_receive(room: *mut u8, length: usize, timeout_ms: i64) -> i32;
+        pub(super) fn message_receive(buffer: *mut u8, length: usize, timeout_ms: i64) -> i32;
     }
 }
 
@@ -57,8 +57,8 @@ pub fn send(to: &str, message: &[u8]) -> Result<(), SendError> {
 
 /// Receives the oldest message into the given buffer, blocking until one arrives. Returns `None` if `timeout` expires
 /// or a signal is pending. A `timeout` of `None` waits indefinitely.
-pub fn receive(room: &mut [u8; MAX_MESSAGE], timeout: Option<Duration>) -> Option<&[u8]> {
+pub fn receive(buffer: &mut [u8; MAX_MESSAGE], timeout: Option<Duration>) -> Option<&[u8]> {
     // SAFETY: the host writes at most the given number of bytes to the buffer.
-    let length = unsafe { node::message_receive(room.as_mut_ptr(), room.len(), crate::time::milliseconds(timeout)) };
-    room.get(..usize::try_from(length).ok()?)
+    let length = unsafe { node::message_receive(buffer.as_mut_ptr(), buffer.len(), crate::time::milliseconds(timeout)) };
+    buffer.get(..usize::try_from(length).ok()?)
 }

@@ -98,16 +98,16 @@ pub fn wait(timeout: Option<Duration>) -> Option<Signal> {
 /// Blocks until a stop signal arrives and returns it, or returns `None` when `timeout` expires. Other signals are
 /// discarded.
 pub fn wait_for_stop(timeout: Duration) -> Option<Signal> {
-    let begun = time::now();
+    let started = time::now();
     loop {
         if let Some(signal) = stop_requested() {
             return Some(signal);
         }
-        let left = timeout.saturating_sub(time::now() - begun);
-        if left.is_zero() {
+        let remaining = timeout.saturating_sub(time::now() - started);
+        if remaining.is_zero() {
             return None;
         }
-        if let Some(signal) = wait(Some(left)).filter(|signal| signal.is_stop()) {
+        if let Some(signal) = wait(Some(remaining)).filter(|signal| signal.is_stop()) {
             STOPPED_BY.store(signal as u8, Ordering::Relaxed);
         }
     }

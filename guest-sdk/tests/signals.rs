@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use husk_guest::signals::native::{raise, said_ready};
+use husk_guest::signals::native::{raise, reported_readiness};
 use husk_guest::{Signal, health, signals};
 
 #[test]
@@ -33,9 +33,9 @@ fn only_stop_signal_ends_the_loop() {
 
 #[test]
 fn readiness_is_reported() {
-    assert_eq!(said_ready(), None);
+    assert_eq!(reported_readiness(), None);
     health::ready(false);
-    assert_eq!(said_ready(), Some(false));
+    assert_eq!(reported_readiness(), Some(false));
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
     let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
     if result == 0 && clock == libc::CLOCK_REALTIME {
         // SAFETY: the kernel has just written to `time`.
-        unsafe { (*time).tv_sec += step() };
+        unsafe { (*time).tv_sec += wall_offset() };
     }
     c_int::try_from(result).unwrap_or(-1)
 }
@@ -39,7 +39,7 @@ pub unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: libc::m
     c_int::try_from(result).unwrap_or(-1)
 }
 
-fn step() -> libc::time_t {
+fn wall_offset() -> libc::time_t {
     let file = std::env::var_os("HUSK_TEST_WALL");
     let text = file.and_then(|file| std::fs::read_to_string(file).ok());
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)

@@ -1,11 +1,11 @@
 //! `cargo xtask bench`: benchmarks a release build, side by side with other runtimes for the same module.
 
 mod agent;
-mod device;
+mod running_agent;
 mod limits;
 mod memory;
 mod sample;
-mod whole;
+mod end_to_end;
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,9 +15,9 @@ use pico_args::Arguments;
 
 use crate::run::{cargo, run, run_quietly, target_dir};
 use crate::toolchain::{WASIP1, WASIP2};
-use crate::{Verb, guests, setup};
+use crate::{Task, guests, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "bench",
     summary: "Benchmark core events, start-up, memory per pod and the cost of fuel, with a release build",
     help: "\
@@ -86,7 +86,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         };
         wanted.push(*section);
     }
-    super::no_more(arguments)?;
+    super::reject_extra_args(arguments)?;
     let is_wanted = |section| wanted.is_empty() || wanted.contains(&section);
     if is_wanted(Section::Core) {
         run(cargo().args(["bench", "--quiet", "--package", "husk-core", "--bench", "scale"]))?;
@@ -105,7 +105,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     let husk = given.unwrap_or_else(|| release.join("husk"));
     fs::create_dir_all(target_dir().join("bench"))?;
     if is_wanted(Section::Start) {
-        whole::measure(&husk, runs)?;
+        end_to_end::measure(&husk, runs)?;
     }
     if is_wanted(Section::Memory) {
         memory::measure(&husk)?;

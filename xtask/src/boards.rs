@@ -13,7 +13,7 @@ mod image;
 mod kernel;
 mod machine;
 pub(crate) mod mcu;
-mod own;
+mod own_modules;
 mod strip;
 pub(crate) mod tier;
 
@@ -28,9 +28,9 @@ use self::husk::Flavour;
 use self::mcu::Mcu;
 use crate::run::{build, cargo, run};
 use crate::test::Tier;
-use crate::{Verb, guests, no_more, setup};
+use crate::{Task, guests, reject_extra_args, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "boards",
     summary: "Build an image for a board, and run or test it under QEMU",
     help: "\
@@ -65,19 +65,19 @@ The Rust standard library sources come from rustup or Debian; cross compilers an
 
 /// Timestamp of everything in an image, in seconds since the Unix epoch (2026-01-01). A board without an RTC starts at
 /// this time.
-const TIME: u64 = 1_767_225_600;
+const BUILD_TIME: u64 = 1_767_225_600;
 
 fn boards(mut arguments: Arguments) -> Result<()> {
-    let Some(what) = arguments.subcommand()? else {
+    let Some(subcommand) = arguments.subcommand()? else {
         bail!("missing subcommand: list, build, run or test; see `cargo xtask boards --help`");
     };
-    if what == "prepare" {
+    if subcommand == "prepare" {
         let tier = if arguments.contains("--all") { Tier::All } else { Tier::Default };
-        no_more(arguments)?;
+        reject_extra_args(arguments)?;
         return tier::prepare(tier);
     }
-    if what == "list" {
-        no_more(arguments)?;
+    if subcommand == "list" {
+        reject_extra_args(arguments)?;
         for board in Board::all()? {
             println!("{:<14} {}", board.name, board.summary);
         }
@@ -87,16 +87,16 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     let Some(name) = arguments.subcommand()? else {
-        bail!("{what}: missing board name; see `cargo xtask boards list`");
+        bail!("{subcommand}: missing board name; see `cargo xtask boards list`");
     };
-    let mut small = Mcu::all()?;
-    small.retain(|board| name == "mcu" || name == board.name);
-    if !small.is_empty() {
-        return mcu::verb(&what, &small, arguments);
+    let mut mcus = Mcu::all()?;
+    mcus.retain(|board| name == "mcu" || name == board.name);
+    if !mcus.is_empty() {
+        return mcu::run_subcommand(&subcommand, &mcus, arguments);
     }
     let board = Board::find(&name)?;
     let flavour = if arguments.contains("--compiler") { Flavour::WithCompiler } else { Flavour::RunOnly };
-    match what.as_str() {
+    match subcommand.as_str() {
         "build" => {
             let data = content(&board, arguments)?;
             let image = image::build(&board, flavour)?;
@@ -129,14 +129,14 @@ fn boards(mut arguments: Arguments) -> Result<()> {
 
 /// Returns the directory with the data partition's contents, according to `--data` or `--pods`.
 fn content(board: &Board, mut arguments: Arguments) -> Result<Option<PathBuf>> {
-    let folder: Option<PathBuf> = arguments.opt_value_from_str("--data")?;
+    let dir: Option<PathBuf> = arguments.opt_value_from_str("--data")?;
     let manifests: Vec<PathBuf> = arguments.values_from_str("--pods")?;
-    no_more(arguments)?;
-    match folder {
+    reject_extra_args(arguments)?;
+    match dir {
         Some(_) if !manifests.is_empty() => bail!("--data cannot be used with --pods; remove one of them"),
-        Some(folder) if !folder.is_dir() => bail!("--data {}: not a directory", folder.display()),
-        None if !manifests.is_empty() => data::of_pods(board, &manifests).map(Some),
-        folder => Ok(folder),
+        Some(dir) if !dir.is_dir() => bail!("--data {}: not a directory", dir.display()),
+        None if !manifests.is_empty() => data::from_manifests(board, &manifests).map(Some),
+        dir => Ok(dir),
     }
 }
 

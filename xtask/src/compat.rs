@@ -15,9 +15,9 @@ use serde_json::Value;
 use crate::guests::{self, Clang};
 use crate::run::{build, cargo, output, root, run, run_quietly, target_dir};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2};
-use crate::{Verb, boards, setup};
+use crate::{Task, boards, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "compat",
     summary: "Check that released examples, guests and board crates compile against the current libraries",
     help: "\

@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::Verb;
+use crate::Task;
 use crate::run::root;
 use crate::test::INSTALL;
 use crate::tests_run::TestsRun;
 use rows::{Area, EXCLUSIONS};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "conformance",
     summary: "List the rows of the lifecycle contract, and the tests that cover them",
     help: "\
@@ -50,7 +50,7 @@ without any other test is printed as not earned; after a skip that is an error u
 
 const PAGE: &str = "docs/conformance.md";
 /// Maximum number of errors to print.
-const SHOWN: usize = 20;
+const MAX_ERRORS_SHOWN: usize = 20;
 /// Directories that are scanned for tests that claim rows.
 const SOURCES: [&str; 4] = ["runtime", "tests", "guest-sdk", "examples"];
 
@@ -107,11 +107,11 @@ pub(crate) fn conformance(check: bool) -> Result<()> {
     errors.extend(evidence.errors);
     table.tests.retain(|row, _| !evidence.unearned.contains_key(row));
     print!("{}", page::brief(&table));
-    for (row, reason) in evidence.unearned.iter().take(SHOWN) {
+    for (row, reason) in evidence.unearned.iter().take(MAX_ERRORS_SHOWN) {
         println!("not earned: {row}: {reason}");
     }
-    if evidence.unearned.len() > SHOWN {
-        println!("not earned: {} more rows", evidence.unearned.len() - SHOWN);
+    if evidence.unearned.len() > MAX_ERRORS_SHOWN {
+        println!("not earned: {} more rows", evidence.unearned.len() - MAX_ERRORS_SHOWN);
     }
     let up_to_date = fs::read_to_string(&file).is_ok_and(|old| old == page);
     match (up_to_date, check) {
@@ -125,8 +125,8 @@ pub(crate) fn conformance(check: bool) -> Result<()> {
         }
     }
     if !errors.is_empty() {
-        let more = if errors.len() > SHOWN { format!("\n  and {} more", errors.len() - SHOWN) } else { String::new() };
-        let shown = errors.iter().take(SHOWN).map(|error| format!("\n  {error}")).collect::<String>();
+        let more = if errors.len() > MAX_ERRORS_SHOWN { format!("\n  and {} more", errors.len() - MAX_ERRORS_SHOWN) } else { String::new() };
+        let shown = errors.iter().take(MAX_ERRORS_SHOWN).map(|error| format!("\n  {error}")).collect::<String>();
         bail!("{} found by conformance:{shown}{more}", errors.len());
     }
     Ok(())
@@ -168,7 +168,7 @@ fn read(root: &Path) -> Result<(Table, Vec<String>)> {
         let text = fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
         let file = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         let (claims, strays) = tags::scan(&text);
-        errors.extend(strays.iter().map(|stray| format!("{file}:{}: {}", stray.line, stray.why)));
+        errors.extend(strays.iter().map(|stray| format!("{file}:{}: {}", stray.line, stray.reason)));
         for claim in claims {
             for row in claim.rows {
                 let test = Test { file: file.clone(), line: claim.line, name: claim.test.clone() };
@@ -191,8 +191,8 @@ fn contradictions(table: &Table) -> Vec<String> {
         (true, Some(_)) => Some(format!("{EXCLUSIONS}: {row} has a test: remove the exclusion")),
         (true, None) => None,
     });
-    let of_core = table.areas.iter().flat_map(|area| &area.rows).filter(|row| row.tier == "core");
-    let missing = of_core.filter(|row| matches!(table.state(&row.id), State::Missing));
+    let core_rows = table.areas.iter().flat_map(|area| &area.rows).filter(|row| row.tier == "core");
+    let missing = core_rows.filter(|row| matches!(table.state(&row.id), State::Missing));
     let missing = missing.map(|row| format!("{} of tier core has no test, and no reason in {EXCLUSIONS}", row.id));
     unknown.chain(excluded).chain(missing).collect()
 }
@@ -241,9 +241,9 @@ mod tests {
             exclusions: ["POD-03", "POD-04", "POD-08"].map(|row| (row.to_owned(), "so".to_owned())).into(),
         };
         let errors = contradictions(&table);
-        let about = |row: &str, what: &str| errors.iter().any(|error| error.contains(row) && error.contains(what));
-        assert!(about("POD-09", "is not a row of docs/rows.tsv") && about("POD-08", "is not a row of docs/rows.tsv"));
-        assert!(about("POD-03", "has a test: remove the exclusion") && about("POD-02", "has no test"));
+        let mentions = |row: &str, text: &str| errors.iter().any(|error| error.contains(row) && error.contains(text));
+        assert!(mentions("POD-09", "is not a row of docs/rows.tsv") && mentions("POD-08", "is not a row of docs/rows.tsv"));
+        assert!(mentions("POD-03", "has a test: remove the exclusion") && mentions("POD-02", "has no test"));
         assert_eq!(errors.len(), 4, "{errors:?}");
     }
 }

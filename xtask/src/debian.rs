@@ -77,12 +77,12 @@ pub(crate) fn unpack(package: &str, suite: Option<&str>, component: &str, into: 
     if !is_debian() {
         bail!("this is not a Debian-based system");
     }
-    let suite = suite.map(str::to_owned).or_else(own_suite).context("/etc/os-release names no suite")?;
+    let suite = suite.map(str::to_owned).or_else(host_suite).context("/etc/os-release names no suite")?;
     let scratch = into.with_extension(format!("new-{}", std::process::id()));
     let outcome = (|| {
         fs::create_dir_all(&scratch)?;
         let (lists, files) = (scratch.join("apt"), scratch.join("files"));
-        Apt::of_component(&lists, &suite, component, None)?.unpack(package, &files)?;
+        Apt::with_component(&lists, &suite, component, None)?.unpack(package, &files)?;
         if into.exists() {
             fs::remove_dir_all(into)?;
         }
@@ -95,24 +95,24 @@ pub(crate) fn unpack(package: &str, suite: Option<&str>, component: &str, into: 
 /// A private `apt` state in a directory, for unpacking packages of another suite or architecture. The mirror is always
 /// taken from the host's own sources.
 pub(crate) struct Apt<'a> {
-    folder: &'a Path,
+    dir: &'a Path,
     suite: &'a str,
     options: Vec<String>,
 }
 
 impl<'a> Apt<'a> {
     /// Downloads the package lists of a suite.
-    pub(crate) fn new(folder: &'a Path, suite: &'a str, architecture: Option<&str>) -> Result<Self> {
-        Self::of_component(folder, suite, "main", architecture)
+    pub(crate) fn new(dir: &'a Path, suite: &'a str, architecture: Option<&str>) -> Result<Self> {
+        Self::with_component(dir, suite, "main", architecture)
     }
 
-    fn of_component(folder: &'a Path, suite: &'a str, component: &str, architecture: Option<&str>) -> Result<Self> {
+    fn with_component(dir: &'a Path, suite: &'a str, component: &str, architecture: Option<&str>) -> Result<Self> {
         let source = source_of(suite).context("no entry for Debian itself was found among the apt sources")?;
-        fs::create_dir_all(folder.join("lists/partial"))?;
-        fs::create_dir_all(folder.join("archives/partial"))?;
-        fs::write(folder.join("status"), "")?;
-        fs::write(folder.join("private.list"), format!("{source} {component}\n"))?;
-        let option = |name: &str, path: &str| format!("{name}={}", folder.join(path).display());
+        fs::create_dir_all(dir.join("lists/partial"))?;
+        fs::create_dir_all(dir.join("archives/partial"))?;
+        fs::write(dir.join("status"), "")?;
+        fs::write(dir.join("private.list"), format!("{source} {component}\n"))?;
+        let option = |name: &str, path: &str| format!("{name}={}", dir.join(path).display());
         let mut options = vec![
             option("Dir::Etc::SourceList", "private.list"),
             "Dir::Etc::SourceParts=/dev/null".to_owned(),
@@ -128,16 +128,16 @@ impl<'a> Apt<'a> {
             options.push(format!("APT::Architecture={architecture}"));
             options.push(format!("APT::Architectures={architecture}"));
         }
-        let apt = Self { folder, suite, options };
+        let apt = Self { dir, suite, options };
         apt.run(&["-qq", "update"])?;
         Ok(apt)
     }
 
     /// Resolves a metapackage to its dependency that starts with `prefix`, such as `linux-image-arm64` to the latest
     /// kernel.
-    pub(crate) fn real(&self, package: &str, prefix: &str) -> Result<String> {
+    pub(crate) fn resolve_metapackage(&self, package: &str, prefix: &str) -> Result<String> {
         let mut command = Command::new("apt-cache");
-        command.current_dir(self.folder).args(self.options()).args(["depends", "--important", package]);
+        command.current_dir(self.dir).args(self.options()).args(["depends", "--important", package]);
         let depends = output(&mut command)?;
         let names = depends.lines().filter_map(|line| line.trim().strip_prefix("Depends: "));
         let found = names.map(str::trim).find(|name| name.starts_with(prefix));
@@ -147,7 +147,7 @@ impl<'a> Apt<'a> {
     /// Downloads a package and unpacks it into a directory.
     pub(crate) fn unpack(&self, package: &str, into: &Path) -> Result<()> {
         self.run(&["-qq", "download", package])?;
-        let archive = (self.folder.read_dir()?.flatten().map(|entry| entry.path()))
+        let archive = (self.dir.read_dir()?.flatten().map(|entry| entry.path()))
             .find(|path| {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 name.starts_with(&format!("{package}_")) && name.ends_with(".deb")
@@ -163,7 +163,7 @@ impl<'a> Apt<'a> {
 
     fn run(&self, arguments: &[&str]) -> Result<()> {
         let mut command = Command::new("apt-get");
-        let status = command.current_dir(self.folder).args(self.options()).args(arguments).status();
+        let status = command.current_dir(self.dir).args(self.options()).args(arguments).status();
         if !status.is_ok_and(|status| status.success()) {
             bail!("`apt-get {}` failed for {}. Is there a network?", arguments.join(" "), self.suite);
         }
@@ -197,14 +197,14 @@ fn is_installed(package: &str) -> bool {
 }
 
 /// Returns the host's suite, such as `bookworm`.
-fn own_suite() -> Option<String> {
+fn host_suite() -> Option<String> {
     let release = fs::read_to_string("/etc/os-release").ok()?;
     Some(release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="))?.trim_matches('"').to_owned())
 }
 
 /// Returns the host's Debian source as a `sources.list` line for another suite, without the component.
 fn source_of(wanted: &str) -> Option<String> {
-    let suite = own_suite()?;
+    let suite = host_suite()?;
     let parts = fs::read_dir("/etc/apt/sources.list.d").ok();
     let parts = parts.into_iter().flatten().flatten().map(|entry| entry.path());
     std::iter::once(PathBuf::from("/etc/apt/sources.list")).chain(parts).find_map(|file| {
@@ -226,8 +226,8 @@ fn from_one_line_style(text: &str, suite: &str, wanted: &str) -> Option<String> 
             None => (String::new(), rest),
         };
         let mut words = rest.split_whitespace();
-        let (uri, its_suite) = (words.next()?, words.next()?);
-        (its_suite == suite && words.any(|component| component == "main"))
+        let (uri, line_suite) = (words.next()?, words.next()?);
+        (line_suite == suite && words.any(|component| component == "main"))
             .then(|| format!("deb {options}{uri} {wanted}"))
     })
 }

@@ -7,9 +7,9 @@ use pico_args::Arguments;
 
 use crate::run::{build, line, root, run};
 use crate::toolchain::{WASIP1, WASIP2};
-use crate::{Verb, guests, setup};
+use crate::{Task, guests, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "demo",
     summary: "Run a pod (init container, sidecar, app) through its whole lifecycle",
     help: "\

@@ -11,9 +11,9 @@ use pico_args::Arguments;
 
 use self::binary::Target;
 use crate::run::target_dir;
-use crate::{Verb, debian, guests, no_more};
+use crate::{Task, debian, guests, reject_extra_args};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "dist",
     summary: "Build a static tarball and a .deb, with checksums, into target/dist",
     help: "\
@@ -34,7 +34,7 @@ fn dist(mut arguments: Arguments) -> Result<()> {
     let targets = Target::select(&arguments.values_from_str::<_, String>("--target")?)?;
     let profile = arguments.opt_value_from_str("--profile")?.unwrap_or_else(|| "release".to_owned());
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out")?;
-    no_more(arguments)?;
+    reject_extra_args(arguments)?;
     let out = std::path::absolute(out.unwrap_or_else(dir))?;
     fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
     // Checked before the build, which takes many minutes.

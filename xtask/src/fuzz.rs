@@ -12,9 +12,9 @@ use anyhow::{Context, Result, bail};
 use pico_args::Arguments;
 
 use crate::run::{cargo, output, root, run, target_dir};
-use crate::{Verb, no_more, setup};
+use crate::{Task, reject_extra_args, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "fuzz",
     summary: "Fuzz the handling of manifests, checkpoints and node lifecycles",
     help: "\
@@ -54,7 +54,7 @@ const COVERAGE: &[&str] = &[
 ];
 
 /// Limits for each input. They are generous, so an input that exceeds one is a finding.
-const BOUNDS: &[&str] = &["-timeout=30", "-rss_limit_mb=2048", "-malloc_limit_mb=512", "-max_len=65536"];
+const LIMITS: &[&str] = &["-timeout=30", "-rss_limit_mb=2048", "-malloc_limit_mb=512", "-max_len=65536"];
 
 /// How the targets are compiled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,7 @@ enum Build {
 
 fn fuzz(mut arguments: Arguments) -> Result<()> {
     if arguments.contains("--short") {
-        no_more(arguments)?;
+        reject_extra_args(arguments)?;
         return short();
     }
     let address = arguments.contains("--address");
@@ -83,7 +83,7 @@ fn fuzz(mut arguments: Arguments) -> Result<()> {
         bail!("unexpected argument {option:?}; libFuzzer options go after `--`");
     }
     let chosen = choose(&names)?;
-    let bound = match (runs, seconds) {
+    let limit = match (runs, seconds) {
         (Some(_), Some(_)) => bail!("--runs cannot be used with --seconds; remove one of them"),
         (Some(runs), None) => format!("-runs={runs}"),
         (None, seconds) => format!("-max_total_time={}", seconds.unwrap_or(60)),
@@ -91,8 +91,8 @@ fn fuzz(mut arguments: Arguments) -> Result<()> {
     let bin = build(if address { Build::Address } else { Build::Optimised })?;
     for target in &chosen {
         let mut options = options.clone();
-        options.insert(0, bound.clone().into());
-        play(&bin, target, &scratch("corpus", target)?, &options)?;
+        options.insert(0, limit.clone().into());
+        run_target(&bin, target, &scratch("corpus", target)?, &options)?;
     }
     Ok(())
 }
@@ -106,7 +106,7 @@ pub(crate) fn short() -> Result<()> {
         let corpus = scratch("short", target)?;
         fs::remove_dir_all(&corpus)?;
         fs::create_dir(&corpus)?;
-        play(
+        run_target(
             &bin,
             target,
             &corpus,
@@ -131,8 +131,8 @@ fn project() -> PathBuf {
 }
 
 fn targets() -> Result<Vec<String>> {
-    let folder = project().join("fuzz_targets");
-    let files = folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))?;
+    let directory = project().join("fuzz_targets");
+    let files = directory.read_dir().with_context(|| format!("cannot read {}", directory.display()))?;
     let name = |file: fs::DirEntry| Some(file.path().file_stem()?.to_str()?.to_owned());
     let mut names: Vec<String> = files.flatten().filter_map(name).collect();
     names.sort();
@@ -154,16 +154,16 @@ fn choose(names: &[OsString]) -> Result<Vec<String>> {
 /// Returns a cargo command with the flags for the fuzz targets.
 ///
 /// An explicit `--target`, even the host's, keeps cargo from applying the flags to build scripts and proc macros.
-fn targets_cargo(verb: &str, how: Build) -> Result<Command> {
+fn targets_cargo(verb: &str, mode: Build) -> Result<Command> {
     setup::cxx()?;
     let host = host()?;
     let mut flags: Vec<&str> = COVERAGE.to_vec();
     let mut command = cargo();
     command.arg(verb).arg("--manifest-path").arg(manifest()).args(["--target", &host]).arg("--target-dir").arg(dir());
-    if how != Build::Quick {
+    if mode != Build::Quick {
         command.arg("--release");
     }
-    if how == Build::Address {
+    if mode == Build::Address {
         // Every compiler ships the sanitizer runtime, but the flag is nightly-only.
         flags.push("-Zsanitizer=address");
         command.env("RUSTC_BOOTSTRAP", "1");
@@ -173,16 +173,16 @@ fn targets_cargo(verb: &str, how: Build) -> Result<Command> {
 }
 
 /// Builds all targets and returns the directory of the binaries.
-fn build(how: Build) -> Result<PathBuf> {
-    run(&mut targets_cargo("build", how)?)?;
-    Ok(dir().join(host()?).join(if how == Build::Quick { "debug" } else { "release" }))
+fn build(mode: Build) -> Result<PathBuf> {
+    run(&mut targets_cargo("build", mode)?)?;
+    Ok(dir().join(host()?).join(if mode == Build::Quick { "debug" } else { "release" }))
 }
 
 /// Runs a target until it reaches the limit in `options` or finds a failure. New inputs are kept in `corpus`.
-fn play(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result<()> {
+fn run_target(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result<()> {
     let artifacts = scratch("artifacts", target)?;
     let mut command = Command::new(bin.join(target));
-    command.current_dir(root()).args(BOUNDS).args(options);
+    command.current_dir(root()).args(LIMITS).args(options);
     command.arg(format!("-artifact_prefix={}/", artifacts.display()));
     let dictionary = project().join("dictionaries").join(target).with_extension("dict");
     if dictionary.is_file() {
@@ -191,9 +191,9 @@ fn play(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result
     let files = options.iter().any(|option| !option.to_string_lossy().starts_with('-'));
     if !files {
         // libFuzzer reads all directories and writes new inputs to the first.
-        let seeds = SEEDS.iter().filter(|(name, _)| *name == target).flat_map(|(_, folders)| *folders);
+        let seeds = SEEDS.iter().filter(|(name, _)| *name == target).flat_map(|(_, directories)| *directories);
         let own = project().join("corpus").join(target);
-        command.arg(corpus).args(own.is_dir().then_some(own)).args(seeds.map(|folder| root().join(folder)));
+        command.arg(corpus).args(own.is_dir().then_some(own)).args(seeds.map(|directory| root().join(directory)));
     }
     eprintln!("fuzz: {target}");
     run(&mut command).with_context(|| {
@@ -207,9 +207,9 @@ fn play(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> Result
 
 /// Creates and returns the working directory `name` of a target.
 fn scratch(name: &str, target: &str) -> Result<PathBuf> {
-    let folder = dir().join(name).join(target);
-    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    Ok(folder)
+    let directory = dir().join(name).join(target);
+    fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    Ok(directory)
 }
 
 fn dir() -> PathBuf {

@@ -23,9 +23,9 @@ use serde_json::Value;
 
 use crate::run::{cargo, output, root, run, run_quietly, target_dir, which};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2, rust_lld};
-use crate::{Verb, no_more, setup};
+use crate::{Task, reject_extra_args, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "guests",
     summary: "Compile the example guests to WebAssembly, into target/guests",
     help: "\
@@ -36,7 +36,7 @@ core module for preview 1. Rust guests are the binaries of the workspace example
 (`[package.metadata.husk] targets = [...]` selects other targets than preview 2). C guests
 are its directories with .c files and no Cargo.toml; they become core modules.",
     run: |arguments: Arguments| {
-        no_more(arguments)?;
+        reject_extra_args(arguments)?;
         setup::targets(&[WASIP2, WASIP1, BARE_WASM])?;
         build_all()
     },
@@ -98,18 +98,18 @@ fn build_bare() -> Result<Vec<String>> {
     setup::targets(&[BARE_WASM])?;
     setup::clang()?;
     let mut modules = build_rust(BARE_WASM, &rust_guests()?.remove(BARE_WASM).unwrap_or_default())?;
-    for folder in c_folders()?.iter().filter(|folder| is_for_mcu(folder)) {
-        modules.push(build_c(folder)?);
+    for directory in c_directories()?.iter().filter(|directory| is_for_mcu(directory)) {
+        modules.push(build_c(directory)?);
     }
     Ok(modules)
 }
 
-fn is_for_mcu(folder: &Path) -> bool {
-    folder.file_name().is_some_and(|name| name.to_string_lossy().starts_with("mcu-"))
+fn is_for_mcu(directory: &Path) -> bool {
+    directory.file_name().is_some_and(|name| name.to_string_lossy().starts_with("mcu-"))
 }
 
 fn build_all_c() -> Result<Vec<String>> {
-    c_folders()?.iter().filter(|folder| !is_for_mcu(folder)).map(|folder| build_c(folder)).collect()
+    c_directories()?.iter().filter(|directory| !is_for_mcu(directory)).map(|directory| build_c(directory)).collect()
 }
 
 /// Returns the file name of a guest's module for a target.
@@ -137,8 +137,8 @@ fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
     query.args(["metadata", "--no-deps", "--format-version", "1", "--manifest-path"]).arg(&manifest);
     let metadata: Value = serde_json::from_str(&output(&mut query)?).context("cargo metadata wrote no JSON")?;
     for package in array(&metadata["packages"]) {
-        let asked = &package["metadata"]["husk"]["targets"];
-        let targets: Vec<&str> = match asked.as_array() {
+        let requested = &package["metadata"]["husk"]["targets"];
+        let targets: Vec<&str> = match requested.as_array() {
             Some(targets) => targets.iter().filter_map(Value::as_str).collect(),
             None => vec![WASIP2],
         };
@@ -180,35 +180,35 @@ fn build_rust(target: &str, guests: &[Binary]) -> Result<Vec<String>> {
     guests.iter().map(publish_one).collect()
 }
 
-fn c_folders() -> Result<Vec<PathBuf>> {
-    let places = [sources(), root().join("tests/guests")];
-    let entries = places.iter().flat_map(|place| place.read_dir().into_iter().flatten());
-    let mut folders: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-    folders.retain(|folder| folder.is_dir() && !folder.join("Cargo.toml").exists() && !c_files(folder).is_empty());
-    folders.sort();
-    Ok(folders)
+fn c_directories() -> Result<Vec<PathBuf>> {
+    let roots = [sources(), root().join("tests/guests")];
+    let entries = roots.iter().flat_map(|place| place.read_dir().into_iter().flatten());
+    let mut directories: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+    directories.retain(|directory| directory.is_dir() && !directory.join("Cargo.toml").exists() && !c_files(directory).is_empty());
+    directories.sort();
+    Ok(directories)
 }
 
-fn c_files(folder: &Path) -> Vec<PathBuf> {
-    let files = folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+fn c_files(directory: &Path) -> Vec<PathBuf> {
+    let files = directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<_> = files.filter(|file| file.extension().is_some_and(|extension| extension == "c")).collect();
     files.sort();
     files
 }
 
-fn build_c(folder: &Path) -> Result<String> {
-    let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+fn build_c(directory: &Path) -> Result<String> {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let built = dir().join("build").join(format!("{name}.c.wasm"));
-    let module = module_name(&name, if is_for_mcu(folder) { BARE_WASM } else { WASIP1 });
+    let module = module_name(&name, if is_for_mcu(directory) { BARE_WASM } else { WASIP1 });
     let headers = root().join("guest-sdk/include");
-    if !is_older(&built, folder)? && !is_older(&built, &headers)? {
+    if !is_older(&built, directory)? && !is_older(&built, &headers)? {
         return publish(&built, module);
     }
     let clang = Clang::find().context("no C compiler for Wasm; `cargo xtask setup` installs one")?;
     fs::create_dir_all(dir().join("build"))?;
     let mut compile = clang.command();
-    compile.args(["-O2", "-Wall", "-Wextra", "-Werror", "-I"]).arg(headers).args(c_files(folder)).arg("-o");
-    let compiled = if is_for_mcu(folder) {
+    compile.args(["-O2", "-Wall", "-Wextra", "-Werror", "-I"]).arg(headers).args(c_files(directory)).arg("-o");
+    let compiled = if is_for_mcu(directory) {
         // Use Rust's linker, which is recent enough to support one-byte pages.
         let (object, mut link) = (built.with_extension("o"), Command::new(rust_lld()?));
         link.args(["-flavor", "wasm", "--page-size=1", "-zstack-size=512", "--strip-all"])
@@ -224,9 +224,9 @@ fn build_c(folder: &Path) -> Result<String> {
 }
 
 /// Returns whether a file is missing or older than any entry of a directory.
-fn is_older(file: &Path, folder: &Path) -> Result<bool> {
+fn is_older(file: &Path, directory: &Path) -> Result<bool> {
     let Ok(built) = file.metadata().and_then(|metadata| metadata.modified()) else { return Ok(true) };
-    for entry in folder.read_dir()? {
+    for entry in directory.read_dir()? {
         if entry?.metadata()?.modified()? > built {
             return Ok(true);
         }

@@ -27,7 +27,7 @@ use anyhow::{Result, bail};
 use pico_args::Arguments;
 
 /// A subcommand: its help text and its entry point.
-struct Verb {
+struct Task {
     name: &'static str,
     summary: &'static str,
     help: &'static str,
@@ -35,7 +35,7 @@ struct Verb {
 }
 
 /// The subcommands, in the order in which a newcomer needs them.
-const VERBS: &[Verb] = &[
+const TASKS: &[Task] = &[
     demo::VERB,
     test::VERB,
     setup::VERB,
@@ -88,26 +88,26 @@ fn dispatch(arguments: &mut Arguments) -> Result<()> {
         print_help();
         return Ok(());
     };
-    let Some(verb) = VERBS.iter().find(|verb| verb.name == name) else {
+    let Some(task) = TASKS.iter().find(|task| task.name == name) else {
         bail!("unknown command {name:?}; `cargo xtask --help` lists them");
     };
     if asks_for_help {
-        println!("{}\n\n{}", verb.summary, verb.help.trim_end());
+        println!("{}\n\n{}", task.summary, task.help.trim_end());
         return Ok(());
     }
-    (verb.run)(std::mem::replace(arguments, Arguments::from_vec(Vec::new())))
+    (task.run)(std::mem::replace(arguments, Arguments::from_vec(Vec::new())))
 }
 
 fn print_help() {
     println!("{ABOUT}\nCommands:");
-    for verb in VERBS {
-        println!("  {:<12} {}", verb.name, verb.summary);
+    for task in TASKS {
+        println!("  {:<12} {}", task.name, task.summary);
     }
     println!("{AFTER}");
 }
 
 /// Rejects leftover arguments, so that a misspelt option is not silently ignored.
-fn no_more(arguments: Arguments) -> Result<()> {
+fn reject_extra_args(arguments: Arguments) -> Result<()> {
     match arguments.finish().as_slice() {
         [] => Ok(()),
         [first, ..] => bail!("unexpected argument {first:?}; see --help"),

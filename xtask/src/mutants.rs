@@ -11,12 +11,12 @@ use anyhow::{Result, bail};
 use pico_args::Arguments;
 
 use crate::run::root;
-use crate::{Verb, no_more};
+use crate::{Task, reject_extra_args};
 use listed::{LIST, Listed};
 use sample::{Mutant, sample};
 use tool::{Outcomes, Tool};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "mutants",
     summary: "Run mutation tests: check that tests detect small changes to husk-core",
     help: "\
@@ -38,10 +38,10 @@ Uses cargo-mutants, which is installed in the target directory if it is missing.
 };
 
 /// Maximum percentage of surviving mutants.
-const MOST_ALIVE: usize = 5;
+const MAX_SURVIVING_PERCENT: usize = 5;
 
 /// The files that are mutated by default: the logic for restarts, probes, termination and the pod phase.
-const DECISIONS: &[&str] = &[
+const DEFAULT_FILES: &[&str] = &[
     "actions.rs",
     "actions/*.rs",
     "backoff.rs",
@@ -66,12 +66,12 @@ fn mutants(mut arguments: Arguments) -> Result<()> {
     let mut files: Vec<String> = arguments.values_from_str("--files")?;
     let size = arguments.opt_value_from_str("--sample")?.unwrap_or(300);
     let seed = arguments.opt_value_from_str("--seed")?.unwrap_or(1);
-    no_more(arguments)?;
+    reject_extra_args(arguments)?;
     if files.is_empty() {
-        files = DECISIONS.iter().map(|file| format!("runtime/core/src/{file}")).collect();
+        files = DEFAULT_FILES.iter().map(|file| format!("runtime/core/src/{file}")).collect();
     }
     let listed = Listed::parse(&fs::read_to_string(root().join(LIST))?)?;
-    let tool = Tool::at_hand(files)?;
+    let tool = Tool::find_or_install(files)?;
     let all = tool.list()?;
     let drawn = sample(&all, seed, size);
     eprintln!("mutants: {} of {}, sampled with seed {seed}", drawn.len(), all.len());
@@ -96,7 +96,7 @@ struct Row {
 }
 
 impl Row {
-    fn of<'a>(mutants: impl IntoIterator<Item = &'a Mutant>, outcomes: &Outcomes, listed: &Listed) -> Self {
+    fn count<'a>(mutants: impl IntoIterator<Item = &'a Mutant>, outcomes: &Outcomes, listed: &Listed) -> Self {
         let mut row = Self::default();
         for mutant in mutants {
             let count = if outcomes.timeout.contains(&mutant.name) {
@@ -116,14 +116,14 @@ impl Row {
     }
 
     /// Returns the number of mutants that a test could have caught.
-    fn fair(self) -> usize {
+    fn catchable(self) -> usize {
         self.caught + self.timeout + self.alive
     }
 
-    fn print(self, what: &str) {
+    fn print(self, label: &str) {
         let Self { caught, timeout, unviable, listed, alive } = self;
-        let drawn = self.fair() + unviable + listed;
-        println!("{what:<24} {drawn:>7} {caught:>7} {timeout:>7} {unviable:>8} {listed:>7} {alive:>7}");
+        let drawn = self.catchable() + unviable + listed;
+        println!("{label:<24} {drawn:>7} {caught:>7} {timeout:>7} {unviable:>8} {listed:>7} {alive:>7}");
     }
 }
 
@@ -134,25 +134,25 @@ fn report(drawn: &[Mutant], outcomes: &Outcomes, listed: &Listed) -> Result<()> 
     }
     println!("\n{:<24} mutants  caught timeout unviable  listed   alive", "");
     for (file, mutants) in files {
-        Row::of(mutants, outcomes, listed).print(file);
+        Row::count(mutants, outcomes, listed).print(file);
     }
-    let sum = Row::of(drawn, outcomes, listed);
+    let sum = Row::count(drawn, outcomes, listed);
     sum.print("all");
 
-    let lives = |mutant: &&Mutant| outcomes.missed.contains(&mutant.name);
+    let survives = |mutant: &&Mutant| outcomes.missed.contains(&mutant.name);
     let (listed, others): (Vec<&Mutant>, Vec<&Mutant>) = drawn.iter().partition(|mutant| listed.contains(mutant));
-    for mutant in others.into_iter().filter(lives) {
+    for mutant in others.into_iter().filter(survives) {
         println!("alive: {}", mutant.name);
     }
-    println!("logs: {}", tool::folder().display());
-    if let Some(mutant) = listed.into_iter().find(|mutant| !lives(mutant)) {
+    println!("logs: {}", tool::output_dir().display());
+    if let Some(mutant) = listed.into_iter().find(|mutant| !survives(mutant)) {
         bail!("a test catches a mutant that is listed in {LIST}; remove it: {}", mutant.id());
     }
-    if sum.alive * 100 > sum.fair() * MOST_ALIVE {
+    if sum.alive * 100 > sum.catchable() * MAX_SURVIVING_PERCENT {
         bail!(
-            "{} of {} mutants survived, more than {MOST_ALIVE} %: write tests for them, or list in {LIST} why none can catch them",
+            "{} of {} mutants survived, more than {MAX_SURVIVING_PERCENT} %: write tests for them, or list in {LIST} why none can catch them",
             sum.alive,
-            sum.fair()
+            sum.catchable()
         );
     }
     Ok(())

@@ -12,9 +12,9 @@ use crate::guests::Clang;
 use crate::run::{cache_dir, cargo, output, run, which};
 use crate::sysroot::{self, Compiler};
 use crate::toolchain::{BARE_WASM, Source, Toolchain, WASIP1, WASIP2};
-use crate::{Verb, debian, no_more};
+use crate::{Task, debian, reject_extra_args};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "setup",
     summary: "Install the prerequisites of demo and test: Wasm targets, compilers, test tools",
     help: "\
@@ -38,7 +38,7 @@ or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux
 procps and systemd are installed if a program of theirs is missing. Tests that need
 a program which cannot be obtained are skipped; under CI=true that is an error.",
     run: |arguments| {
-        no_more(arguments)?;
+        reject_extra_args(arguments)?;
         everything()
     },
 };
@@ -98,8 +98,8 @@ pub(crate) fn targets(targets: &[&str]) -> Result<()> {
             break;
         }
         let outcome = match source {
-            Source::Rustup => by_rustup(&missing),
-            Source::Debian => by_debian(&missing),
+            Source::Rustup => install_with_rustup(&missing),
+            Source::Debian => install_from_debian(&missing),
         };
         if let Err(problem) = outcome {
             eprintln!("setup: installing from {source:?} failed: {problem:#}");
@@ -135,7 +135,7 @@ fn missing<'a>(targets: &[&'a str]) -> Result<Vec<&'a str>> {
     Ok(missing)
 }
 
-fn by_rustup(targets: &[&str]) -> Result<()> {
+fn install_with_rustup(targets: &[&str]) -> Result<()> {
     let rustup = which("rustup").context("there is no rustup on the PATH")?;
     eprintln!("setup: rustup target add {}", targets.join(" "));
     // Add the targets one at a time, so that an unavailable one does not block the others.
@@ -144,7 +144,7 @@ fn by_rustup(targets: &[&str]) -> Result<()> {
     outcomes.into_iter().collect()
 }
 
-fn by_debian(targets: &[&str]) -> Result<()> {
+fn install_from_debian(targets: &[&str]) -> Result<()> {
     if !debian::is_debian() {
         bail!("this is not a Debian-based system");
     }

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::Verb;
+use crate::Task;
 use crate::run::{build, build_for_long, root, run, target_dir};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "sim",
     summary: "Simulate random pod lifecycles and check the invariants at every step",
     help: "\

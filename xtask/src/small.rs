@@ -33,7 +33,7 @@ const FLAGS: &[&str] = &[
 ];
 
 /// Flags for the final binary's link-time code generation. Each was measured; together they save about a thirtieth.
-pub(crate) const AT_THE_END: &[&str] = &[
+pub(crate) const FINAL_FLAGS: &[&str] = &[
     // Outline repeated code in all functions, in a single round: on 32-bit Arm, LLVM 22 clobbers the link register in a
     // second round.
     "-Cllvm-args=-enable-machine-outliner=always",
@@ -45,17 +45,17 @@ pub(crate) const AT_THE_END: &[&str] = &[
 ];
 
 /// Returns a cargo command for a target that rebuilds the standard library crates in `library`, with extra rustc flags.
-pub(crate) fn cargo_for(verb: &str, target: &str, library: &str, more: &[&str]) -> Result<Command> {
-    let mut flags: Vec<String> = FLAGS.iter().chain(more).map(ToString::to_string).collect();
+pub(crate) fn cargo_for(subcommand: &str, target: &str, library: &str, extra_flags: &[&str]) -> Result<Command> {
+    let mut flags: Vec<String> = FLAGS.iter().chain(extra_flags).map(ToString::to_string).collect();
     flags.push(format!("-Clinker={}", rust_lld()?.display()));
     let (mut command, sources) = with_sources()?;
     // Keep host paths out of the binary.
     let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cargo")));
     let registries = home.into_iter().flat_map(|home| home.join("registry/src").read_dir()).flatten().flatten();
-    let places = registries.map(|registry| registry.path()).chain([sources, root()]);
-    flags.extend(places.map(|place| format!("--remap-path-prefix={}=", place.display())));
+    let prefixes = registries.map(|registry| registry.path()).chain([sources, root()]);
+    flags.extend(prefixes.map(|prefix| format!("--remap-path-prefix={}=", prefix.display())));
     command.args([
-        verb,
+        subcommand,
         "--target",
         target,
         &format!("-Zbuild-std={library}"),
@@ -68,9 +68,9 @@ pub(crate) fn cargo_for(verb: &str, target: &str, library: &str, more: &[&str]) 
 /// Writes a target spec that is Rust's own except that it allows omitting the frame pointer, and returns its path. On
 /// Thumb the frame pointer takes one of eight registers, and no flag frees it.
 pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
-    let mut ask = Command::new("rustc");
-    ask.args(["-Zunstable-options", "--print", "target-spec-json", "--target", target]).env("RUSTC_BOOTSTRAP", "1");
-    let text = output(&mut ask)?.replace(r#""frame-pointer": "always""#, r#""frame-pointer": "may-omit""#);
+    let mut rustc = Command::new("rustc");
+    rustc.args(["-Zunstable-options", "--print", "target-spec-json", "--target", target]).env("RUSTC_BOOTSTRAP", "1");
+    let text = output(&mut rustc)?.replace(r#""frame-pointer": "always""#, r#""frame-pointer": "may-omit""#);
     let file = target_dir().join(format!("{target}.json"));
     if !fs::read_to_string(&file).is_ok_and(|before| before == text) {
         fs::write(&file, text)?;
@@ -82,8 +82,8 @@ pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
 fn with_sources() -> Result<(Command, PathBuf)> {
     const SOURCES: &str = "lib/rustlib/src/rust/library";
     // Concurrent rustup invocations interfere with each other.
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock();
+    static RUSTUP_LOCK: Mutex<()> = Mutex::new(());
+    let _guard = RUSTUP_LOCK.lock();
     for source in Source::allowed()? {
         match source {
             Source::Rustup => {

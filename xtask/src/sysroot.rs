@@ -77,21 +77,21 @@ pub(crate) fn path(compiler: &Compiler) -> Result<PathBuf> {
 ///
 /// The result is moved into place atomically.
 pub(crate) fn build(compiler: &Compiler, target: &str, libc: Option<&Path>) -> Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let sysroot = path(compiler)?;
-    let place = sysroot.join("lib/rustlib").join(target);
+    let destination = sysroot.join("lib/rustlib").join(target);
     let stage = sysroot.join(format!("stage-{target}-{}", std::process::id()));
     let _ = fs::remove_dir_all(&stage);
     let outcome = build_in(&stage, compiler, target, libc).and_then(|built| {
         fs::create_dir_all(sysroot.join("lib/rustlib"))?;
         // An existing directory must be incomplete, or this build would not have been requested.
-        let _ = fs::remove_dir_all(&place);
-        fs::rename(&built, &place).with_context(|| format!("could not move the library to {}", place.display()))
+        let _ = fs::remove_dir_all(&destination);
+        fs::rename(&built, &destination).with_context(|| format!("could not move the library to {}", destination.display()))
     });
     let _ = fs::remove_dir_all(&stage);
     outcome?;
     link_linkers(compiler, &sysroot)?;
-    eprintln!("setup: built in {:.0} s, kept in {}", begun.elapsed().as_secs_f32(), place.display());
+    eprintln!("setup: built in {:.0} s, kept in {}", started.elapsed().as_secs_f32(), destination.display());
     Ok(())
 }
 

@@ -17,9 +17,9 @@ use crate::run::{build, cargo, line, run};
 use crate::sim::sim;
 use crate::tests_run::TestsRun;
 use crate::vectors::vectors;
-use crate::{Verb, boards, compat, fuzz, guests, setup};
+use crate::{Task, boards, compat, fuzz, guests, setup};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "test",
     summary: "Run the checks of CI; --all adds the slow ones",
     help: "\

@@ -23,7 +23,7 @@ pub(crate) struct TestsRun {
 
 #[derive(Debug, Default, PartialEq)]
 struct SuiteRun {
-    begun: u64,
+    started: u64,
     cases: Vec<Case>,
 }
 
@@ -48,15 +48,15 @@ impl TestsRun {
         let mut all = Self::load();
         all.suites.remove(&suite.name);
         all.store()?;
-        let begun = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let started = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let report = suite.run()?;
-        Self::load().with(&suite.name, begun, report.cases.clone()).store()?;
+        Self::load().with(&suite.name, started, report.cases.clone()).store()?;
         Ok(report)
     }
 
     /// Returns the record with the results of one suite replaced.
-    pub(crate) fn with(mut self, suite: &str, begun: u64, cases: Vec<Case>) -> Self {
-        self.suites.insert(suite.to_owned(), SuiteRun { begun, cases });
+    pub(crate) fn with(mut self, suite: &str, started: u64, cases: Vec<Case>) -> Self {
+        self.suites.insert(suite.to_owned(), SuiteRun { started, cases });
         self
     }
 
@@ -70,7 +70,7 @@ impl TestsRun {
 
     /// Returns every result with the start time of its suite.
     pub(crate) fn cases(&self) -> impl Iterator<Item = (u64, &Case)> {
-        self.suites.values().flat_map(|suite| suite.cases.iter().map(|case| (suite.begun, case)))
+        self.suites.values().flat_map(|suite| suite.cases.iter().map(|case| (suite.started, case)))
     }
 
     fn parse(text: &str) -> Self {
@@ -82,7 +82,7 @@ impl TestsRun {
             };
             let suite = all.suites.entry(suite).or_default();
             if source == BEGUN {
-                suite.begun = name.parse().unwrap_or_default();
+                suite.started = name.parse().unwrap_or_default();
             } else {
                 suite.cases.push(Case {
                     source,
@@ -97,7 +97,7 @@ impl TestsRun {
     fn text(&self) -> String {
         let mut text = String::new();
         for (suite, run) in &self.suites {
-            text.push_str(&format!("{suite}\t{BEGUN}\t{}\n", run.begun));
+            text.push_str(&format!("{suite}\t{BEGUN}\t{}\n", run.started));
             for Case { source, name, outcome } in &run.cases {
                 match outcome {
                     Outcome::Passed => text.push_str(&format!("{suite}\t{source}\t{name}\n")),

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::Verb;
+use crate::Task;
 use crate::run::{build, root, run};
 
-pub(crate) const VERB: Verb = Verb {
+pub(crate) const VERB: Task = Task {
     name: "vectors",
     summary: "Compare Husk's decisions with the results of upstream's functions",
     help: "\

@@ -66,12 +66,12 @@ pub struct OpenError {
     /// Full resource name of the peripheral, such as `gpio.husk.dev/relay-1`.
     pub resource: String,
     /// Cause of the failure.
-    pub why: Refusal,
+    pub why: OpenErrorKind,
 }
 
 /// The reason why a peripheral cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum OpenErrorKind {
     /// The container does not claim the peripheral in `resources.limits`.
     NotClaimed,
     /// The pin was opened as an output but the node configures it as an input, or vice versa.
@@ -79,7 +79,7 @@ pub enum Refusal {
 }
 
 impl OpenError {
-    pub(crate) fn new(domain: &str, name: &str, why: Refusal) -> Self {
+    pub(crate) fn new(domain: &str, name: &str, why: OpenErrorKind) -> Self {
         Self { resource: format!("{domain}.husk.dev/{name}"), why }
     }
 }
@@ -88,10 +88,10 @@ impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { resource, why } = self;
         match why {
-            Refusal::NotClaimed => {
+            OpenErrorKind::NotClaimed => {
                 write!(f, "{resource}: the container doesn't claim it; add it to resources.limits")
             }
-            Refusal::WrongDirection => {
+            OpenErrorKind::WrongDirection => {
                 write!(f, "{resource}: wrong pin direction; check `direction` in the node's configuration")
             }
         }

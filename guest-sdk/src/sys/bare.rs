@@ -66,13 +66,13 @@ fn strings(
 
 /// Writes a log line without allocating, because the failure being logged may be an allocation failure.
 pub(crate) fn log(line: fmt::Arguments<'_>) {
-    let _ = Line([0; _], 0).write_fmt(line);
+    let _ = LineBuffer([0; _], 0).write_fmt(line);
 }
 
 /// Line buffer and its length. Output is buffered because each write has an overhead in the node's log.
-struct Line([u8; 96], usize);
+struct LineBuffer([u8; 96], usize);
 
-impl Write for Line {
+impl Write for LineBuffer {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for byte in text.bytes() {
             *self.0.get_mut(self.1).ok_or(fmt::Error)? = byte;
@@ -96,16 +96,16 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
 }
 
 /// A heap at the end of linear memory that grows on demand.
-struct Growing(RefCell<Heap>);
+struct GrowingHeap(RefCell<Heap>);
 
 #[global_allocator]
-static HEAP: Growing = Growing(RefCell::new(Heap::empty()));
+static HEAP: GrowingHeap = GrowingHeap(RefCell::new(Heap::empty()));
 
 // SAFETY: there are no threads.
-unsafe impl Sync for Growing {}
+unsafe impl Sync for GrowingHeap {}
 
 // SAFETY: no other code grows the memory, so new pages are contiguous with the heap.
-unsafe impl GlobalAlloc for Growing {
+unsafe impl GlobalAlloc for GrowingHeap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         unsafe extern "C" {
             /// Linker-defined symbol whose address is the page size.

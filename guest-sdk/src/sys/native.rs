@@ -21,7 +21,7 @@ pub fn raise(signal: Signal, after: Duration) {
 }
 
 /// Returns the value that the current thread last passed to [`crate::health::ready`], if any.
-pub fn said_ready() -> Option<bool> {
+pub fn reported_readiness() -> Option<bool> {
     READY.get()
 }
 
@@ -36,16 +36,16 @@ pub(crate) fn next() -> Option<Signal> {
 }
 
 pub(crate) fn wait(timeout: Option<Duration>) -> Option<Signal> {
-    let over = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     loop {
         if let Some(signal) = next() {
             return Some(signal);
         }
         let due = QUEUE.with_borrow(|queue| queue.first().map(|(due, _)| *due));
         let now = Instant::now();
-        match (due, over) {
-            (_, Some(over)) if over <= now => return None,
-            (Some(due), Some(over)) => thread::sleep(due.min(over).saturating_duration_since(now)),
+        match (due, deadline) {
+            (_, Some(deadline)) if deadline <= now => return None,
+            (Some(due), Some(deadline)) => thread::sleep(due.min(deadline).saturating_duration_since(now)),
             (Some(wake), None) | (None, Some(wake)) => thread::sleep(wake.saturating_duration_since(now)),
             (None, None) => thread::park(),
         }

@@ -70,7 +70,7 @@ impl Backend for Containers {
         let next = lines.last().map_or(instance.first, |line| line.seq + 1);
         let more = (follow && end.is_none()).then(|| {
             let (sender, receiver) = mpsc::channel(LINES);
-            husk_engine::task::spawn(pass_on(output, instance, next, sender));
+            husk_engine::task::spawn(forward_log(output, instance, next, sender));
             receiver
         });
         Ok(LogSource { lines: lines.into_iter().map(log_line).collect(), more })
@@ -86,7 +86,7 @@ impl Backend for Containers {
         let container = self.running(target)?;
         let Streams { stdin, stdout, stderr, .. } = streams;
         // The stream on which the node reports a failure.
-        let words = if tty { stdout.clone() } else { stderr.clone() };
+        let error_stream = if tty { stdout.clone() } else { stderr.clone() };
         let streams = husk_engine::Streams { stdin, stdout, stderr, tty };
         let started = container.spawn(&command, streams).await;
         Ok(Box::pin(async move {
@@ -95,12 +95,12 @@ impl Backend for Containers {
                 Err(error) => {
                     let name = command.first().map(String::as_str).unwrap_or_default();
                     let message = format!("exec failed: unable to start container process: exec: {name:?}: {error}");
-                    return last_word(words, message, NOT_STARTED).await;
+                    return exit_with_message(error_stream, message, NOT_STARTED).await;
                 }
             };
             match process.wait().await {
                 (outcome, None) => Exit::Code(outcome.exit_code()),
-                (outcome, detail) => last_word(words, instance::reason(detail), outcome.exit_code()).await,
+                (outcome, detail) => exit_with_message(error_stream, instance::reason(detail), outcome.exit_code()).await,
             }
         }))
     }
@@ -132,17 +132,17 @@ fn has_stdin_once(target: Target<'_>) -> bool {
 }
 
 /// Writes the node's error message to the client and returns the exit code.
-async fn last_word(words: Option<mpsc::Sender<Bytes>>, mut message: String, code: i32) -> Exit {
+async fn exit_with_message(error_stream: Option<mpsc::Sender<Bytes>>, mut message: String, code: i32) -> Exit {
     message.push('\n');
-    if let Some(words) = words {
+    if let Some(error_stream) = error_stream {
         // An error means that the client has gone.
-        let _ = words.send(message.into()).await;
+        let _ = error_stream.send(message.into()).await;
     }
     Exit::Code(code)
 }
 
 /// Forwards an instance's log from line `next` until the instance has ended and all its lines are sent.
-async fn pass_on(output: Output, instance: Instance, next: u64, lines: mpsc::Sender<LogLine>) {
+async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc::Sender<LogLine>) {
     let mut follower = output.log.follow_from(next);
     let mut instances = output.instances.subscribe();
     let mut end = None;

@@ -1,7 +1,7 @@
 //! The agent's configuration file. It is a `KubeletConfiguration` with upstream's field names, plus Husk's own settings
 //! under `husk`.
 
-mod bounds;
+mod limits;
 mod check;
 mod eviction;
 pub(crate) mod paths;
@@ -16,17 +16,17 @@ use std::time::Duration;
 use husk_api::duration::ConfigDuration;
 use husk_api::{Gate, Gates};
 use husk_core::backoff::BackoffConfig;
-use husk_core::eviction::Left;
+use husk_core::eviction::Observation;
 use husk_core::memory::ReservationPolicy;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
 use husk_engine::{Compiler, EngineConfig};
 use husk_images::{CAN_PULL, ImageSource, ImagesConfig, Registries, RegistryConfig};
 use husk_node::host::machine;
-use husk_node::host::peripherals::config::NamedDevices;
-use husk_node::host::peripherals::device;
+use husk_node::host::peripherals::config::NamedPeripherals;
+use husk_node::host::peripherals::peripheral;
 use husk_node::security::users::IDS_PER_POD;
-use husk_node::{Devices, MemoryQos, NodeLimits};
+use husk_node::{Peripherals, MemoryQos, NodeLimits};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -35,11 +35,11 @@ const COMPILE_TIME: Duration = Duration::from_secs(300);
 const COMPILE_MEMORY: u64 = 1 << 30;
 
 /// Maximum size of the configuration file. No hand-written file is larger.
-const MOST_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Default number of terminated pods to keep. Upstream keeps 12,500 per cluster, but a node's store is on flash.
 const TERMINATED_PODS: usize = 500;
 /// The fields whose new values take effect on `SIGHUP`, without a restart.
-const AT_RUN_TIME: [&str; 22] = [
+const RELOADABLE_FIELDS: [&str; 22] = [
     "evictionHard",
     "evictionMaxPodGracePeriod",
     "evictionMinimumReclaim",
@@ -237,7 +237,7 @@ pub struct HuskConfiguration {
     /// Whether only images from bundles signed by a trusted key are imported and run (false).
     pub require_signed_bundles: Option<bool>,
     /// The peripherals (pins, buses and ADCs) that pods can claim, by name.
-    pub devices: NamedDevices,
+    pub devices: NamedPeripherals,
     /// Map from image names to module files, such as `redis: /usr/share/husk/redis.wasm`.
     pub images: BTreeMap<String, PathBuf>,
 }
@@ -271,7 +271,7 @@ impl AgentConfiguration {
     pub fn read(path: &Path) -> Result<Self, ConfigurationError> {
         let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
         let size = std::fs::metadata(path).map_err(unreadable)?.len();
-        if size > MOST_BYTES {
+        if size > MAX_FILE_BYTES {
             return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
         }
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
@@ -322,7 +322,7 @@ impl AgentConfiguration {
             // Validated when the configuration was parsed.
             evictions: self.evictions().unwrap_or_default(),
             guest_threads: self.husk.guest_threads,
-            bounds: self.bounds().unwrap_or_default(),
+            bounds: self.guest_limits().unwrap_or_default(),
             log: self.log().unwrap_or_default(),
             metering: match self.husk.metering {
                 None | Some(Metering::Fuel) => husk_engine::Metering::Fuel,
@@ -334,7 +334,7 @@ impl AgentConfiguration {
     /// Returns the names of the fields in which `other` differs, each with whether a change takes effect without a
     /// restart.
     pub fn differences(&self, other: &Self) -> Vec<(String, bool)> {
-        let fields = |of: &Self| serde_json::to_value(of).unwrap_or_default();
+        let fields = |config: &Self| serde_json::to_value(config).unwrap_or_default();
         let (mut before, mut after) = (fields(self), fields(other));
         let own = (before["husk"].take(), after["husk"].take());
         let differing = |prefix: &str, before: &Value, after: &Value| {
@@ -346,13 +346,13 @@ impl AgentConfiguration {
         names.extend(differing("husk.", &own.0, &own.1));
         names
             .into_iter()
-            .map(|name| (AT_RUN_TIME.contains(&name.as_str()), name))
+            .map(|name| (RELOADABLE_FIELDS.contains(&name.as_str()), name))
             .map(|(now, name)| (name, now))
             .collect()
     }
 
     /// Copies from `other` the fields that take effect without a restart, and leaves the rest unchanged.
-    pub fn take_what_takes_effect(&mut self, other: &Self) {
+    pub fn apply_reloadable(&mut self, other: &Self) {
         let other = other.clone();
         self.eviction_hard = other.eviction_hard;
         self.eviction_max_pod_grace_period = other.eviction_max_pod_grace_period;
@@ -390,7 +390,7 @@ impl AgentConfiguration {
     pub fn compiler(&self, program: PathBuf, arguments: Vec<OsString>) -> Compiler {
         let configured = self.husk.compile_memory.as_deref().and_then(|text| Quantity::parse(text).ok());
         // All concurrent compilations together may use half of the machine's memory.
-        let part = |memory: Left| memory.capacity / 2 / EngineConfig::default().compilers.max(1) as u64;
+        let part = |memory: Observation| memory.capacity / 2 / EngineConfig::default().compilers.max(1) as u64;
         let own = || machine::memory().map_or(COMPILE_MEMORY, |memory| part(memory).min(COMPILE_MEMORY));
         Compiler {
             program,
@@ -401,23 +401,23 @@ impl AgentConfiguration {
     }
 
     /// Returns the node's peripherals, without opening any.
-    pub fn devices(&self) -> Devices {
-        Devices::new(self.husk.devices.0.iter().map(|(name, configured)| device(name, configured)))
+    pub fn devices(&self) -> Peripherals {
+        Peripherals::new(self.husk.devices.0.iter().map(|(name, configured)| peripheral(name, configured)))
     }
 
     /// Returns the settings for pulling images from registries.
     pub fn registries(&self) -> Registries {
-        let usual = Registries::default();
+        let defaults = Registries::default();
         let parallel = match self.serialize_image_pulls.unwrap_or(true) {
             true => NonZeroU32::new(1),
-            false => self.max_parallel_image_pulls.and_then(|most| NonZeroU32::new(u32::try_from(most).ok()?)),
+            false => self.max_parallel_image_pulls.and_then(|max| NonZeroU32::new(u32::try_from(max).ok()?)),
         };
         Registries {
             known: self.husk.registries.clone(),
             credentials: self.husk.registry_credentials.clone(),
-            patience: self.husk.image_pull_progress_timeout.map_or(usual.patience, |span| span.0),
+            patience: self.husk.image_pull_progress_timeout.map_or(defaults.patience, |span| span.0),
             parallel,
-            puller: usual.puller,
+            puller: defaults.puller,
         }
     }
 

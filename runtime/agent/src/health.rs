@@ -13,27 +13,27 @@ use husk_store::{Batch, CommitError, DiskError, Store};
 use tokio::sync::Notify;
 
 use crate::node::LocalNode;
-use crate::node_events::Remark;
+use crate::node_events::NodeEvent;
 
 /// Time without a response after which the node's event loop is considered hung.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between test writes after a disk error.
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Key of the test write that checks whether the disk is writable.
-const TRY: &str = "health.try";
+const TEST_WRITE_KEY: &str = "health.try";
 
 /// Tracks whether the store can be written.
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth {
-    trouble: Mutex<Option<Trouble>>,
+    failure: Mutex<Option<WriteFailure>>,
     /// Whether the current failure has been reported as a node event.
-    is_told: AtomicBool,
+    is_reported: AtomicBool,
     /// Notified when a write fails because the disk is full.
     pub(crate) filled: Notify,
 }
 
 #[derive(Clone, Debug)]
-struct Trouble {
+struct WriteFailure {
     reason: String,
     is_full: bool,
     tried: Instant,
@@ -46,7 +46,7 @@ pub(crate) struct Health {
     /// Whether the pods of the previous run have been restored and their statuses published.
     pub(crate) is_restored: AtomicBool,
     /// Whether the agent is shutting down.
-    pub(crate) is_ending: AtomicBool,
+    pub(crate) is_shutting_down: AtomicBool,
 }
 
 impl StoreHealth {
@@ -61,28 +61,28 @@ impl StoreHealth {
 
     /// Returns true if the last write failed because the disk was full.
     pub(crate) fn is_full(&self) -> bool {
-        self.trouble().is_some_and(|trouble| trouble.is_full)
+        self.failure().is_some_and(|failure| failure.is_full)
     }
 
     fn set(&self, reason: Option<String>, is_full: bool) {
-        let trouble = reason.map(|reason| Trouble { reason, is_full, tried: Instant::now() });
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        let failure = reason.map(|reason| WriteFailure { reason, is_full, tried: Instant::now() });
+        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
     /// Returns a node event for a new failure, once per failure. Also detects a read-only disk while nothing is being
     /// written.
-    pub(crate) fn remark(&self, data_dir: &Path) -> Option<Remark> {
-        if self.trouble().is_none() && is_read_only(data_dir).unwrap_or(false) {
+    pub(crate) fn take_event(&self, data_dir: &Path) -> Option<NodeEvent> {
+        if self.failure().is_none() && is_read_only(data_dir).unwrap_or(false) {
             self.set(Some(format!("{}: {}", data_dir.display(), rustix::io::Errno::ROFS)), false);
         }
-        let trouble = self.trouble();
-        let was_told = self.is_told.swap(trouble.is_some(), Ordering::Relaxed);
-        let Trouble { reason, .. } = trouble.filter(|_| !was_told)?;
+        let failure = self.failure();
+        let was_reported = self.is_reported.swap(failure.is_some(), Ordering::Relaxed);
+        let WriteFailure { reason, .. } = failure.filter(|_| !was_reported)?;
         Some((EventKind::Warning, "StateNotWritten", reason))
     }
 
-    fn trouble(&self) -> Option<Trouble> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn failure(&self) -> Option<WriteFailure> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -90,7 +90,7 @@ impl Health {
     /// Returns the health checks. They hold weak references, because they may outlive the store and the node.
     pub(crate) fn checks(self: &Arc<Self>, node: &Arc<LocalNode>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
         let (node, store) = (Arc::downgrade(node), Arc::downgrade(store));
-        let (health, of_restored, of_ending) = (self.clone(), self.clone(), self.clone());
+        let (health, restore_health, shutdown_health) = (self.clone(), self.clone(), self.clone());
         vec![
             Check {
                 name: "syncloop",
@@ -99,10 +99,10 @@ impl Health {
                     let node = node.clone();
                     Box::pin(async move {
                         let node = node.upgrade().ok_or("the node has ended")?;
-                        match tokio::time::timeout(PATIENCE, node.answers()).await {
+                        match tokio::time::timeout(RESPONSE_TIMEOUT, node.is_responsive()).await {
                             Ok(true) => Ok(()),
                             Ok(false) => Err("the node has ended".into()),
-                            Err(_) => Err(format!("the node has not answered for {} seconds", PATIENCE.as_secs())),
+                            Err(_) => Err(format!("the node has not answered for {} seconds", RESPONSE_TIMEOUT.as_secs())),
                         }
                     })
                 }),
@@ -112,14 +112,14 @@ impl Health {
                 is_vital: false,
                 look: Box::new(move || {
                     let (health, store) = (health.clone(), store.clone());
-                    Box::pin(async move { health.look_at(store, clock).await })
+                    Box::pin(async move { health.check_store(store, clock).await })
                 }),
             },
             Check {
                 name: "restore",
                 is_vital: false,
                 look: Box::new(move || {
-                    let is_restored = of_restored.is_restored.load(Ordering::Relaxed);
+                    let is_restored = restore_health.is_restored.load(Ordering::Relaxed);
                     let reason = "pods of the previous run are being restored";
                     Box::pin(async move { if is_restored { Ok(()) } else { Err(reason.into()) } })
                 }),
@@ -128,8 +128,8 @@ impl Health {
                 name: "shutdown",
                 is_vital: false,
                 look: Box::new(move || {
-                    let is_ending = of_ending.is_ending.load(Ordering::Relaxed);
-                    Box::pin(async move { if is_ending { Err("the node is shutting down".into()) } else { Ok(()) } })
+                    let is_shutting_down = shutdown_health.is_shutting_down.load(Ordering::Relaxed);
+                    Box::pin(async move { if is_shutting_down { Err("the node is shutting down".into()) } else { Ok(()) } })
                 }),
             },
         ]
@@ -137,11 +137,11 @@ impl Health {
 
     /// Checks the store. After a failure it retries with a test write, so that the check passes as soon as the disk
     /// recovers.
-    pub(crate) async fn look_at(&self, store: Weak<Store>, clock: Clock) -> Result<(), String> {
-        let Some(Trouble { reason, tried, .. }) = self.store.trouble() else { return Ok(()) };
-        let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= PAUSE) else { return Err(reason) };
+    pub(crate) async fn check_store(&self, store: Weak<Store>, clock: Clock) -> Result<(), String> {
+        let Some(WriteFailure { reason, tried, .. }) = self.store.failure() else { return Ok(()) };
+        let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= RETRY_INTERVAL) else { return Err(reason) };
         let now = clock.now();
-        let batch = Batch::new().fact(TRY, now.as_nanos().to_le_bytes().to_vec());
+        let batch = Batch::new().fact(TEST_WRITE_KEY, now.as_nanos().to_le_bytes().to_vec());
         let tried = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
         let is_full = matches!(&tried, Ok(Err(CommitError::Disk(error))) if error.is_full());
         let reason = match tried {

@@ -1,4 +1,4 @@
-//! The node agent: connects the kubelet (`husk_node`), the API server and the store into one daemon, a [`Device`].
+//! The node agent: connects the kubelet (`husk_node`), the API server and the store into one daemon, a [`Daemon`].
 //!
 //! ```text
 //! clients ──▶ API server ──▶ store ──▶ pod_sync ──▶ kubelet ◀── sources (manifest files, bundles)
@@ -28,7 +28,7 @@ pub use config::{
     AgentConfiguration, ConfigurationError, CrashLoopBackOff, HuskConfiguration, MemoryReservationPolicy, Metering,
     UserNamespaces,
 };
-pub use daemon::{Device, DeviceConfig, DeviceError, Reconfiguration};
+pub use daemon::{Daemon, DaemonConfig, DaemonError, Reconfiguration};
 pub use node::LocalNode;
 pub use sources::bundles::inbox::BundlesConfig;
 pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig};

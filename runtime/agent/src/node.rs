@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use husk_node::{AgentConfig, AgentError, Continuation, Kubelet};
+use husk_node::{KubeletConfig, KubeletError, RestoredState, Kubelet};
 
 use crate::backend::Containers;
 
@@ -11,13 +11,13 @@ pub struct LocalNode(Kubelet);
 
 impl LocalNode {
     /// Starts a kubelet without pods, as [`Kubelet::start`] does.
-    pub fn start(config: AgentConfig) -> Result<Self, AgentError> {
+    pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
         Kubelet::start(config).map(Self)
     }
 
-    /// Starts a kubelet with the pods of its previous run, as [`Kubelet::go_on`] does.
-    pub fn go_on(config: AgentConfig, state: Continuation) -> Result<Self, AgentError> {
-        Kubelet::go_on(config, state).map(Self)
+    /// Starts a kubelet with the pods of its previous run, as [`Kubelet::restore`] does.
+    pub fn restore(config: KubeletConfig, state: RestoredState) -> Result<Self, KubeletError> {
+        Kubelet::restore(config, state).map(Self)
     }
 
     /// Returns the API server's backend for logs, `exec` and `attach`.
@@ -26,7 +26,7 @@ impl LocalNode {
     }
 
     /// Kills all containers and waits until the kubelet has stopped.
-    pub async fn shutdown(self) -> Result<(), AgentError> {
+    pub async fn shutdown(self) -> Result<(), KubeletError> {
         self.0.shutdown().await
     }
 }

@@ -8,32 +8,32 @@ use husk_core::record::Interruption;
 use husk_store::Opened;
 
 /// A node event: its type (normal or warning), reason and message.
-pub(crate) type Remark = (EventKind, &'static str, String);
+pub(crate) type NodeEvent = (EventKind, &'static str, String);
 
 /// Returns the events for a start of the agent: the start itself, a reboot, and any problems with the store.
-pub(crate) fn of_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<Remark> {
+pub(crate) fn for_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<NodeEvent> {
     let version = env!("CARGO_PKG_VERSION");
-    let mut remarks = vec![(EventKind::Normal, "Starting", format!("Starting husk agent {version}."))];
+    let mut events = vec![(EventKind::Normal, "Starting", format!("Starting husk agent {version}."))];
     if opened.interruption == Some(Interruption::Reboot) {
         let message = format!("Node {node} has been rebooted, boot id: {boot_id}");
-        remarks.push((EventKind::Warning, "Rebooted", message));
+        events.push((EventKind::Warning, "Rebooted", message));
     }
     if let Some(set_aside) = &opened.set_aside {
-        remarks.push((EventKind::Warning, "StateSetAside", set_aside.to_string()));
+        events.push((EventKind::Warning, "StateSetAside", set_aside.to_string()));
     }
     for unreadable in &opened.unreadable {
         let message = format!("pod {}: {}", unreadable.uid, unreadable.error);
-        remarks.push((EventKind::Warning, "StateUnreadable", message));
+        events.push((EventKind::Warning, "StateUnreadable", message));
     }
     if let Some(error) = &opened.degraded {
-        remarks.push((EventKind::Warning, "StateNotWritten", error.to_string()));
+        events.push((EventKind::Warning, "StateNotWritten", error.to_string()));
     }
-    remarks
+    events
 }
 
 /// Returns events for the peripherals that became unavailable or available. Both maps hold the reason for each
 /// unavailable peripheral.
-pub(crate) fn of_devices(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) -> Vec<Remark> {
+pub(crate) fn for_devices(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) -> Vec<NodeEvent> {
     let lost = now.iter().filter(|(name, why)| before.get(*name) != Some(why));
     let lost = lost.map(|(name, why)| {
         tracing::warn!(device = name, why, "a device can't be used");
@@ -48,9 +48,9 @@ pub(crate) fn of_devices(before: &BTreeMap<String, String>, now: &BTreeMap<Strin
 }
 
 /// Records node events. A failure is only logged, because each event's source has already logged its content.
-pub(crate) async fn record(objects: &Objects, node: &str, remarks: Vec<Remark>) {
-    for (kind, reason, message) in remarks {
-        if let Err(error) = objects.record_remark(Involved::Node, node, kind, reason, &message).await {
+pub(crate) async fn record(objects: &Objects, node: &str, events: Vec<NodeEvent>) {
+    for (kind, reason, message) in events {
+        if let Err(error) = objects.record_occurrence(Involved::Node, node, kind, reason, &message).await {
             tracing::warn!(%error, reason, "cannot record a node event");
         }
     }

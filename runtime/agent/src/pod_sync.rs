@@ -1,7 +1,7 @@
 //! Synchronises pods between the API and the node: desired state goes to the node, and statuses come back.
 
 mod mirrors;
-mod news;
+mod status_queue;
 mod spec;
 mod status;
 
@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use husk_api::static_pod::{FILE, file};
+use husk_api::static_pod::{FILE_ANNOTATION, file};
 use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
-use husk_node::{Notice, PodState};
+use husk_node::{NodeUpdate, PodState};
 use serde_json::Value;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
@@ -22,33 +22,33 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::health::Health;
 use crate::node::LocalNode;
-use crate::pod_sync::news::News;
-use crate::state::records::Records;
-use crate::status::pod_object::{State, is_from_file, is_leaving, key_of, uid_of};
-use crate::status::wall::WallClock;
+use crate::pod_sync::status_queue::StatusQueue;
+use crate::state::records::RecordWriter;
+use crate::status::pod_object::{State, is_mirror_pod, is_terminating, key_of, uid_of};
+use crate::status::wall_clock::WallClock;
 
 /// Delay before retrying after a failure.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The controller that keeps Pod objects and the node in sync.
-pub(crate) struct Pods {
+pub(crate) struct PodSync {
     node: Arc<LocalNode>,
     objects: Objects,
     wall: Arc<WallClock>,
     /// The directory against which the image paths of API pods are resolved.
     base: PathBuf,
-    known: HashMap<PodUid, Known>,
-    records: Arc<Records>,
-    notices: broadcast::Receiver<Notice>,
+    known: HashMap<PodUid, KnownPod>,
+    records: Arc<RecordWriter>,
+    notices: broadcast::Receiver<NodeUpdate>,
     /// Updates that were received from the node and are not written yet.
-    heard: News,
+    pending: StatusQueue,
     /// Whether the last write of an object failed.
     refused: bool,
     health: Arc<Health>,
 }
 
 /// A pod that has an object or needs one.
-struct Known {
+struct KnownPod {
     key: Key,
     /// Whether it is a static pod, which runs regardless of clients and whose object is only a mirror.
     is_static: bool,
@@ -58,26 +58,26 @@ struct Known {
     mirror_was_deleted: bool,
 }
 
-impl Pods {
+impl PodSync {
     /// Creates the controller. `restored` holds the objects of the pods that the node already has, in any state.
     pub(crate) fn new(
         node: Arc<LocalNode>,
         objects: Objects,
         wall: Arc<WallClock>,
         base: PathBuf,
-        records: Arc<Records>,
+        records: Arc<RecordWriter>,
         restored: &[Shared],
         health: Arc<Health>,
     ) -> Self {
-        let known = restored.iter().map(|object| (uid_of(object), Known::of(object))).collect();
-        let (notices, heard) = (node.watch(), News::default());
-        Self { node, objects, wall, base, known, records, notices, heard, refused: false, health }
+        let known = restored.iter().map(|object| (uid_of(object), KnownPod::from_object(object))).collect();
+        let (notices, pending) = (node.watch(), StatusQueue::default());
+        Self { node, objects, wall, base, known, records, notices, pending, refused: false, health }
     }
 
     /// Sets the status of every restored pod, before the API serves requests.
-    pub(crate) async fn begin(&mut self) {
+    pub(crate) async fn publish_restored(&mut self) {
         match self.objects.list(&PODS.scope(None)).await {
-            Ok(page) => self.compare(&page.items).await,
+            Ok(page) => self.resync(&page.items).await,
             Err(error) => tracing::warn!(%error, "cannot publish the statuses of restored pods yet"),
         }
         // The collected statuses are durable after this write, even if their pods have changed again since.
@@ -93,7 +93,7 @@ impl Pods {
                 // The retry starts with a fresh list, so no change is missed.
                 Err(error) => tracing::warn!(%error, "restarting the watch of pods"),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -102,21 +102,21 @@ impl Pods {
         let scope = PODS.scope(None);
         let page = self.objects.list(&scope).await?;
         for object in &page.items {
-            self.wanted(object, None);
+            self.apply_desired(object, None);
         }
         let mut changes = self.objects.watch(scope, page.revision)?;
-        self.compare(&page.items).await;
+        self.resync(&page.items).await;
         self.health.is_restored.store(true, Ordering::Relaxed);
         let mut written = self.records.written();
         loop {
-            let due = self.heard.due();
+            let due = self.pending.due();
             tokio::select! {
                 change = changes.next() => self.changed(&*change?).await?,
                 _ = written.changed(), if due.is_some() => self.write().await,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.write().await,
                 notice = self.notices.recv() => {
                     let has_lagged = match notice {
-                        Ok(notice) => self.hear(notice),
+                        Ok(notice) => self.receive(notice),
                         Err(RecvError::Lagged(_)) => true,
                         Err(RecvError::Closed) => return Ok(()),
                     };
@@ -124,7 +124,7 @@ impl Pods {
                         // Older notices that are still queued must not overwrite the current states.
                         self.drain_notices();
                         let page = self.objects.list(&PODS.scope(None)).await?;
-                        self.compare(&page.items).await;
+                        self.resync(&page.items).await;
                     } else {
                         self.write().await;
                     }
@@ -134,35 +134,35 @@ impl Pods {
     }
 
     /// Reconciles all objects with the node's current state.
-    async fn compare(&mut self, objects: &[Shared]) {
+    async fn resync(&mut self, objects: &[Shared]) {
         let Some(states) = self.node.pods().await else { return };
         for state in &states {
-            if let Some(shown) = State::of(state) {
-                self.heard.state(&state.uid, shown);
+            if let Some(current) = State::from_pod_state(state) {
+                self.pending.state(&state.uid, current);
             }
         }
-        let there: HashMap<&PodUid, &PodState> = states.iter().map(|state| (&state.uid, state)).collect();
-        let of_objects: HashSet<PodUid> = objects.iter().map(|object| uid_of(object)).collect();
-        self.known.retain(|uid, _| there.contains_key(uid) || of_objects.contains(uid));
+        let on_node: HashMap<&PodUid, &PodState> = states.iter().map(|state| (&state.uid, state)).collect();
+        let object_uids: HashSet<PodUid> = objects.iter().map(|object| uid_of(object)).collect();
+        self.known.retain(|uid, _| on_node.contains_key(uid) || object_uids.contains(uid));
         for object in objects {
             let uid = uid_of(object);
-            let state = there.get(&uid);
-            let is_there = state.is_some_and(|state| state.status.is_some());
+            let state = on_node.get(&uid);
+            let is_on_node = state.is_some_and(|state| state.status.is_some());
             let is_static = self.known.get(&uid).is_some_and(|known| known.is_static);
             let file = state.and_then(|state| file(&state.pod));
-            if let Some(file) = file.filter(|file| is_static && object["metadata"]["annotations"][FILE] != *file) {
-                self.heard.moved(&uid, file.to_owned());
+            if let Some(file) = file.filter(|file| is_static && object["metadata"]["annotations"][FILE_ANNOTATION] != *file) {
+                self.pending.moved(&uid, file.to_owned());
             }
-            if !is_there && (is_static || is_leaving(object)) {
-                self.heard.missed(&uid, !there.contains_key(&uid));
+            if !is_on_node && (is_static || is_terminating(object)) {
+                self.pending.missed(&uid, !on_node.contains_key(&uid));
             }
         }
         self.write().await;
     }
 
     /// Queues an update and all others that are waiting in the channel. Returns true if updates were lost.
-    fn hear(&mut self, notice: Notice) -> bool {
-        self.heard.take(notice);
+    fn receive(&mut self, notice: NodeUpdate) -> bool {
+        self.pending.push(notice);
         self.drain_notices()
     }
 
@@ -171,7 +171,7 @@ impl Pods {
         let mut has_lagged = false;
         loop {
             match self.notices.try_recv() {
-                Ok(notice) => self.heard.take(notice),
+                Ok(notice) => self.pending.push(notice),
                 Err(TryRecvError::Lagged(_)) => has_lagged = true,
                 Err(TryRecvError::Empty | TryRecvError::Closed) => return has_lagged,
             }
@@ -179,9 +179,9 @@ impl Pods {
     }
 }
 
-impl Known {
-    fn of(object: &Value) -> Self {
-        let is_static = is_from_file(object);
+impl KnownPod {
+    fn from_object(object: &Value) -> Self {
+        let is_static = is_mirror_pod(object);
         Self { key: key_of(object), is_static, is_over: false, mirror_was_deleted: false }
     }
 }

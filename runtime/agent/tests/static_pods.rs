@@ -10,38 +10,38 @@ use husk_agent::{LocalNode, StaticPods, StaticPodsConfig};
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, Phase};
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, MemoryReferences, NodeLimits, Notice};
+use husk_node::{KubeletConfig, Peripherals, MemoryReferences, NodeLimits, NodeUpdate};
 use tokio::sync::broadcast::Receiver;
 
 const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
 
 /// Timeout after which a test is considered stuck.
-const STUCK: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with a manifest directory, and the notices received from it.
-struct World {
-    folder: PathBuf,
+struct Fixture {
+    dir: PathBuf,
     node: Arc<LocalNode>,
     pods: StaticPods,
-    notices: Receiver<Notice>,
-    seen: Vec<Notice>,
+    notices: Receiver<NodeUpdate>,
+    seen: Vec<NodeUpdate>,
     markers: usize,
-    _place: tempfile::TempDir,
+    _temp_dir: tempfile::TempDir,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let place = tempfile::tempdir().expect("temp dir");
-        let folder = place.path().join("manifests");
-        fs::create_dir(&folder).expect("made");
-        let guest = folder.join("endless.wat");
+        let dir = place.path().join("manifests");
+        fs::create_dir(&dir).expect("made");
+        let guest = dir.join("endless.wat");
         fs::write(guest, GUEST).expect("written");
-        let config = AgentConfig {
+        let config = KubeletConfig {
             data_dir: place.path().join("data"),
             cache_dir: None,
             images: ImageTable::new([]),
             images_config: ImagesConfig::default(),
-            devices: Devices::default(),
+            devices: Peripherals::default(),
             references: Arc::new(MemoryReferences::default()),
             node_name: "Edge-7".into(),
             limits: NodeLimits::default(),
@@ -51,21 +51,21 @@ impl World {
         let settings = StaticPodsConfig {
             check: Duration::from_millis(500),
             settle: Duration::from_millis(300),
-            ..StaticPodsConfig::new(folder.clone())
+            ..StaticPodsConfig::new(dir.clone())
         };
         let pods = StaticPods::start(settings, node.clone());
-        Self { folder, node, pods, notices, seen: Vec::new(), markers: 0, _place: place }
+        Self { dir, node, pods, notices, seen: Vec::new(), markers: 0, _temp_dir: place }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 
     fn write(&self, name: &str, text: impl AsRef<[u8]>) {
         fs::write(self.path(name), text).expect("written");
     }
 
-    async fn until(&mut self, wanted: impl Fn(&Notice) -> bool) -> Notice {
+    async fn until(&mut self, wanted: impl Fn(&NodeUpdate) -> bool) -> NodeUpdate {
         let wait = async {
             loop {
                 let notice = self.notices.recv().await.expect("the agent is running");
@@ -75,21 +75,21 @@ impl World {
                 }
             }
         };
-        tokio::time::timeout(STUCK, wait).await.expect("in time")
+        tokio::time::timeout(TIMEOUT, wait).await.expect("in time")
     }
 
     /// Waits until a new pod is running, and returns its UID.
     async fn until_another_runs(&mut self) -> PodUid {
         let before = self.uids();
         let notice = self
-            .until(|notice| matches!(notice, Notice::Status { status, pod, .. } if status.phase == Phase::Running && !before.contains(pod)))
+            .until(|notice| matches!(notice, NodeUpdate::Status { status, pod, .. } if status.phase == Phase::Running && !before.contains(pod)))
             .await;
-        let Notice::Status { pod, .. } = notice else { unreachable!("the filter matches only statuses") };
+        let NodeUpdate::Status { pod, .. } = notice else { unreachable!("the filter matches only statuses") };
         pod
     }
 
     /// Waits until the current directory contents have been scanned, by adding a marker pod and waiting for it to run.
-    async fn until_looked_at(&mut self) {
+    async fn until_scanned(&mut self) {
         self.markers += 1;
         let name = format!("marker-{}", self.markers);
         self.write(&format!("zz-{name}.yaml"), manifest(&name, ""));
@@ -98,15 +98,15 @@ impl World {
 
     async fn until_problem(&self, text: &str) {
         let mut problems = self.pods.problems();
-        let told = problems.wait_for(|problems| problems.iter().any(|problem| problem.to_string().contains(text)));
-        let told = tokio::time::timeout(STUCK, told).await.expect("in time");
-        told.expect("the sender is alive");
+        let reported = problems.wait_for(|problems| problems.iter().any(|problem| problem.to_string().contains(text)));
+        let reported = tokio::time::timeout(TIMEOUT, reported).await.expect("in time");
+        reported.expect("the sender is alive");
     }
 
     /// Returns the pods that have ever been Running.
     fn uids(&self) -> HashSet<PodUid> {
-        let running = |notice: &Notice| match notice {
-            Notice::Status { pod, status, .. } if status.phase == Phase::Running => Some(pod.clone()),
+        let running = |notice: &NodeUpdate| match notice {
+            NodeUpdate::Status { pod, status, .. } if status.phase == Phase::Running => Some(pod.clone()),
             _ => None,
         };
         self.seen.iter().filter_map(running).collect()
@@ -114,7 +114,7 @@ impl World {
 
     /// Returns the number of container starts of a pod.
     fn starts(&self, uid: &PodUid) -> usize {
-        let started = |notice: &&Notice| matches!(notice, Notice::Event { event, .. } if event.pod == *uid && &*event.reason == "Started");
+        let started = |notice: &&NodeUpdate| matches!(notice, NodeUpdate::Event { event, .. } if event.pod == *uid && &*event.reason == "Started");
         self.seen.iter().filter(started).count()
     }
 
@@ -122,9 +122,9 @@ impl World {
     fn assert_undisturbed(&self, uid: &PodUid) {
         assert_eq!(self.starts(uid), 1);
         assert_eq!(self.uids().len(), 1 + self.markers, "other pods ran");
-        let ends = |notice: &&Notice| {
-            matches!(notice, Notice::Gone { .. })
-                || matches!(notice, Notice::Event { event, .. } if &*event.reason == "Killing")
+        let ends = |notice: &&NodeUpdate| {
+            matches!(notice, NodeUpdate::Gone { .. })
+                || matches!(notice, NodeUpdate::Event { event, .. } if &*event.reason == "Killing")
         };
         assert_eq!(self.seen.iter().filter(ends).count(), 0, "a pod was stopped");
     }
@@ -142,29 +142,29 @@ fn manifest(name: &str, more: &str) -> String {
     )
 }
 
-fn is_gone(notice: &Notice, uid: &PodUid) -> bool {
-    matches!(notice, Notice::Gone { pod, .. } if pod == uid)
+fn is_gone(notice: &NodeUpdate, uid: &PodUid) -> bool {
+    matches!(notice, NodeUpdate::Gone { pod, .. } if pod == uid)
 }
 
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_pod_identity_ignores_file_name_and_format() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
     fs::rename(world.path("web.yaml"), world.path("site.yml")).expect("renamed");
-    world.until_looked_at().await;
+    world.until_scanned().await;
     world.assert_undisturbed(&uid);
     // The same pod in another format, renamed over the old file as editors do.
     let json = r#"{"kind": "Pod", "apiVersion": "v1", "spec": {"containers": [{"image": "endless.wat", "name": "app"}]},
         "metadata": {"namespace": "default", "name": "web"}}"#;
     world.write("site.yml.new", json);
     fs::rename(world.path("site.yml.new"), world.path("site.yml")).expect("renamed");
-    world.until_looked_at().await;
+    world.until_scanned().await;
     world.assert_undisturbed(&uid);
     world.write("site.yml", format!("# a remark\n{}", manifest("web", "")));
-    world.until_looked_at().await;
+    world.until_scanned().await;
     world.assert_undisturbed(&uid);
     world.end().await;
 }
@@ -173,7 +173,7 @@ async fn edge_31_pod_identity_ignores_file_name_and_format() {
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_editor_temp_files_create_no_pods() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
     let other = manifest("web", "    workingDir: /tmp\n");
@@ -196,12 +196,12 @@ async fn edge_31_editor_temp_files_create_no_pods() {
     // vim renames the file and then writes a new one.
     fs::rename(world.path("web.yaml"), world.path("web.yaml~")).expect("renamed");
     world.write("web.yaml", manifest("web", ""));
-    world.until_looked_at().await;
+    world.until_scanned().await;
     world.assert_undisturbed(&uid);
     // A copy with a manifest extension: the running pod is kept, and the copy is reported.
     world.write("a-copy-of-web.yaml", &other);
     world.until_problem("a-copy-of-web.yaml").await;
-    world.until_looked_at().await;
+    world.until_scanned().await;
     world.assert_undisturbed(&uid);
     world.end().await;
 }
@@ -210,28 +210,28 @@ async fn edge_31_editor_temp_files_create_no_pods() {
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_edited_pod_starts_after_old_one_ends() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let hook = "    lifecycle: {preStop: {sleep: {seconds: 1}}}\n";
     world.write("web.yaml", manifest("web", hook));
     let old = world.until_another_runs().await;
     world.write("web.yaml", manifest("web", &format!("{hook}    workingDir: /tmp\n")));
     let new = world.until_another_runs().await;
     assert_ne!(old, new);
-    let place = |wanted: &dyn Fn(&Notice) -> bool| world.seen.iter().position(wanted).expect("it happened");
-    let event = |notice: &Notice, uid: &PodUid, reason: &str| matches!(notice, Notice::Event { event, .. } if event.pod == *uid && &*event.reason == reason);
+    let position = |wanted: &dyn Fn(&NodeUpdate) -> bool| world.seen.iter().position(wanted).expect("it happened");
+    let event = |notice: &NodeUpdate, uid: &PodUid, reason: &str| matches!(notice, NodeUpdate::Event { event, .. } if event.pod == *uid && &*event.reason == reason);
     // The container gets TERM after its hook, not KILL.
-    let ended = place(&|notice| match notice {
-        Notice::Status { pod, status, .. } if *pod == old => {
+    let ended = position(&|notice| match notice {
+        NodeUpdate::Status { pod, status, .. } if *pod == old => {
             matches!(&status.container_statuses[0].state, ContainerState::Terminated(end) if end.exit_code == 143)
         }
         _ => false,
     });
-    assert!(place(&|notice| event(notice, &old, "Killing")) < ended);
-    assert!(ended < place(&|notice| event(notice, &new, "Started")));
+    assert!(position(&|notice| event(notice, &old, "Killing")) < ended);
+    assert!(ended < position(&|notice| event(notice, &new, "Started")));
     // Revert the edit. The UID is derived from the content, so the old UID is reused.
     world.write("web.yaml", manifest("web", hook));
     world.until(|notice| is_gone(notice, &new)).await;
-    world.until(|notice| matches!(notice, Notice::Status { pod, status, .. } if *pod == old && status.phase == Phase::Running)).await;
+    world.until(|notice| matches!(notice, NodeUpdate::Status { pod, status, .. } if *pod == old && status.phase == Phase::Running)).await;
     world.end().await;
 }
 
@@ -239,10 +239,10 @@ async fn edge_31_edited_pod_starts_after_old_one_ends() {
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
-    for (broken, said) in [
+    for (broken, expected) in [
         ("", "contains no object"),
         ("apiVersion: v1\nkind: Pod\nmetadata:\n  name: web\nspec:\n  cont", "web.yaml"),
         (
@@ -256,12 +256,12 @@ async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
         ("\u{0}\u{1}", "web.yaml"),
     ] {
         world.write("web.yaml", broken);
-        world.until_problem(said).await;
-        world.until_looked_at().await;
+        world.until_problem(expected).await;
+        world.until_scanned().await;
         world.assert_undisturbed(&uid);
     }
     world.write("web.yaml", manifest("web", ""));
-    world.until_looked_at().await;
+    world.until_scanned().await;
     assert!(world.pods.problems().borrow().is_empty());
     world.assert_undisturbed(&uid);
     fs::remove_file(world.path("web.yaml")).expect("removed");
@@ -272,7 +272,7 @@ async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn junk_files_do_not_affect_pods() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     for n in 0..2000 {
         world.write(&format!("junk-{n}"), "junk");
     }
@@ -295,28 +295,28 @@ async fn junk_files_do_not_affect_pods() {
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_static_pod_is_recreated() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
     world.node.delete(&uid, Some(0));
     world.until(|notice| is_gone(notice, &uid)).await;
-    world.until(|notice| matches!(notice, Notice::Status { pod, status, .. } if *pod == uid && status.phase == Phase::Running)).await;
+    world.until(|notice| matches!(notice, NodeUpdate::Status { pod, status, .. } if *pod == uid && status.phase == Phase::Running)).await;
     world.end().await;
 }
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_survive_directory_replacement() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     world.write("web.yaml", manifest("web", ""));
     let uid = world.until_another_runs().await;
-    let aside = world.folder.with_file_name("aside");
-    fs::rename(&world.folder, &aside).expect("renamed");
+    let aside = world.dir.with_file_name("aside");
+    fs::rename(&world.dir, &aside).expect("renamed");
     world.until_problem("its pods keep running").await;
-    let again = world.folder.with_file_name("again");
+    let again = world.dir.with_file_name("again");
     copy(&aside, &again);
-    fs::rename(again, &world.folder).expect("renamed");
-    world.until_looked_at().await;
+    fs::rename(again, &world.dir).expect("renamed");
+    world.until_scanned().await;
     world.assert_undisturbed(&uid);
     world.end().await;
 }

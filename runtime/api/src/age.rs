@@ -16,25 +16,25 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
         ..-1 => "<invalid>".into(),
         -1..0 => "0s".into(),
         _ if seconds < 2 * MINUTE => format!("{seconds}s"),
-        _ if seconds < 10 * MINUTE => two(seconds, (MINUTE, "m"), (1, "s")),
-        _ if seconds < 3 * HOUR => one(seconds, MINUTE, "m"),
-        _ if seconds < 8 * HOUR => two(seconds, (HOUR, "h"), (MINUTE, "m")),
-        _ if seconds < 2 * DAY => one(seconds, HOUR, "h"),
-        _ if seconds < 8 * DAY => two(seconds, (DAY, "d"), (HOUR, "h")),
-        _ if seconds < 2 * YEAR => one(seconds, DAY, "d"),
-        _ if seconds < 8 * YEAR => two(seconds, (YEAR, "y"), (DAY, "d")),
-        _ => one(seconds, YEAR, "y"),
+        _ if seconds < 10 * MINUTE => format_two_units(seconds, (MINUTE, "m"), (1, "s")),
+        _ if seconds < 3 * HOUR => format_one_unit(seconds, MINUTE, "m"),
+        _ if seconds < 8 * HOUR => format_two_units(seconds, (HOUR, "h"), (MINUTE, "m")),
+        _ if seconds < 2 * DAY => format_one_unit(seconds, HOUR, "h"),
+        _ if seconds < 8 * DAY => format_two_units(seconds, (DAY, "d"), (HOUR, "h")),
+        _ if seconds < 2 * YEAR => format_one_unit(seconds, DAY, "d"),
+        _ if seconds < 8 * YEAR => format_two_units(seconds, (YEAR, "y"), (DAY, "d")),
+        _ => format_one_unit(seconds, YEAR, "y"),
     }
 }
 
-fn one(seconds: i64, unit: i64, sign: &str) -> String {
-    format!("{}{sign}", seconds / unit)
+fn format_one_unit(seconds: i64, unit: i64, suffix: &str) -> String {
+    format!("{}{suffix}", seconds / unit)
 }
 
-fn two(seconds: i64, (unit, sign): (i64, &str), (smaller, smaller_sign): (i64, &str)) -> String {
+fn format_two_units(seconds: i64, (unit, suffix): (i64, &str), (smaller, smaller_suffix): (i64, &str)) -> String {
     match seconds % unit / smaller {
-        0 => one(seconds, unit, sign),
-        rest => format!("{}{sign}{rest}{smaller_sign}", seconds / unit),
+        0 => format_one_unit(seconds, unit, suffix),
+        rest => format!("{}{suffix}{rest}{smaller_suffix}", seconds / unit),
     }
 }
 

@@ -11,13 +11,13 @@ pub(crate) fn parse(text: &str) -> Option<Quantity> {
 }
 
 /// Returns the value of a quantity field that was validated during decoding, or zero if it is invalid.
-pub(crate) fn of(written: &Written) -> Quantity {
+pub(crate) fn parse_or_zero(written: &Written) -> Quantity {
     parse(&written.0).unwrap_or_default()
 }
 
 /// Parses all quantities of a `limits` or `requests` map.
 pub(crate) fn list(written: Option<&BTreeMap<String, Written>>) -> ResourceList {
-    written.into_iter().flatten().map(|(name, amount)| (name.clone(), of(amount))).collect()
+    written.into_iter().flatten().map(|(name, amount)| (name.clone(), parse_or_zero(amount))).collect()
 }
 
 /// Rewrites the quantity in upstream's canonical form. An invalid quantity is left unchanged.

@@ -15,25 +15,25 @@ use crate::{DEFAULT_NAMESPACE, default_pod};
 ///
 /// If the result contains errors, the caller must not start any pod.
 pub fn check(text: &str, file: &str) -> Decoded {
-    checked(decode(text, file), file, &Gates::default())
+    validate_documents(decode(text, file), file, &Gates::default())
 }
 
 /// Decodes and validates a manifest for an agent, which supports more fields than `husk run`.
 pub fn check_for_agent(text: &str, file: &str, gates: &Gates) -> Decoded {
-    checked(decode::read(text, file, Reader::Agent), file, gates)
+    validate_documents(decode::read(text, file, Reader::Agent), file, gates)
 }
 
 /// Decodes and validates a manifest that may also contain objects of other kinds. The agent's API server validates
 /// those.
 pub fn check_with_others(text: &str, file: &str) -> Decoded {
-    checked(decode::read(text, file, Reader::Client), file, &Gates::ALL)
+    validate_documents(decode::read(text, file, Reader::Client), file, &Gates::ALL)
 }
 
-fn checked(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
+fn validate_documents(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
     let mut found = Vec::new();
-    let mut first_of: BTreeMap<(&str, String, String), &Document> = BTreeMap::new();
+    let mut first_seen: BTreeMap<(&str, String, String), &Document> = BTreeMap::new();
     for document in &decoded.documents {
-        let errors = errors_of(&document.object, gates);
+        let errors = object_errors(&document.object, gates);
         found.extend(errors.iter().map(|error| problem(document, file, error)));
         let metadata = document.object.metadata();
         let name = metadata.name.clone().unwrap_or_default();
@@ -41,10 +41,10 @@ fn checked(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
         if name.is_empty() {
             continue;
         }
-        if let Some(first) = first_of.insert((document.object.kind(), namespace, name.clone()), document) {
+        if let Some(first) = first_seen.insert((document.object.kind(), namespace, name.clone()), document) {
             let kind = document.object.kind();
             let message = format!("{kind} {name:?} is already defined at line {}; rename one of them", first.line);
-            found.push(located(document, file, "metadata.name", message));
+            found.push(problem_at(document, file, "metadata.name", message));
         }
     }
     decoded.errors.extend(found);
@@ -53,7 +53,7 @@ fn checked(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
 }
 
 /// Returns the validation errors of one object. Field paths are relative to that object.
-fn errors_of(object: &Object, gates: &Gates) -> Vec<FieldError> {
+fn object_errors(object: &Object, gates: &Gates) -> Vec<FieldError> {
     match object {
         Object::ConfigMap(object) => return object.validate(),
         Object::Secret(object) => return object.validate(),
@@ -72,8 +72,8 @@ fn errors_of(object: &Object, gates: &Gates) -> Vec<FieldError> {
         return errors;
     }
     for error in &mut errors {
-        let of_owner = ["metadata.name", "metadata.namespace", "metadata.generateName"].contains(&error.field.as_str());
-        if !of_owner {
+        let is_owner_field = ["metadata.name", "metadata.namespace", "metadata.generateName"].contains(&error.field.as_str());
+        if !is_owner_field {
             error.field = format!("spec.template.{}", error.field);
         }
     }
@@ -134,10 +134,10 @@ fn problem(document: &Document, file: &str, error: &FieldError) -> Problem {
         (detail, _) => detail,
     };
     let message = format!("{}{value}: {detail}", error.kind.label());
-    located(document, file, &error.field, message)
+    problem_at(document, file, &error.field, message)
 }
 
-fn located(document: &Document, file: &str, field: &str, message: String) -> Problem {
+fn problem_at(document: &Document, file: &str, field: &str, message: String) -> Problem {
     let path = if document.prefix.is_empty() { field.into() } else { format!("{}.{field}", document.prefix) };
     Problem { file: file.into(), document: document.index, line: Some(document.line_of(field)), path, message }
 }

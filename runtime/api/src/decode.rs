@@ -8,10 +8,10 @@ use serde_json::Value as Json;
 use crate::problem::Problem;
 use crate::raw::repeated_keys;
 use crate::schema::{KINDS, Kind, Runner};
-use crate::strict::{self, Findings, Found};
+use crate::strict::{self, Findings, Finding};
 use crate::suggest;
 use crate::tree::{Node, Value};
-use crate::typed::{Misfit, from_json_and_unknown};
+use crate::typed::{DecodeError, from_json_and_unknown};
 use crate::{Object, yaml};
 
 /// Result of decoding a manifest.
@@ -48,7 +48,7 @@ impl Document {
 
     /// Returns the value of a field if it is short enough to include in a message.
     pub(crate) fn shown(&self, path: &str) -> Option<String> {
-        self.node.shown(path)
+        self.node.display_value(path)
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) enum Reader {
 impl Reader {
     fn runner(self) -> Runner {
         match self {
-            Self::Command => Runner::Alone,
+            Self::Command => Runner::Standalone,
             Self::Agent | Self::Client => Runner::Agent,
         }
     }
@@ -83,35 +83,35 @@ impl Reader {
 
 pub(crate) fn read(text: &str, file: &str, reader: Reader) -> Decoded {
     let (nodes, stop) = yaml::documents(text);
-    let mut reading = Reading { file, reader, decoded: Decoded::default() };
+    let mut decoder = Decoder { file, reader, decoded: Decoded::default() };
     let is_empty = nodes.is_empty() && stop.is_none();
     for (index, node) in nodes {
-        reading.document(index, node, "");
+        decoder.document(index, node, "");
     }
     if let Some(stop) = stop {
         let file = file.into();
         let problem =
             Problem { file, document: stop.document, line: stop.line, path: String::new(), message: stop.message };
-        reading.decoded.errors.push(problem);
+        decoder.decoded.errors.push(problem);
     }
     if is_empty {
-        reading.error(
+        decoder.error(
             1,
             None,
             "",
             "the file contains no object; add one with apiVersion, kind, metadata and spec".into(),
         );
     }
-    reading.decoded
+    decoder.decoded
 }
 
-struct Reading<'a> {
+struct Decoder<'a> {
     file: &'a str,
     reader: Reader,
     decoded: Decoded,
 }
 
-impl Reading<'_> {
+impl Decoder<'_> {
     /// Decodes one object. `prefix` is its path within the document: empty, or for example `items[3]` in a `List`.
     fn document(&mut self, index: usize, node: Node, prefix: &str) {
         let line = Some(node.line);
@@ -123,8 +123,8 @@ impl Reading<'_> {
         if kind == "List" && version == "v1" {
             return self.list(index, node, prefix);
         }
-        let is_taken = KINDS.iter().any(|known| known.kind == kind);
-        if self.reader == Reader::Client && !is_taken && !kind.is_empty() && !version.is_empty() {
+        let is_supported = KINDS.iter().any(|known| known.kind == kind);
+        if self.reader == Reader::Client && !is_supported && !kind.is_empty() && !version.is_empty() {
             let mut repeated = Vec::new();
             repeated_keys(&node, "", &mut repeated);
             for path in repeated {
@@ -159,12 +159,12 @@ impl Reading<'_> {
     fn object(&mut self, index: usize, node: Node, prefix: &str, kind: &Kind) {
         let mut findings = Findings::default();
         let json = strict::read(&node, kind.object, self.reader.runner(), prefix, &mut findings);
-        let Findings { errors, warnings, is_broken } = findings;
-        for Found { line, path, message, .. } in warnings {
+        let Findings { errors, warnings, has_type_errors: is_broken } = findings;
+        for Finding { line, path, message, .. } in warnings {
             let warning = Problem { file: self.file.into(), document: index, line: Some(line), path, message };
             self.decoded.warnings.push(warning);
         }
-        for Found { line, path, message, .. } in errors {
+        for Finding { line, path, message, .. } in errors {
             let message = if kind.kind == "Secret" { without_value(message) } else { message };
             self.error(index, Some(line), &path, message);
         }
@@ -188,13 +188,13 @@ impl Reading<'_> {
 /// Looks up a kind. On failure, returns the offending field and an error message.
 fn known_kind(version: &str, kind: &str) -> Result<&'static Kind, (&'static str, String)> {
     let kinds = || KINDS.iter().map(|known| known.kind);
-    let taken = || format!("{} and List are supported", kinds().collect::<Vec<_>>().join(", "));
+    let supported = || format!("{} and List are supported", kinds().collect::<Vec<_>>().join(", "));
     if kind.is_empty() {
-        return Err(("kind", format!("the object has no kind; {}", taken())));
+        return Err(("kind", format!("the object has no kind; {}", supported())));
     }
     let Some(known) = KINDS.iter().find(|known| known.kind == kind) else {
         let hint = suggest::nearest(kind, kinds()).map(|name| format!(" did you mean {name}?")).unwrap_or_default();
-        return Err(("kind", format!("objects of kind {kind} are not supported;{hint} {}", taken())));
+        return Err(("kind", format!("objects of kind {kind} are not supported;{hint} {}", supported())));
     };
     if version.is_empty() {
         return Err(("apiVersion", format!("the object has no apiVersion; write `apiVersion: {}`", known.api_version)));
@@ -221,7 +221,7 @@ fn typed_object(kind: &str, json: Json) -> Result<Object, (String, String)> {
 /// Removes the offending value from an error message, so that the contents of a Secret are not disclosed.
 fn without_value(message: String) -> String {
     match message.split_once(", found ") {
-        Some((wanted, _)) => format!("{wanted}; put numbers and booleans in quotes"),
+        Some((expected, _)) => format!("{expected}; put numbers and booleans in quotes"),
         None => message,
     }
 }
@@ -244,7 +244,7 @@ fn typed<T: DeserializeOwned>(json: Json) -> Result<T, (String, String)> {
             None => Ok(object),
             Some(path) => Err((path, "unknown field; remove it".into())),
         },
-        Err(Misfit { path, message }) => Err((path, message)),
+        Err(DecodeError { path, message }) => Err((path, message)),
     }
 }
 
@@ -256,9 +256,9 @@ fn typed<T: DeserializeOwned>(json: Json) -> Result<T, (String, String)> {
 pub fn pod_from_json(json: &Json) -> Result<k8s_openapi::api::core::v1::Pod, Problem> {
     let node = Node::from_json(json);
     let mut findings = Findings::default();
-    let strict = strict::read(&node, KINDS[0].object, Runner::Alone, "", &mut findings);
+    let strict = strict::read(&node, KINDS[0].object, Runner::Standalone, "", &mut findings);
     let problem = |path, message| Problem { file: String::new(), document: 1, line: None, path, message };
-    if findings.is_broken {
+    if findings.has_type_errors {
         let wrong = findings.errors.into_iter().find(|found| !found.message.starts_with("unknown field"));
         let (path, message) = wrong.map(|found| (found.path, found.message)).unwrap_or_default();
         return Err(problem(path, message));

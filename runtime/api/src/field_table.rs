@@ -11,7 +11,7 @@ pub fn field_table_markdown() -> String {
     while let Some(object) = sections.get(next).copied() {
         next += 1;
         page += &section(object);
-        for nested in object.fields.iter().filter_map(described) {
+        for nested in object.fields.iter().filter_map(documented_object) {
             if !sections.iter().any(|known| core::ptr::eq(*known, nested)) {
                 sections.push(nested);
             }
@@ -62,7 +62,7 @@ fn row(field: &Field) -> String {
         }
         None => support(field.support),
     };
-    let ty = match described(field) {
+    let ty = match documented_object(field) {
         Some(object) => field.ty.column().replace(object.name, &format!("[{0}](#{1})", object.name, anchor(object))),
         None => field.ty.column(),
     };
@@ -73,14 +73,14 @@ fn support(support: Support) -> String {
     match support {
         Support::Honoured => "yes".into(),
         Support::Warned(what) => format!("no effect: {what}"),
-        Support::WarnedAlone(what) => format!("yes, by an agent; no effect with `husk run`: {what}"),
+        Support::WarnedStandalone(what) => format!("yes, by an agent; no effect with `husk run`: {what}"),
         Support::Rejected(what) => format!("refused: {what}"),
     }
 }
 
 /// Returns the nested object of a field if it gets its own section. Objects under ignored or rejected fields get none.
-fn described(field: &Field) -> Option<&'static Object> {
-    field.ty.nested().filter(|_| matches!(field.support, Support::Honoured | Support::WarnedAlone(_)))
+fn documented_object(field: &Field) -> Option<&'static Object> {
+    field.ty.nested().filter(|_| matches!(field.support, Support::Honoured | Support::WarnedStandalone(_)))
 }
 
 fn anchor(object: &Object) -> String {

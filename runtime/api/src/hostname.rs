@@ -25,7 +25,7 @@ pub fn hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, String
     let spec = pod.spec.as_ref();
     if let Some(name) = spec.and_then(|spec| spec.hostname_override.clone()) {
         return match is_dns_subdomain(&name) {
-            true => Ok(Hostname { name: cut(&name)?, domain: String::new() }),
+            true => Ok(Hostname { name: truncate(&name)?, domain: String::new() }),
             false => Err(format!("spec.hostnameOverride: {name:?} is not a DNS subdomain")),
         };
     }
@@ -37,7 +37,7 @@ pub fn hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, String
         Some(name) => label("hostname", name)?,
         None => pod.metadata.name.clone().unwrap_or_default(),
     };
-    let name = cut(&name)?;
+    let name = truncate(&name)?;
     let domain = match spec.and_then(|spec| written(&spec.subdomain)) {
         Some(subdomain) => {
             let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -48,7 +48,7 @@ pub fn hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, String
     Ok(Hostname { name, domain })
 }
 
-fn cut(name: &str) -> Result<String, String> {
+fn truncate(name: &str) -> Result<String, String> {
     let Some(start) = name.get(..MAX_LENGTH).filter(|_| name.len() > MAX_LENGTH) else { return Ok(name.to_owned()) };
     match start.trim_end_matches(['-', '.']) {
         "" => Err(format!("hostname {name:?} is empty when cut to {MAX_LENGTH} characters")),

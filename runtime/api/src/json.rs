@@ -39,8 +39,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn take(&mut self, wanted: u8) -> Option<()> {
-        (self.peek()? == wanted).then(|| self.at += 1)
+    fn take(&mut self, expected: u8) -> Option<()> {
+        (self.peek()? == expected).then(|| self.at += 1)
     }
 
     fn value(&mut self, depth: usize) -> Option<Node> {

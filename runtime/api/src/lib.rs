@@ -56,8 +56,8 @@ pub use printing::PodRow;
 pub use problem::Problem;
 pub use raw::{PodReading, RawObject, json_of_json, json_of_yaml, read_pod};
 pub use settings::settings;
-pub use status_object::{Wall, status_object};
-pub use typed::{Misfit, from_json, from_json_and_unknown};
+pub use status_object::{WallClockEpoch, status_object};
+pub use typed::{DecodeError, from_json, from_json_and_unknown};
 pub use validate::{
     ErrorKind, FieldError, ObjectRules, Report, Subresource, validate_pod, validate_pod_update, validate_pod_with,
 };

@@ -52,17 +52,17 @@ pub fn toleration(written: &k8s::Toleration) -> Toleration {
 /// Returns all scheduling constraints of a pod. An invalid selector matches nothing.
 pub(crate) fn placement(spec: &k8s::PodSpec) -> Placement {
     let affinity = spec.affinity.as_ref();
-    let near = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
-    let near = near.and_then(|near| near.required_during_scheduling_ignored_during_execution.as_ref());
-    let away = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
-    let away = away.and_then(|away| away.required_during_scheduling_ignored_during_execution.as_ref());
-    let must_hold = |constraint: &&k8s::TopologySpreadConstraint| constraint.when_unsatisfiable == "DoNotSchedule";
+    let pod_affinity = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
+    let pod_affinity = pod_affinity.and_then(|pod_affinity| pod_affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    let anti_affinity = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+    let anti_affinity = anti_affinity.and_then(|anti_affinity| anti_affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    let is_hard = |constraint: &&k8s::TopologySpreadConstraint| constraint.when_unsatisfiable == "DoNotSchedule";
     Placement {
         demand: node_demand(spec),
         tolerations: spec.tolerations.iter().flatten().map(toleration).collect(),
-        affinity: near.into_iter().flatten().map(pod_term).collect(),
-        anti_affinity: away.into_iter().flatten().map(pod_term).collect(),
-        spread: spec.topology_spread_constraints.iter().flatten().filter(must_hold).map(spread).collect(),
+        affinity: pod_affinity.into_iter().flatten().map(pod_term).collect(),
+        anti_affinity: anti_affinity.into_iter().flatten().map(pod_term).collect(),
+        spread: spec.topology_spread_constraints.iter().flatten().filter(is_hard).map(spread).collect(),
         gates: spec.scheduling_gates.iter().flatten().map(|gate| gate.name.clone()).collect(),
         group: spec.scheduling_group.as_ref().and_then(|group| group.pod_group_name.clone()),
         never_preempts: spec.preemption_policy.as_deref() == Some("Never"),

@@ -46,12 +46,12 @@ impl PodRow {
     pub fn of(pod: &k8s::Pod, now: Timestamp) -> Self {
         let (spec, status) = (pod.spec.clone().unwrap_or_default(), pod.status.clone().unwrap_or_default());
         let or_none = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| NONE.into());
-        let containers = Containers::read(&spec, &status);
+        let containers = ContainerSummary::read(&spec, &status);
         let created = pod.metadata.creation_timestamp.as_ref();
         Self {
             name: pod.metadata.name.clone().unwrap_or_default(),
             ready: format!("{}/{}", containers.ready, containers.total),
-            status: deleting(pod, &status).unwrap_or(&containers.status).into(),
+            status: deletion_status(pod, &status).unwrap_or(&containers.status).into(),
             restarts: match containers.restarts {
                 Restarts { count, last: Some(at) } if count > 0 => format!("{count} ({} ago)", age(at.0, now)),
                 Restarts { count, .. } => count.to_string(),
@@ -73,7 +73,7 @@ impl PodRow {
 
 /// Summary of the container statuses. The last container that sets `status` wins.
 #[derive(Default)]
-struct Containers {
+struct ContainerSummary {
     ready: usize,
     total: usize,
     status: String,
@@ -82,10 +82,10 @@ struct Containers {
     sidecar_restarts: Restarts,
 }
 
-impl Containers {
+impl ContainerSummary {
     fn read(spec: &k8s::PodSpec, status: &k8s::PodStatus) -> Self {
         let sidecars = spec.init_containers.iter().flatten().filter(|c| is_sidecar(c)).count();
-        let mut all = Self { total: spec.containers.len() + sidecars, status: pod_word(status), ..Self::default() };
+        let mut all = Self { total: spec.containers.len() + sidecars, status: pod_reason(status), ..Self::default() };
         let initializing = all.read_init(spec, status);
         if !initializing || has_true(status, "Initialized") {
             all.read_apps(status);
@@ -112,7 +112,7 @@ impl Containers {
             }
             let waiting = state.waiting.and_then(|waiting| waiting.reason).unwrap_or_default();
             self.status = match state.terminated {
-                Some(end) => format!("Init:{}", end_word(&end)),
+                Some(end) => format!("Init:{}", termination_reason(&end)),
                 None if !waiting.is_empty() && waiting != "PodInitializing" => format!("Init:{waiting}"),
                 None => format!("Init:{index}/{count}"),
             };
@@ -125,7 +125,7 @@ impl Containers {
     fn read_apps(&mut self, status: &k8s::PodStatus) {
         // After initialization, only restarts of sidecars and app containers count.
         self.restarts = self.sidecar_restarts.clone();
-        let (mut any_runs, mut any_failed) = (false, false);
+        let (mut any_running, mut any_failed) = (false, false);
         for container in status.container_statuses.iter().flatten().rev() {
             self.restarts.count(container);
             let state = container.state.clone().unwrap_or_default();
@@ -133,21 +133,21 @@ impl Containers {
                 (Some(reason), _) => self.status = reason,
                 (None, Some(end)) => {
                     // A completed container must not hide the failure of another.
-                    let word = end_word(&end);
+                    let word = termination_reason(&end);
                     if word != "Completed" || !any_failed {
                         self.status = word;
                     }
                     any_failed |= end.exit_code != 0;
                 }
                 (None, None) if container.ready && state.running.is_some() => {
-                    any_runs = true;
+                    any_running = true;
                     self.ready += 1;
                 }
                 (None, None) => {}
             }
         }
         // The pod is not `Completed` while another container is still running.
-        if self.status == "Completed" && any_runs {
+        if self.status == "Completed" && any_running {
             self.status = if has_true(status, "Ready") { "Running" } else { "NotReady" }.into();
         }
     }
@@ -168,7 +168,7 @@ impl Restarts {
 }
 
 /// Returns the status to display unless a container overrides it.
-fn pod_word(status: &k8s::PodStatus) -> String {
+fn pod_reason(status: &k8s::PodStatus) -> String {
     let mut conditions = status.conditions.iter().flatten();
     if conditions.any(|c| c.type_ == "PodScheduled" && c.reason.as_deref() == Some("SchedulingGated")) {
         return "SchedulingGated".into();
@@ -177,7 +177,7 @@ fn pod_word(status: &k8s::PodStatus) -> String {
     reason.or_else(|| status.phase.clone()).unwrap_or_default()
 }
 
-fn deleting(pod: &k8s::Pod, status: &k8s::PodStatus) -> Option<&'static str> {
+fn deletion_status(pod: &k8s::Pod, status: &k8s::PodStatus) -> Option<&'static str> {
     pod.metadata.deletion_timestamp.as_ref()?;
     if status.reason.as_deref() == Some("NodeLost") {
         return Some("Unknown");
@@ -186,7 +186,7 @@ fn deleting(pod: &k8s::Pod, status: &k8s::PodStatus) -> Option<&'static str> {
     (!ended).then_some("Terminating")
 }
 
-fn end_word(end: &k8s::ContainerStateTerminated) -> String {
+fn termination_reason(end: &k8s::ContainerStateTerminated) -> String {
     match (end.reason.as_deref().unwrap_or_default(), end.signal.unwrap_or_default()) {
         ("", 0) => format!("ExitCode:{}", end.exit_code),
         ("", signal) => format!("Signal:{signal}"),

@@ -8,13 +8,13 @@ use crate::decode::typed_leniently;
 use crate::json;
 use crate::problem::Problem;
 use crate::schema::{KINDS, Runner};
-use crate::strict::{self, Findings, Found, NOT_SUPPORTED, What};
+use crate::strict::{self, Findings, Finding, NOT_SUPPORTED, FindingKind};
 use crate::tree::{Node, Value};
 use crate::validate::{ErrorKind, FieldError};
 use crate::yaml::{self, MAX_DEPTH, MAX_VALUES};
 
 /// Maximum number of duplicate keys to report.
-const MOST_REPEATED: usize = 32;
+const MAX_REPEATED_KEYS: usize = 32;
 
 /// A document as JSON.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,7 +39,7 @@ pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
     let [(_, node)] = nodes.as_slice() else {
         return Err(problem(None, format!("found {} documents, expected exactly one", nodes.len())));
     };
-    Ok(RawObject::of(node))
+    Ok(RawObject::from_node(node))
 }
 
 /// Parses one JSON value without a schema.
@@ -49,7 +49,7 @@ pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
 pub fn json_of_json(bytes: &[u8]) -> Result<RawObject, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
     if let Some([(_, node)]) = json::documents(text).as_deref() {
-        return Ok(RawObject::of(node));
+        return Ok(RawObject::from_node(node));
     }
     // Use `serde_json` to produce the error message.
     match serde_json::from_str::<serde::de::IgnoredAny>(text) {
@@ -59,7 +59,7 @@ pub fn json_of_json(bytes: &[u8]) -> Result<RawObject, String> {
 }
 
 impl RawObject {
-    fn of(node: &Node) -> Self {
+    fn from_node(node: &Node) -> Self {
         let mut repeated = Vec::new();
         repeated_keys(node, "", &mut repeated);
         Self { value: node.to_json(), repeated }
@@ -79,7 +79,7 @@ pub(crate) fn repeated_keys(node: &Node, path: &str, found: &mut Vec<String>) {
             for entry in entries {
                 let path = if path.is_empty() { entry.key.clone() } else { format!("{path}.{}", entry.key) };
                 repeated_keys(&entry.value, &path, found);
-                if !keys.insert(&entry.key) && found.len() < MOST_REPEATED {
+                if !keys.insert(&entry.key) && found.len() < MAX_REPEATED_KEYS {
                     found.push(path);
                 }
             }
@@ -109,17 +109,17 @@ pub fn read_pod(json: &Json) -> Result<PodReading, Problem> {
     let mut findings = Findings::default();
     let known = strict::read(&Node::from_json(json), KINDS[0].object, Runner::Agent, "", &mut findings);
     let mut reading = PodReading::default();
-    for Found { path, what, message, .. } in findings.errors {
+    for Finding { path, kind: what, message, .. } in findings.errors {
         match what {
-            What::Unknown => reading.unknown.push(path),
-            What::Unsupported => {
+            FindingKind::Unknown => reading.unknown.push(path),
+            FindingKind::Unsupported => {
                 let detail = message.strip_prefix(NOT_SUPPORTED).unwrap_or(&message).to_owned();
                 reading.unsupported.push(FieldError { field: path, kind: ErrorKind::Forbidden, detail });
             }
-            What::Other => return Err(Problem { file: String::new(), document: 1, line: None, path, message }),
+            FindingKind::Other => return Err(Problem { file: String::new(), document: 1, line: None, path, message }),
         }
     }
-    reading.without_effect = findings.warnings.into_iter().map(|Found { path, message, .. }| (path, message)).collect();
+    reading.without_effect = findings.warnings.into_iter().map(|Finding { path, message, .. }| (path, message)).collect();
     reading.pod = typed_leniently(known)?;
     Ok(reading)
 }

@@ -30,7 +30,7 @@ pub fn settings<T: DeserializeOwned + Default>(text: &str) -> Result<T, String> 
     }
     let mut json = node.to_json();
     drop_nulls(&mut json);
-    from_json_loosely(&json).map_err(|misfit| format!("line {}: {misfit}", node.line_of(&misfit.path)))
+    from_json_loosely(&json).map_err(|error| format!("line {}: {error}", node.line_of(&error.path)))
 }
 
 fn drop_nulls(json: &mut Value) {

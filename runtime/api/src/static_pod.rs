@@ -12,10 +12,10 @@ use crate::k8s::{Pod, Toleration};
 use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem};
 
 /// Maximum number of warnings that are logged per file. `husk check` shows all of them.
-const MOST_WARNINGS: usize = 20;
+const MAX_WARNINGS: usize = 20;
 
 /// Begins the name of a file of the directory of bundle pods where it has to be told from one of the other folder: no file is called so.
-pub const OF_BUNDLES: &str = "bundles/";
+pub const BUNDLE_PREFIX: &str = "bundles/";
 
 /// The identity of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,30 +63,30 @@ impl StaticPod {
 
     /// Returns the pod's manifest file, from its annotation.
     pub fn file(&self) -> Option<OsString> {
-        Some(self.pod.metadata.annotations.as_ref()?.get(FILE)?.into())
+        Some(self.pod.metadata.annotations.as_ref()?.get(FILE_ANNOTATION)?.into())
     }
 
     /// Returns whether this pod can keep running as `other`. The images are compared too, because an explicit UID does
     /// not reflect them.
-    pub fn goes_on_as(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(IMAGES));
+    pub fn can_continue_as(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|pod| pod.pod.metadata.annotations.as_ref()?.get(IMAGES_ANNOTATION));
         self.uid == other.uid && own == others
     }
 
     /// Returns the same pod with the manifest file of `to`.
     pub fn moved(mut self, to: &Self) -> Self {
-        let file = to.pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(FILE));
+        let file = to.pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(FILE_ANNOTATION));
         if let Some(file) = file {
-            self.pod.metadata.annotations.get_or_insert_default().insert(FILE.into(), file.clone());
+            self.pod.metadata.annotations.get_or_insert_default().insert(FILE_ANNOTATION.into(), file.clone());
         }
         self
     }
 
     /// Recovers a static pod from its stored mirror pod.
-    pub fn of_mirror(pod: Pod) -> Option<Self> {
+    pub fn from_mirror(pod: Pod) -> Option<Self> {
         let meta = &pod.metadata;
         let identity = Identity { namespace: meta.namespace.clone()?, name: meta.name.clone()? };
-        let content = meta.annotations.as_ref()?.get(CONTENT)?.clone();
+        let content = meta.annotations.as_ref()?.get(HASH_ANNOTATION)?.clone();
         Some(Self { identity, uid: PodUid::from(meta.uid.as_deref()?), content, pod })
     }
 }
@@ -101,11 +101,11 @@ pub fn read(
 ) -> Result<Vec<StaticPod>, Vec<Problem>> {
     let decoded = crate::check_for_agent(text, &path.display().to_string(), gates);
     let (mut pods, mut problems) = (Vec::new(), decoded.errors);
-    let head = if file.starts_with(OF_BUNDLES) { text.split("\n---").next().unwrap_or_default() } else { "" };
+    let head = if file.starts_with(BUNDLE_PREFIX) { text.split("\n---").next().unwrap_or_default() } else { "" };
     for document in &decoded.documents {
-        match of(document, head, node_name, gates) {
+        match from_document(document, head, node_name, gates) {
             Ok(mut pod) => {
-                pod.pod.metadata.annotations.get_or_insert_default().insert(FILE.into(), file.into());
+                pod.pod.metadata.annotations.get_or_insert_default().insert(FILE_ANNOTATION.into(), file.into());
                 pods.push(pod);
             }
             Err(errors) => {
@@ -127,7 +127,7 @@ pub fn read(
     if !problems.is_empty() {
         return Err(problems);
     }
-    decoded.warnings.iter().take(MOST_WARNINGS).for_each(|warning| tracing::warn!(%warning, "static pod"));
+    decoded.warnings.iter().take(MAX_WARNINGS).for_each(|warning| tracing::warn!(%warning, "static pod"));
     Ok(pods)
 }
 
@@ -145,7 +145,7 @@ pub fn identities(
 
 /// Returns the manifest file of a static pod, or `None` for any other pod.
 pub fn file(pod: &Pod) -> Option<&str> {
-    pod.metadata.annotations.as_ref()?.get(FILE).map(String::as_str)
+    pod.metadata.annotations.as_ref()?.get(FILE_ANNOTATION).map(String::as_str)
 }
 
 /// Returns a problem that concerns a whole file.
@@ -157,7 +157,7 @@ pub fn problem(path: &Path, message: String) -> Problem {
 type FieldProblem = (String, String);
 
 /// Converts a document to a static pod. `head` is the header that a bundle writes before its pods.
-fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result<StaticPod, Vec<FieldProblem>> {
+fn from_document(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result<StaticPod, Vec<FieldProblem>> {
     let failed = |field: &str, message: String| vec![(field.to_owned(), message)];
     let Object::Pod(pod) = &document.object else {
         let kind = document.object.kind();
@@ -173,7 +173,7 @@ fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result
     meta.namespace = Some(namespace.clone());
     let line = images_line(&format!("{namespace}/{name}"), "");
     if let Some(images) = head.lines().find_map(|known| known.strip_prefix(&line)) {
-        meta.annotations.get_or_insert_default().insert(IMAGES.into(), images.into());
+        meta.annotations.get_or_insert_default().insert(IMAGES_ANNOTATION.into(), images.into());
     }
     let name = format!("{name}-{}", node_name.to_lowercase());
     meta.name = Some(name.clone());
@@ -199,7 +199,7 @@ fn of(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result
     }
     let content = digest(node_name, &namespace, &name, &json);
     let uid = own_uid.unwrap_or_else(|| content.clone());
-    mark(&mut pod, &uid, &content);
+    prefix(&mut pod, &uid, &content);
     Ok(StaticPod { identity: Identity { namespace, name }, uid: PodUid::from(uid.as_str()), content, pod })
 }
 
@@ -219,23 +219,23 @@ fn digest(node_name: &str, namespace: &str, name: &str, pod: &Value) -> String {
 }
 
 /// The annotation that holds the content digest.
-const CONTENT: &str = "kubernetes.io/config.hash";
+const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 
 /// The annotation that holds the file name. After a restart, it identifies the pod of a file that cannot be read.
-pub const FILE: &str = "husk.dev/config.file";
+pub const FILE_ANNOTATION: &str = "husk.dev/config.file";
 
 /// The annotation that holds a digest of a bundle pod's images. Different content under the same image names makes it a
 /// different pod.
-const IMAGES: &str = "husk.dev/config.images";
+const IMAGES_ANNOTATION: &str = "husk.dev/config.images";
 
 /// Returns the comment line with which a bundle sets that annotation on the pod `namespace/name` without changing its
 /// manifest.
 pub fn images_line(pod: &str, digest: &str) -> String {
-    format!("# {IMAGES} {pod} {digest}")
+    format!("# {IMAGES_ANNOTATION} {pod} {digest}")
 }
 
 /// Marks a pod as static with upstream's annotations.
-fn mark(pod: &mut Pod, uid: &str, content: &str) {
+fn prefix(pod: &mut Pod, uid: &str, content: &str) {
     let seen = jiff::Timestamp::now().to_string();
     let meta = &mut pod.metadata;
     meta.uid = Some(uid.to_owned());

@@ -17,16 +17,16 @@ pub(crate) const NOT_SUPPORTED: &str = "it is not supported: ";
 
 /// An error or a warning with its location.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct Finding {
     pub(crate) line: usize,
     pub(crate) path: String,
-    pub(crate) what: What,
+    pub(crate) kind: FindingKind,
     pub(crate) message: String,
 }
 
 /// Category of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum FindingKind {
     /// An unknown field.
     Unknown,
     /// A field that is not supported and cannot safely be ignored.
@@ -38,10 +38,10 @@ pub(crate) enum What {
 /// Errors and warnings collected by the walk.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    pub(crate) errors: Vec<Found>,
-    pub(crate) warnings: Vec<Found>,
+    pub(crate) errors: Vec<Finding>,
+    pub(crate) warnings: Vec<Finding>,
     /// Whether a type error left the JSON incomplete.
-    pub(crate) is_broken: bool,
+    pub(crate) has_type_errors: bool,
 }
 
 /// Checks an object against its schema and converts it to JSON.
@@ -50,8 +50,8 @@ pub(crate) fn read(node: &Node, object: &Object, runner: Runner, path: &str, fin
 }
 
 /// Returns whether `name` matches one of the patterns. A pattern that starts with `*` matches as a substring.
-fn is_one_of(these: &[&str], name: &str) -> bool {
-    these.iter().any(|known| known.strip_prefix('*').map_or(*known == name, |part| name.contains(part)))
+fn is_one_of(patterns: &[&str], name: &str) -> bool {
+    patterns.iter().any(|known| known.strip_prefix('*').map_or(*known == name, |part| name.contains(part)))
 }
 
 struct Walk<'a> {
@@ -90,17 +90,17 @@ impl Walk<'_> {
 
     fn field(&mut self, entry: &Entry, field: &Field, path: &str) -> Json {
         let was_quiet = self.quiet;
-        if !was_quiet && says_something(&entry.value, field.but) {
-            self.quiet = self.say(field.support, entry.line, path);
+        if !was_quiet && is_significant(&entry.value, field.except) {
+            self.quiet = self.report_support(field.support, entry.line, path);
         }
         match (field.only, &entry.value.value) {
-            (Some((these, others)), Value::Map(entries)) if !self.quiet => {
-                for other in entries.iter().filter(|other| !is_one_of(these, &other.key)) {
-                    self.say(others, other.line, &format!("{path}[{}]", other.key));
+            (Some((patterns, others)), Value::Map(entries)) if !self.quiet => {
+                for other in entries.iter().filter(|other| !is_one_of(patterns, &other.key)) {
+                    self.report_support(others, other.line, &format!("{path}[{}]", other.key));
                 }
             }
-            (Some((these, others)), Value::Str(text)) if !self.quiet && !is_one_of(these, text) => {
-                self.say(others, entry.line, path);
+            (Some((patterns, others)), Value::Str(text)) if !self.quiet && !is_one_of(patterns, text) => {
+                self.report_support(others, entry.line, path);
             }
             _ => {}
         }
@@ -110,15 +110,15 @@ impl Walk<'_> {
     }
 
     /// Reports a field that is not supported. Returns whether anything was reported.
-    fn say(&mut self, support: Support, line: usize, path: &str) -> bool {
+    fn report_support(&mut self, support: Support, line: usize, path: &str) -> bool {
         match support {
             Support::Honoured => return false,
-            Support::WarnedAlone(_) if self.runner == Runner::Agent => return false,
-            Support::Warned(what) | Support::WarnedAlone(what) => {
+            Support::WarnedStandalone(_) if self.runner == Runner::Agent => return false,
+            Support::Warned(what) | Support::WarnedStandalone(what) => {
                 self.warning(line, path, format!("it has no effect: {what}"))
             }
             Support::Rejected(what) => {
-                self.found(line, path, What::Unsupported, format!("{NOT_SUPPORTED}{what}"));
+                self.push_error(line, path, FindingKind::Unsupported, format!("{NOT_SUPPORTED}{what}"));
             }
         }
         true
@@ -130,9 +130,9 @@ impl Walk<'_> {
         let (Some(field), Some(codes)) = (object.field("exitCodes"), entry.value.entry("exitCodes")) else {
             return self.error(entry.line, path, "it needs `exitCodes` with `operator` and `values`".into());
         };
-        for other in map_of(&entry.value).iter().filter(|other| other.key != "exitCodes") {
+        for other in map_entries(&entry.value).iter().filter(|other| other.key != "exitCodes") {
             let message = "unknown field; only `exitCodes` is allowed here".into();
-            self.found(other.line, &joined(path, &other.key), What::Unknown, message);
+            self.push_error(other.line, &joined(path, &other.key), FindingKind::Unknown, message);
         }
         let value = self.value(&codes.value, &field.ty, &joined(path, "exitCodes"));
         if json.insert("exitCodes".into(), value).is_some() {
@@ -190,23 +190,23 @@ impl Walk<'_> {
         }
         let message =
             format!("{} is not a quantity; write a number with a unit, as in `100m`, `64Mi` or `1.5`", node.describe());
-        self.findings.is_broken = true;
+        self.findings.has_type_errors = true;
         self.error(node.line, path, message);
         Json::Null
     }
 
-    fn wrong_type(&mut self, node: &Node, path: &str, wanted: &str) -> Json {
-        self.findings.is_broken = true;
+    fn wrong_type(&mut self, node: &Node, path: &str, expected: &str) -> Json {
+        self.findings.has_type_errors = true;
         let remedy = match node.value {
-            Value::Bool(_) | Value::Int(_) | Value::Float(_) if wanted == "a string" => "; put it in quotes",
-            Value::Map(_) if wanted == "a string" => "; put a string that contains a colon in quotes",
-            Value::Str(_) if wanted == "a list" => "; write it as [item, …] or with a dash before each item",
-            Value::Str(ref text) if wanted.starts_with("an integer") && text.trim().parse::<i64>().is_ok() => {
+            Value::Bool(_) | Value::Int(_) | Value::Float(_) if expected == "a string" => "; put it in quotes",
+            Value::Map(_) if expected == "a string" => "; put a string that contains a colon in quotes",
+            Value::Str(_) if expected == "a list" => "; write it as [item, …] or with a dash before each item",
+            Value::Str(ref text) if expected.starts_with("an integer") && text.trim().parse::<i64>().is_ok() => {
                 "; remove the quotes"
             }
             _ => "",
         };
-        self.error(node.line, path, format!("expected {wanted}, found {}{remedy}", node.describe()));
+        self.error(node.line, path, format!("expected {expected}, found {}{remedy}", node.describe()));
         Json::Null
     }
 
@@ -219,7 +219,7 @@ impl Walk<'_> {
             }
             None => format!("unknown field of {}; remove it or move it to the right object", object.name),
         };
-        self.found(entry.line, &path, What::Unknown, message);
+        self.push_error(entry.line, &path, FindingKind::Unknown, message);
     }
 
     fn repeated(&mut self, entries: &[Entry], path: impl Fn(&str) -> String) {
@@ -233,15 +233,15 @@ impl Walk<'_> {
     }
 
     fn error(&mut self, line: usize, path: &str, message: String) {
-        self.found(line, path, What::Other, message);
+        self.push_error(line, path, FindingKind::Other, message);
     }
 
-    fn found(&mut self, line: usize, path: &str, what: What, message: String) {
-        self.findings.errors.push(Found { line, path: path.into(), what, message });
+    fn push_error(&mut self, line: usize, path: &str, what: FindingKind, message: String) {
+        self.findings.errors.push(Finding { line, path: path.into(), kind: what, message });
     }
 
     fn warning(&mut self, line: usize, path: &str, message: String) {
-        self.findings.warnings.push(Found { line, path: path.into(), what: What::Other, message });
+        self.findings.warnings.push(Finding { line, path: path.into(), kind: FindingKind::Other, message });
     }
 }
 
@@ -250,7 +250,7 @@ fn joined(parent: &str, field: &str) -> String {
     if parent.is_empty() { field.into() } else { format!("{parent}.{field}") }
 }
 
-fn map_of(node: &Node) -> &[Entry] {
+fn map_entries(node: &Node) -> &[Entry] {
     match &node.value {
         Value::Map(entries) => entries,
         _ => &[],
@@ -258,13 +258,13 @@ fn map_of(node: &Node) -> &[Entry] {
 }
 
 /// Returns whether a value requests any behaviour: it is not empty, false or one of the exempt values.
-fn says_something(node: &Node, but: &[&str]) -> bool {
+fn is_significant(node: &Node, exempt: &[&str]) -> bool {
     match &node.value {
         Value::Null | Value::Bool(false) => false,
-        Value::Bool(true) => !but.contains(&"true"),
-        Value::Int(value) => !but.contains(&value.to_string().as_str()),
+        Value::Bool(true) => !exempt.contains(&"true"),
+        Value::Int(value) => !exempt.contains(&value.to_string().as_str()),
         Value::Float(_) => true,
-        Value::Str(text) => !text.is_empty() && !but.contains(&text.as_str()),
+        Value::Str(text) => !text.is_empty() && !exempt.contains(&text.as_str()),
         Value::List(items) => !items.is_empty(),
         // An empty map is significant for volumes: `emptyDir: {}`.
         Value::Map(_) => true,

@@ -30,8 +30,8 @@ mod tests {
             ("naem", Some("name")),
             ("somethingElse", None),
         ];
-        for (word, meant) in table {
-            assert_eq!(nearest(word, fields.into_iter()), meant, "{word}");
+        for (word, expected) in table {
+            assert_eq!(nearest(word, fields.into_iter()), expected, "{word}");
         }
     }
 }

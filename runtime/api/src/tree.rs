@@ -57,10 +57,10 @@ impl Node {
     }
 
     /// Formats the value of a scalar field for a message, truncating long strings.
-    pub(crate) fn shown(&self, path: &str) -> Option<String> {
+    pub(crate) fn display_value(&self, path: &str) -> Option<String> {
         match self.walk(path) {
             (_, Some(node)) => match &node.value {
-                Value::Str(text) => Some(format!("{:?}", shortened(text))),
+                Value::Str(text) => Some(format!("{:?}", truncated(text))),
                 Value::Int(value) => Some(value.to_string()),
                 Value::Float(value) => Some(value.to_string()),
                 Value::Bool(value) => Some(value.to_string()),
@@ -133,7 +133,7 @@ impl Node {
             Value::Bool(value) => value.to_string(),
             Value::Int(value) => format!("the number {value}"),
             Value::Float(value) => format!("the number {value}"),
-            Value::Str(value) => format!("the string {:?}", shortened(value)),
+            Value::Str(value) => format!("the string {:?}", truncated(value)),
             Value::List(_) => "a list".into(),
             Value::Map(_) => "a map".into(),
         }
@@ -141,7 +141,7 @@ impl Node {
 }
 
 /// Truncates a long value so that a message fits on one line.
-fn shortened(text: &str) -> String {
+fn truncated(text: &str) -> String {
     const MAX: usize = 40;
     if text.chars().count() <= MAX { text.into() } else { text.chars().take(MAX).chain(['…']).collect() }
 }

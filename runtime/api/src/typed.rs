@@ -13,14 +13,14 @@ use serde_json::Value;
 
 /// A deserialization error and its field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Misfit {
+pub struct DecodeError {
     /// Field path, as in `spec.containers[0].name`. Empty for the root object.
     pub path: String,
     /// Description of the error.
     pub message: String,
 }
 
-impl Display for Misfit {
+impl Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.path.is_empty() {
             write!(f, "{}: ", self.path)?;
@@ -29,13 +29,13 @@ impl Display for Misfit {
     }
 }
 
-impl std::error::Error for Misfit {}
+impl std::error::Error for DecodeError {}
 
 /// Deserializes a typed object, ignoring unknown fields.
 ///
 /// # Errors
 /// Returns an error if a value has the wrong type or a required field is missing.
-pub fn from_json<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit> {
+pub fn from_json<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, DecodeError> {
     from_json_and_unknown(json).map(|(object, _)| object)
 }
 
@@ -43,28 +43,28 @@ pub fn from_json<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit
 ///
 /// # Errors
 /// Same as [`from_json`].
-pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<(T, Vec<String>), Misfit> {
-    read(json, Seen::default())
+pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<(T, Vec<String>), DecodeError> {
+    read(json, Context::default())
 }
 
 /// Like [`from_json`], but accepts a number where a string is expected, as in `cpu: 1`.
-pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, Misfit> {
-    read(json, Seen { numbers_are_text: true, ..Seen::default() }).map(|(object, _)| object)
+pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, DecodeError> {
+    read(json, Context { numbers_are_text: true, ..Context::default() }).map(|(object, _)| object)
 }
 
-fn read<'de, T: Deserialize<'de>>(json: &'de Value, seen: Seen) -> Result<(T, Vec<String>), Misfit> {
-    let seen = RefCell::new(seen);
-    let result = T::deserialize(&At { json, place: Place::Object, seen: &seen });
-    let Seen { failed, unknown, .. } = seen.into_inner();
+fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<(T, Vec<String>), DecodeError> {
+    let context = RefCell::new(context);
+    let result = T::deserialize(&ValueDeserializer { json, path: ValuePath::Object, context: &context });
+    let Context { failed, unknown, .. } = context.into_inner();
     match result {
         Ok(object) => Ok((object, unknown)),
-        Err(Wrong(message)) => Err(Misfit { path: failed.unwrap_or_default(), message: *message }),
+        Err(ErrorMessage(message)) => Err(DecodeError { path: failed.unwrap_or_default(), message: *message }),
     }
 }
 
 /// Options and collected results of one deserialization.
 #[derive(Default)]
-struct Seen {
+struct Context {
     numbers_are_text: bool,
     /// Innermost path at which an error occurred.
     failed: Option<String>,
@@ -74,13 +74,13 @@ struct Seen {
 
 /// Path of a value, as a linked list of segments.
 #[derive(Clone, Copy)]
-enum Place<'p> {
+enum ValuePath<'p> {
     Object,
-    Field(&'p Place<'p>, &'p str),
-    Item(&'p Place<'p>, usize),
+    Field(&'p ValuePath<'p>, &'p str),
+    Item(&'p ValuePath<'p>, usize),
 }
 
-impl Display for Place<'_> {
+impl Display for ValuePath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Object => Ok(()),
@@ -93,20 +93,20 @@ impl Display for Place<'_> {
 
 /// A deserializer for one value and its path.
 #[derive(Clone, Copy)]
-struct At<'de, 'p> {
+struct ValueDeserializer<'de, 'p> {
     json: &'de Value,
-    place: Place<'p>,
-    seen: &'p RefCell<Seen>,
+    path: ValuePath<'p>,
+    context: &'p RefCell<Context>,
 }
 
-impl<'de> At<'de, '_> {
+impl<'de> ValueDeserializer<'de, '_> {
     /// Deserializes the value with `seed` and records the path on failure.
-    fn give<S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Wrong> {
+    fn deserialize_with<S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, ErrorMessage> {
         seed.deserialize(self).inspect_err(|_| self.fail())
     }
 
     #[inline(never)]
-    fn is_not(&self, expected: &dyn Expected) -> Wrong {
+    fn type_error(&self, expected: &dyn Expected) -> ErrorMessage {
         let found = match self.json {
             Value::Null => Unexpected::Unit,
             Value::Bool(value) => Unexpected::Bool(*value),
@@ -123,14 +123,14 @@ impl<'de> At<'de, '_> {
 
     #[inline(never)]
     fn fail(&self) {
-        self.seen.borrow_mut().failed.get_or_insert_with(|| self.place.to_string());
+        self.context.borrow_mut().failed.get_or_insert_with(|| self.path.to_string());
     }
 }
 
-impl<'de> Deserializer<'de> for &At<'de, '_> {
-    type Error = Wrong;
+impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
+    type Error = ErrorMessage;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         match self.json {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(*value),
@@ -141,46 +141,46 @@ impl<'de> Deserializer<'de> for &At<'de, '_> {
                 (Some(value), ..) => visitor.visit_u64(value),
                 (None, Some(value), _) => visitor.visit_i64(value),
                 (None, None, Some(value)) => visitor.visit_f64(value),
-                (None, None, None) => Err(self.is_not(&visitor)),
+                (None, None, None) => Err(self.type_error(&visitor)),
             },
         }
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         match self.json {
-            Value::Number(number) if self.seen.borrow().numbers_are_text => visitor.visit_string(number.to_string()),
+            Value::Number(number) if self.context.borrow().numbers_are_text => visitor.visit_string(number.to_string()),
             _ => self.deserialize_any(visitor),
         }
     }
 
     // These three do not forward to `deserialize_any`, which would be instantiated with all its cases for each type.
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        let Value::Array(items) = self.json else { return Err(self.is_not(&visitor)) };
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        let Value::Array(items) = self.json else { return Err(self.type_error(&visitor)) };
         visitor.visit_seq(&mut Items { items, next: 0, of: self })
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        let Some(fields) = &mut Fields::of(self) else { return Err(self.is_not(&visitor)) };
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        let Some(fields) = &mut Fields::new(self) else { return Err(self.type_error(&visitor)) };
         visitor.visit_map(fields)
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, ErrorMessage> {
         self.deserialize_map(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         match self.json {
             Value::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Wrong> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, ErrorMessage> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Wrong> {
-        self.seen.borrow_mut().unknown.push(self.place.to_string());
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        self.context.borrow_mut().unknown.push(self.path.to_string());
         visitor.visit_unit()
     }
 
@@ -189,7 +189,7 @@ impl<'de> Deserializer<'de> for &At<'de, '_> {
         name: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Wrong> {
+    ) -> Result<V::Value, ErrorMessage> {
         self.json.deserialize_enum(name, variants, visitor).map_err(de::Error::custom)
     }
 
@@ -202,16 +202,16 @@ impl<'de> Deserializer<'de> for &At<'de, '_> {
 struct Items<'de, 'p> {
     items: &'de [Value],
     next: usize,
-    of: &'p At<'de, 'p>,
+    of: &'p ValueDeserializer<'de, 'p>,
 }
 
 impl<'de> SeqAccess<'de> for Items<'de, '_> {
-    type Error = Wrong;
+    type Error = ErrorMessage;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Wrong> {
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(item) = self.items.get(self.next) else { return Ok(None) };
         self.next += 1;
-        At { json: item, place: Place::Item(&self.of.place, self.next - 1), seen: self.of.seen }.give(seed).map(Some)
+        ValueDeserializer { json: item, path: ValuePath::Item(&self.of.path, self.next - 1), context: self.of.context }.deserialize_with(seed).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -221,35 +221,35 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
 
 struct Fields<'de, 'p> {
     fields: serde_json::map::Iter<'de>,
-    of: &'p Place<'p>,
+    of: &'p ValuePath<'p>,
     /// Value of the most recent key.
-    value: At<'de, 'p>,
+    value: ValueDeserializer<'de, 'p>,
 }
 
 impl<'de: 'p, 'p> Fields<'de, 'p> {
     #[inline(never)]
-    fn of(object: &'p At<'de, 'p>) -> Option<Self> {
-        Some(Self { fields: object.json.as_object()?.iter(), of: &object.place, value: *object })
+    fn new(object: &'p ValueDeserializer<'de, 'p>) -> Option<Self> {
+        Some(Self { fields: object.json.as_object()?.iter(), of: &object.path, value: *object })
     }
 
     #[inline(never)]
     fn advance(&mut self) -> Option<&'de str> {
         let (key, value) = self.fields.next()?;
-        (self.value.json, self.value.place) = (value, Place::Field(self.of, key));
+        (self.value.json, self.value.path) = (value, ValuePath::Field(self.of, key));
         Some(key)
     }
 }
 
 impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
-    type Error = Wrong;
+    type Error = ErrorMessage;
 
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Wrong> {
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(key) = self.advance() else { return Ok(None) };
         seed.deserialize(de::value::BorrowedStrDeserializer::new(key)).map(Some).inspect_err(|_| self.value.fail())
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Wrong> {
-        self.value.give(seed)
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ErrorMessage> {
+        self.value.deserialize_with(seed)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -260,17 +260,17 @@ impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
 /// A deserialization error message. The path is recorded separately.
 #[derive(Debug)]
 #[expect(clippy::box_collection, reason = "keeps the error pointer-sized at thousands of return sites")]
-struct Wrong(Box<String>);
+struct ErrorMessage(Box<String>);
 
-impl Display for Wrong {
+impl Display for ErrorMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Wrong {}
+impl std::error::Error for ErrorMessage {}
 
-impl de::Error for Wrong {
+impl de::Error for ErrorMessage {
     fn custom<T: Display>(message: T) -> Self {
         Self(message.to_string().into())
     }
@@ -322,8 +322,8 @@ mod tests {
             of(json!({"containers": [{"name": "a", "ports": [{"containerPort": 99999999999_i64}]}]})),
             "spec.containers[0].ports[0].containerPort: invalid value: integer `99999999999`, expected i32"
         );
-        let words = json!([]);
-        let error = from_json::<ConfigMap>(&words).expect_err("an error");
+        let array = json!([]);
+        let error = from_json::<ConfigMap>(&array).expect_err("an error");
         assert_eq!(error.path, "");
     }
 

@@ -39,24 +39,24 @@ impl Written {
 /// `kind`.
 pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
     let (nodes, stop) = yaml::documents(text);
-    let mut reading = Reading { file, objects: Vec::new(), errors: Vec::new() };
+    let mut collector = Collector { file, objects: Vec::new(), errors: Vec::new() };
     for (index, node) in nodes {
-        reading.document(index, node, String::new());
+        collector.document(index, node, String::new());
     }
     if let Some(stop) = stop {
         let (document, line, message) = (stop.document, stop.line, stop.message);
-        reading.errors.push(Problem { file: file.into(), document, line, path: String::new(), message });
+        collector.errors.push(Problem { file: file.into(), document, line, path: String::new(), message });
     }
-    if reading.errors.is_empty() { Ok(reading.objects) } else { Err(reading.errors) }
+    if collector.errors.is_empty() { Ok(collector.objects) } else { Err(collector.errors) }
 }
 
-struct Reading<'a> {
+struct Collector<'a> {
     file: &'a str,
     objects: Vec<Written>,
     errors: Vec<Problem>,
 }
 
-impl Reading<'_> {
+impl Collector<'_> {
     fn document(&mut self, index: usize, node: Node, prefix: String) {
         let mut error = |line: usize, path: String, message: String| {
             self.errors.push(Problem { file: self.file.into(), document: index, line: Some(line), path, message });
@@ -106,14 +106,14 @@ mod tests {
 
     #[test]
     fn non_objects_are_rejected() {
-        for (text, wanted) in [
+        for (text, expected) in [
             ("- 1\n", "expected an object"),
             ("apiVersion: v1\n", "no kind"),
             ("kind: Pod\n", "no apiVersion"),
             ("kind: {", "not YAML"),
         ] {
             let errors = written(text, "f").expect_err(text);
-            assert!(errors[0].message.contains(wanted), "{text:?}: {errors:?}");
+            assert!(errors[0].message.contains(expected), "{text:?}: {errors:?}");
         }
     }
 }

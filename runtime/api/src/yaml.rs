@@ -20,7 +20,7 @@ pub const MAX_UNFOLDED_BYTES: usize = 2 * MAX_BYTES;
 
 /// An error that stopped parsing.
 #[derive(Debug)]
-pub(crate) struct Stop {
+pub(crate) struct ParseError {
     /// 1-based index of the document.
     pub(crate) document: usize,
     /// 1-based line, if known.
@@ -31,11 +31,11 @@ pub(crate) struct Stop {
 
 /// Parses documents until the first error, which is returned too. Empty documents are omitted but counted in the
 /// indices.
-pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<Stop>) {
+pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<ParseError>) {
     if text.len() > MAX_BYTES {
         let message =
             format!("the file has {} bytes and the limit is {MAX_BYTES}; split it into several files", text.len());
-        return (Vec::new(), Some(Stop { document: 1, line: None, message }));
+        return (Vec::new(), Some(ParseError { document: 1, line: None, message }));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.trim_start().starts_with('{')
@@ -56,7 +56,7 @@ pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<Stop>) {
             Err(error) => (error.marker().line(), format!("this is not YAML: {}", error.info())),
         };
         let document = reader.document.max(1);
-        return (reader.done, Some(Stop { document, line: Some(line), message }));
+        return (reader.done, Some(ParseError { document, line: Some(line), message }));
     }
     (reader.done, None)
 }
@@ -114,9 +114,9 @@ impl Reader {
                     return Err("an alias inside its own anchor is recursive; remove it".into());
                 };
                 // Check the size before copying, to stop a "billion laughs" attack.
-                let Weight { values, bytes, depth } = Weight::of(node);
+                let TreeSize { values, bytes, depth } = TreeSize::measure(node);
                 if !self.within(values, bytes) {
-                    return Err(too_much());
+                    return Err(too_large());
                 }
                 if self.open.len() + depth > MAX_DEPTH {
                     return Err(too_deep());
@@ -170,7 +170,7 @@ impl Reader {
     /// Adds a value under the pending key, to the end of the open list, or as the document root.
     fn add(&mut self, node: Node, anchor: usize) -> Result<(), String> {
         if anchor > 0 {
-            let Weight { values, bytes, .. } = Weight::of(&node);
+            let TreeSize { values, bytes, .. } = TreeSize::measure(&node);
             self.count(values, bytes)?;
             self.anchors.insert(anchor, node.clone());
         }
@@ -193,7 +193,7 @@ impl Reader {
 
     fn count(&mut self, values: usize, bytes: usize) -> Result<(), String> {
         if !self.within(values, bytes) {
-            return Err(too_much());
+            return Err(too_large());
         }
         self.values += values;
         self.bytes += bytes;
@@ -205,7 +205,7 @@ fn too_deep() -> String {
     format!("values are nested deeper than {MAX_DEPTH}, which no Kubernetes object requires")
 }
 
-fn too_much() -> String {
+fn too_large() -> String {
     format!(
         "the document expands to more than {MAX_VALUES} values or {MAX_UNFOLDED_BYTES} bytes; \
          split it, or write the values out instead of using so many aliases"
@@ -214,7 +214,7 @@ fn too_much() -> String {
 
 /// Size of a tree.
 #[derive(Clone, Copy, Default)]
-struct Weight {
+struct TreeSize {
     values: usize,
     /// Bytes of text.
     bytes: usize,
@@ -222,15 +222,15 @@ struct Weight {
     depth: usize,
 }
 
-impl Weight {
-    fn of(node: &Node) -> Self {
+impl TreeSize {
+    fn measure(node: &Node) -> Self {
         match &node.value {
             Value::Str(text) => Self { values: 1, bytes: text.len(), depth: 0 },
-            Value::List(items) => items.iter().fold(Self::default(), |all, item| all.and(Self::of(item))).in_one(),
+            Value::List(items) => items.iter().fold(Self::default(), |all, item| all.and(Self::measure(item))).nested(),
             Value::Map(entries) => {
                 let key = |entry: &Entry| Self { values: 1, bytes: entry.key.len(), depth: 0 };
-                let weights = entries.iter().map(|entry| key(entry).and(Self::of(&entry.value)));
-                weights.fold(Self::default(), Self::and).in_one()
+                let weights = entries.iter().map(|entry| key(entry).and(Self::measure(&entry.value)));
+                weights.fold(Self::default(), Self::and).nested()
             }
             _ => Self { values: 1, bytes: 0, depth: 0 },
         }
@@ -240,7 +240,7 @@ impl Weight {
         Self { values: self.values + other.values, bytes: self.bytes + other.bytes, depth: self.depth.max(other.depth) }
     }
 
-    fn in_one(self) -> Self {
+    fn nested(self) -> Self {
         Self { values: self.values + 1, bytes: self.bytes, depth: self.depth + 1 }
     }
 }

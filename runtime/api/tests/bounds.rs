@@ -35,10 +35,10 @@ fn long_reference_chain_is_expanded() {
 fn claim_errors_list_limited_names() {
     let names = |letter: char| (0..3000).map(move |n| format!("{letter}{n}"));
     let claims: Vec<_> = names('c').map(|name| json!({"name": name})).collect();
-    let of_pod: Vec<_> = names('p').map(|name| json!({"name": name, "resourceClaimName": "x"})).collect();
+    let pod_claims: Vec<_> = names('p').map(|name| json!({"name": name, "resourceClaimName": "x"})).collect();
     let pod = json!({
         "metadata": {"name": "p", "namespace": "d"},
-        "spec": {"resourceClaims": of_pod, "containers": [{"name": "c", "resources": {"claims": claims}}]},
+        "spec": {"resourceClaims": pod_claims, "containers": [{"name": "c", "resources": {"claims": claims}}]},
     });
     let pod = husk_api::pod_from_json(&pod).expect("a pod");
     let errors = validate_pod(&pod);

@@ -1,6 +1,6 @@
 //! Resources, placement and QoS classes, from the manifest to the status.
 
-use husk_api::{Gates, Subresource, Wall, core_meta, core_spec, default_pod, k8s, pod_from_json, status_object};
+use husk_api::{Gates, Subresource, WallClockEpoch, core_meta, core_spec, default_pod, k8s, pod_from_json, status_object};
 use husk_api::{validate_pod, validate_pod_update};
 use husk_core::admission::NodeState;
 use husk_core::io::PodUid;
@@ -35,10 +35,10 @@ fn on_a_small_node(pod: &k8s::Pod) -> k8s::PodStatus {
     node.handle(Instant::ZERO, Input::NodeChanged { state: Box::new(state) });
     node.handle(Instant::ZERO, Input::Applied { meta: core_meta(pod), spec: Box::new(core_spec(pod)) });
     let status = node.status(&PodUid::from("u")).expect("the pod exists");
-    status_object(status, &Wall(Timestamp::UNIX_EPOCH))
+    status_object(status, &WallClockEpoch(Timestamp::UNIX_EPOCH))
 }
 
-fn waits_for(spec: Value) -> Option<String> {
+fn unschedulable_message(spec: Value) -> Option<String> {
     let conditions = on_a_small_node(&pod(spec)).conditions.expect("there are conditions");
     let scheduled = conditions.into_iter().find(|condition| condition.type_ == "PodScheduled").expect("always there");
     (scheduled.status == "False").then(|| scheduled.message.unwrap_or_default())
@@ -72,9 +72,9 @@ fn granted_resources_are_in_the_status() {
 #[test]
 fn peripheral_is_requested_in_limits() {
     let claims = |device: &str| json!({"containers": [container(json!({"limits": {device: 1}}))]});
-    assert_eq!(waits_for(claims("gpio.husk.dev/relay-1")), None);
+    assert_eq!(unschedulable_message(claims("gpio.husk.dev/relay-1")), None);
     let reason = "0/1 nodes are available: 1 Insufficient gpio.husk.dev/relay-2.";
-    assert_eq!(waits_for(claims("gpio.husk.dev/relay-2")).as_deref(), Some(reason));
+    assert_eq!(unschedulable_message(claims("gpio.husk.dev/relay-2")).as_deref(), Some(reason));
     let half = pod(json!({"containers": [container(json!({"limits": {"gpio.husk.dev/relay-1": "500m"}}))]}));
     let errors = validate_pod(&half);
     assert!(errors.iter().all(|error| error.detail == "must be an integer") && !errors.is_empty(), "{errors:?}");
@@ -86,7 +86,7 @@ fn placement_constraints_reach_the_core() {
     let with = |field: &str, value: Value| {
         let mut spec = json!({"containers": [container(json!({}))]});
         spec[field] = value;
-        waits_for(spec)
+        unschedulable_message(spec)
     };
     assert_eq!(with("nodeSelector", json!({"zone": "a"})), None);
     assert!(with("nodeSelector", json!({"zone": "b"})).is_some());

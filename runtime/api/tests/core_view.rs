@@ -1,6 +1,6 @@
 //! Conversion of a pod for the core, and of the core's status to the API.
 
-use husk_api::{Wall, core_meta, core_spec, k8s, pod_from_json, status_object};
+use husk_api::{WallClockEpoch, core_meta, core_spec, k8s, pod_from_json, status_object};
 use husk_core::Instant;
 use husk_core::spec::{ExitCodeOperator, Handler, PullPolicy, RestartAction, RestartPolicy};
 use husk_core::status::{Condition, ContainerState, ContainerStatus, Phase, PodStatus, Terminated};
@@ -75,7 +75,7 @@ fn hash_covers_definition_but_not_resources() {
 
 #[test]
 fn status_uses_wall_clock_seconds() {
-    let wall = Wall("2026-03-01T12:00:00.9Z".parse::<Timestamp>().unwrap());
+    let epoch = WallClockEpoch("2026-03-01T12:00:00.9Z".parse::<Timestamp>().unwrap());
     let at = |seconds| Instant::from_secs(seconds);
     let status = PodStatus {
         observed_generation: 2,
@@ -101,7 +101,7 @@ fn status_uses_wall_clock_seconds() {
         }],
         ..PodStatus::default()
     };
-    let json = serde_json::to_value(status_object(&status, &wall)).unwrap();
+    let json = serde_json::to_value(status_object(&status, &epoch)).unwrap();
     let expected = json!({
         "observedGeneration": 2,
         "phase": "Running",

@@ -46,13 +46,13 @@ fn edge_32_disabled_feature_has_no_effect() {
         assert_eq!(validate_pod_with(&same, &gates), [], "{gates:?}");
     }
     // With a feature disabled, a pod that uses it equals one that does not.
-    let mut wishes = plain;
-    wishes["schedulingGroup"] = json!({"podGroupName": "g"});
+    let mut with_features = plain;
+    with_features["schedulingGroup"] = json!({"podGroupName": "g"});
     for list in ["initContainers", "containers"] {
-        wishes[list][0]["lifecycle"]["stopSignal"] = json!("SIGUSR1");
+        with_features[list][0]["lifecycle"]["stopSignal"] = json!("SIGUSR1");
     }
     for gates in all_gates() {
-        let mut dropped = pod(wishes.clone());
+        let mut dropped = pod(with_features.clone());
         drop_disabled_fields(&mut dropped, &gates);
         let (spec, without) = (core_spec(&dropped), core_spec(&untouched));
         if !gates.has(Gate::ContainerStopSignals) {
@@ -67,7 +67,7 @@ fn edge_32_disabled_feature_has_no_effect() {
         }
     }
     // With the feature enabled, the fields take effect.
-    let on = core_spec(&pod(wishes));
+    let on = core_spec(&pod(with_features));
     assert_eq!(on.containers[0].stop_signal.as_deref(), Some("SIGUSR1"));
     assert_ne!(on.placement, core_spec(&untouched).placement);
 }

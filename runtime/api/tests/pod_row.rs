@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use husk_api::{Object, PodRow, Wall, core_meta, core_spec, decode, k8s, status_object};
+use husk_api::{Object, PodRow, WallClockEpoch, core_meta, core_spec, decode, k8s, status_object};
 use husk_core::Instant;
 use husk_core::api_status::{StartFailure, StatusInput, generate};
 use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
@@ -47,7 +47,7 @@ impl World {
     }
 
     fn run(&mut self, name: &str) {
-        let count = self.runtime.of(name).count() as u32;
+        let count = self.runtime.instances_of(name).count() as u32;
         let instance = Instance {
             name: name.into(),
             id: format!("{name}-{count}"),
@@ -80,10 +80,10 @@ impl World {
             now: self.now,
         });
         self.status = merge(&self.status, new, true, self.now);
-        let wall = Wall("2026-01-01T00:00:00Z".parse().expect("a time"));
-        self.pod.status = Some(status_object(&self.status, &wall));
-        self.pod.metadata.creation_timestamp = Some(wall.time(Instant::ZERO));
-        PodRow::of(&self.pod, wall.timestamp(self.now))
+        let epoch = WallClockEpoch("2026-01-01T00:00:00Z".parse().expect("a time"));
+        self.pod.status = Some(status_object(&self.status, &epoch));
+        self.pod.metadata.creation_timestamp = Some(epoch.time(Instant::ZERO));
+        PodRow::of(&self.pod, epoch.timestamp(self.now))
     }
 
     fn assert_uninitialized(&self, incomplete: &str) {

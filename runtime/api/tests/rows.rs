@@ -33,9 +33,9 @@ fn hooks_and_probes_require_long_running_container() {
         let rule = "Forbidden: may not be set for init containers without restartPolicy=Always";
         assert_eq!(found, [(format!("spec.initContainers[0].{field}"), rule.to_owned())]);
         let policies = [("Never", 1), ("OnFailure", 1), ("Always", 0)];
-        for (policy, wrong) in policies {
+        for (policy, error_count) in policies {
             let with_policy = format!("{written}, restartPolicy: {policy}");
-            assert_eq!(errors(&manifest("", &with_policy)).len(), wrong, "{with_policy}");
+            assert_eq!(errors(&manifest("", &with_policy)).len(), error_count, "{with_policy}");
         }
         assert_eq!(errors(&manifest(&written, "")), []);
     }
@@ -45,30 +45,30 @@ fn hooks_and_probes_require_long_running_container() {
 #[test]
 fn a_probe_has_exactly_one_action() {
     for probe in PROBES {
-        let of = |actions: &str| manifest(&format!(", {probe}: {{{actions}}}"), "");
+        let with = |actions: &str| manifest(&format!(", {probe}: {{{actions}}}"), "");
         let path = format!("spec.containers[0].{probe}");
         for action in ACTIONS {
-            assert_eq!(errors(&of(action)), [], "{probe} {action}");
+            assert_eq!(errors(&with(action)), [], "{probe} {action}");
         }
         let none = (path.clone(), "Required value: must specify a handler type".to_owned());
-        assert_eq!(errors(&of("periodSeconds: 5")), [none]);
+        assert_eq!(errors(&with("periodSeconds: 5")), [none]);
         let two = (format!("{path}.grpc"), "Forbidden: may not specify more than 1 handler type".to_owned());
-        assert_eq!(errors(&of(&ACTIONS[2..].join(", "))), [two]);
-        assert_eq!(fields(&of(&ACTIONS.join(", "))).len(), 3);
-        assert_eq!(fields(&of("http: {port: 80}")), [format!("{path}.http"), path.clone()]);
+        assert_eq!(errors(&with(&ACTIONS[2..].join(", "))), [two]);
+        assert_eq!(fields(&with(&ACTIONS.join(", "))).len(), 3);
+        assert_eq!(fields(&with("http: {port: 80}")), [format!("{path}.http"), path.clone()]);
     }
 }
 
 // spec: PROBE-11
 #[test]
 fn http2_probe_requires_cleartext() {
-    let of = |more: &str| errors(&manifest(&format!(", livenessProbe: {{httpGet: {{path: /, port: 80{more}}}}}"), ""));
+    let with = |more: &str| errors(&manifest(&format!(", livenessProbe: {{httpGet: {{path: /, port: 80{more}}}}}"), ""));
     let field = "spec.containers[0].livenessProbe.httpGet.protocol";
-    for well in ["", ", protocol: HTTP1", ", protocol: HTTP2", ", protocol: HTTP1, scheme: HTTPS"] {
-        assert_eq!(of(well), [], "{well}");
+    for valid in ["", ", protocol: HTTP1", ", protocol: HTTP2", ", protocol: HTTP1, scheme: HTTPS"] {
+        assert_eq!(with(valid), [], "{valid}");
     }
-    for ill in [", protocol: HTTP2, scheme: HTTPS", ", protocol: HTTP3"] {
-        assert!(matches!(&of(ill)[..], [(path, _)] if path == field), "{ill}: {:?}", of(ill));
+    for invalid in [", protocol: HTTP2, scheme: HTTPS", ", protocol: HTTP3"] {
+        assert!(matches!(&with(invalid)[..], [(path, _)] if path == field), "{invalid}: {:?}", with(invalid));
     }
 }
 
@@ -89,18 +89,18 @@ fn probes_have_the_documented_defaults_and_bounds() {
     assert_eq!((seen.success_threshold, seen.failure_threshold), (1, 3));
 
     for probe in PROBES {
-        let of = |more: &str| manifest(&format!(", {probe}: {{exec: {{command: [x]}}, {more}}}"), "");
+        let with = |more: &str| manifest(&format!(", {probe}: {{exec: {{command: [x]}}, {more}}}"), "");
         let path = format!("spec.containers[0].{probe}");
         for field in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"]
         {
-            let found = errors(&of(&format!("{field}: -1")));
+            let found = errors(&with(&format!("{field}: -1")));
             let rule = "Invalid value -1: must be greater than or equal to 0".to_owned();
             assert!(found.contains(&(format!("{path}.{field}"), rule)), "{found:?}");
         }
-        let twice = fields(&of("successThreshold: 2"));
+        let twice = fields(&with("successThreshold: 2"));
         let only_readiness = probe == "readinessProbe";
         assert_eq!(twice.is_empty(), only_readiness, "{probe}: {twice:?}");
-        let grace = fields(&of("terminationGracePeriodSeconds: 5"));
+        let grace = fields(&with("terminationGracePeriodSeconds: 5"));
         assert_eq!(grace.is_empty(), !only_readiness, "{probe}: {grace:?}");
     }
 }
@@ -112,21 +112,21 @@ fn restart_rules_are_bounded_and_need_a_policy() {
         let codes: Vec<String> = (0..codes).map(|code| (code % 256).to_string()).collect();
         format!("{{action: Restart, exitCodes: {{operator: In, values: [{}]}}}}", codes.join(", "))
     };
-    let of =
+    let with =
         |policy: &str, rules: &[String]| manifest(&format!("{policy}, restartPolicyRules: [{}]", rules.join(", ")), "");
     let never = ", restartPolicy: Never";
-    assert_eq!(errors(&of(never, &vec![rule(1); 20])), []);
-    assert_eq!(errors(&of(never, &[rule(255)])), []);
-    assert_eq!(fields(&of("", &[rule(1)])), ["spec.containers[0].restartPolicy"]);
-    assert_eq!(fields(&of(never, &vec![rule(1); 21])), ["spec.containers[0].restartPolicyRules"]);
-    assert_eq!(fields(&of(never, &[rule(256)])), ["spec.containers[0].restartPolicyRules[0].exitCodes.values"]);
+    assert_eq!(errors(&with(never, &vec![rule(1); 20])), []);
+    assert_eq!(errors(&with(never, &[rule(255)])), []);
+    assert_eq!(fields(&with("", &[rule(1)])), ["spec.containers[0].restartPolicy"]);
+    assert_eq!(fields(&with(never, &vec![rule(1); 21])), ["spec.containers[0].restartPolicyRules"]);
+    assert_eq!(fields(&with(never, &[rule(256)])), ["spec.containers[0].restartPolicyRules[0].exitCodes.values"]);
 }
 
 // spec: RES-01
 #[test]
 fn requests_default_to_limits_and_stay_within_them() {
-    let of = |resources: &str| manifest(&format!(", resources: {{{resources}}}"), "");
-    let decoded = check(&of("limits: {cpu: 100m, memory: 123Mi}, requests: {cpu: 0.05}"), "pod.yaml");
+    let with = |resources: &str| manifest(&format!(", resources: {{{resources}}}"), "");
+    let decoded = check(&with("limits: {cpu: 100m, memory: 123Mi}, requests: {cpu: 0.05}"), "pod.yaml");
     assert_eq!(decoded.errors, []);
     let mut pod = pod_of(&decoded.documents[0].object).unwrap();
     default_pod(&mut pod);
@@ -134,7 +134,7 @@ fn requests_default_to_limits_and_stay_within_them() {
     let bytes = |list: &husk_core::spec::ResourceList| list["memory"].value();
     assert_eq!((bytes(&resources.requests), bytes(&resources.limits)), (128_974_848, 128_974_848));
     assert_eq!(resources.requests["cpu"].milli_value(), 50);
-    let found = errors(&of("limits: {memory: 129M}, requests: {memory: 129000001}"));
+    let found = errors(&with("limits: {memory: 129M}, requests: {memory: 129000001}"));
     let rule = "Invalid value: must be less than or equal to memory limit of 129M".to_owned();
     assert_eq!(found, [("spec.containers[0].resources.requests".to_owned(), rule)]);
 }

@@ -31,11 +31,11 @@ pub use http::respond::{Payload, Response};
 pub use http::serve::{Listener, serve_connections, serve_one};
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};
-pub use objects::node_object::NodeFacts;
+pub use objects::node_object::NodeReport;
 pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
 };
-pub use resource::{Column, Device, Door, ListMerge, Reading, Removal, Resource, Strategy, Subresource};
+pub use resource::{Column, NodeInfo, Endpoint, ListMerge, DecodedObject, Removal, Resource, Strategy, Subresource};
 pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
 pub use resources::{STATIC_POD_UID, node_pod_uid};
 pub use status::{ApiError, Cause};

@@ -22,7 +22,7 @@ pub(crate) fn remove_metadata(object: &mut Value, fields: &[&str]) {
 
 /// Returns whether an object can be removed from storage: it is marked for deletion, with a zero grace period and no
 /// finalizers.
-pub(crate) fn is_over(object: &Value) -> bool {
+pub(crate) fn is_removable(object: &Value) -> bool {
     let metadata = &object["metadata"];
     let is_kept = metadata["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty())
         || object["kind"] == "Namespace"

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
-use crate::metadata::{is_over, now};
+use crate::metadata::{is_removable, now};
 use crate::objects::event_correlator::Correlator;
 use crate::resources::EVENTS;
 use crate::storage::changes::Watch;
@@ -69,7 +69,7 @@ impl Objects {
     /// Creates an object. Fails with a conflict if it already exists.
     pub async fn create(&self, key: &Key, object: Value) -> Result<Shared, StorageError> {
         if &*key.resource == EVENTS.plural {
-            self.make_room_for_events().await?;
+            self.collect_old_events().await?;
         }
         self.storage(&key.resource).put(key, Expected::Absent, object).await
     }
@@ -129,7 +129,7 @@ impl Objects {
             true
         });
         match ended.await? {
-            Some(object) if is_over(&object) => self.remove(key, uid).await,
+            Some(object) if is_removable(&object) => self.remove(key, uid).await,
             _ => Ok(()),
         }
     }

@@ -10,7 +10,7 @@ use crate::storage::{Key, Scope};
 
 /// Properties of the node that affect responses.
 #[derive(Clone, Debug, Default)]
-pub struct Device {
+pub struct NodeInfo {
     /// Name of the node that pods run on.
     pub node_name: String,
     /// Version of the agent.
@@ -63,7 +63,7 @@ pub struct Subresource {
     /// Name, as used in paths.
     pub name: &'static str,
     /// The endpoint that serves the subresource.
-    pub door: Door,
+    pub door: Endpoint,
     /// Group, version and kind of the subresource's payload, if they differ from the parent's.
     pub kind: Option<(&'static str, &'static str, &'static str)>,
     /// Supported verbs.
@@ -72,7 +72,7 @@ pub struct Subresource {
 
 /// The endpoint through which a request accesses an object. It determines which fields the request may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum Endpoint {
     /// The object's own path.
     Main,
     /// `status`.
@@ -96,23 +96,23 @@ pub enum Door {
 /// Resource-specific steps of create, update and delete, like upstream's REST strategies.
 pub struct Strategy {
     /// Decodes JSON as an object of the kind. The error is a human-readable message.
-    pub read: fn(&Value) -> Result<Reading, String>,
+    pub read: fn(&Value) -> Result<DecodedObject, String>,
     /// Applies the defaults.
     pub default: fn(&mut Value),
     /// Sets the server-managed fields of a new object.
     pub prepare_create: fn(&mut Value),
     /// Restores the fields that the endpoint may not change. Returns warnings about requested changes that were
     /// discarded.
-    pub prepare_update: fn(&Value, &mut Value, Door) -> Vec<String>,
+    pub prepare_update: fn(&Value, &mut Value, Endpoint) -> Vec<String>,
     /// Drops the fields of disabled features, unless the old object uses them. Returns warnings about the dropped
     /// fields.
-    pub drop_disabled: fn(Option<&Value>, &mut Value, &Device) -> Vec<String>,
+    pub drop_disabled: fn(Option<&Value>, &mut Value, &NodeInfo) -> Vec<String>,
     /// Sets the fields that derive from the node, after validation.
-    pub settle: fn(&mut Value, &Device),
+    pub settle: fn(&mut Value, &NodeInfo),
     /// Validates a new object.
-    pub validate: fn(&Value, &Device) -> Vec<FieldError>,
+    pub validate: fn(&Value, &NodeInfo) -> Vec<FieldError>,
     /// Validates an update.
-    pub validate_update: fn(&Value, &Value, Door, &Device) -> Vec<FieldError>,
+    pub validate_update: fn(&Value, &Value, Endpoint, &NodeInfo) -> Vec<FieldError>,
     /// Deletion behaviour.
     pub removal: Removal,
 }
@@ -130,7 +130,7 @@ pub enum Removal {
 
 /// A decoded object and the diagnostics for its fields.
 #[derive(Debug, Default)]
-pub struct Reading {
+pub struct DecodedObject {
     /// The object, without unknown fields.
     pub object: Value,
     /// Paths of unknown fields.

@@ -62,9 +62,9 @@ impl ApiError {
     /// Creates a 422 error for an object that failed validation.
     pub fn invalid(resource: &Resource, name: &str, errors: &[FieldError]) -> Self {
         let list: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        let what = if let [only] = list.as_slice() { only.clone() } else { format!("[{}]", list.join(", ")) };
+        let summary = if let [only] = list.as_slice() { only.clone() } else { format!("[{}]", list.join(", ")) };
         let kind = resource.qualified_kind();
-        let mut error = Self::new(422, "Invalid", format!("{kind} \"{name}\" is invalid: {what}"));
+        let mut error = Self::new(422, "Invalid", format!("{kind} \"{name}\" is invalid: {summary}"));
         error.details.insert("name".into(), name.into());
         if !resource.group.is_empty() {
             error.details.insert("group".into(), resource.group.into());
@@ -195,9 +195,9 @@ pub(crate) fn api_error(error: StorageError, resource: &Resource, name: &str) ->
         StorageError::Conflict => ApiError::outdated(resource, name),
         StorageError::Expired { .. } => ApiError::expired(error.to_string()),
         StorageError::Future { .. } => {
-            let mut told = ApiError::new(504, "Timeout", error.to_string());
-            told.details.insert("retryAfterSeconds".into(), 1.into());
-            told.causes([Cause {
+            let mut timeout = ApiError::new(504, "Timeout", error.to_string());
+            timeout.details.insert("retryAfterSeconds".into(), 1.into());
+            timeout.causes([Cause {
                 reason: "ResourceVersionTooLarge",
                 message: "Too large resource version".into(),
                 field: String::new(),

@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use husk_agent::{
-    AgentConfiguration, BundlesConfig, Device, DeviceConfig, LocalNode, StaticPodsConfig, default_data_dir,
+    AgentConfiguration, BundlesConfig, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir,
     default_socket,
 };
 use husk_images::bundle::trusted_keys;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, MemoryReferences, check_open_files};
+use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::Targets;
@@ -95,8 +95,8 @@ impl Agent {
     }
 
     fn log(&self) {
-        let asked = std::env::var("HUSK_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
-        let filtered = tracing_subscriber::registry().with(asked.or_else(|| DEFAULT_LOG.parse().ok()));
+        let requested = std::env::var("HUSK_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
+        let filtered = tracing_subscriber::registry().with(requested.or_else(|| DEFAULT_LOG.parse().ok()));
         let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
         // Stderr may be a file on a full disk. Reporting the failed write would fail too, and that panics.
         let log = log.log_internal_errors(false);
@@ -107,39 +107,39 @@ impl Agent {
         };
     }
 
-    fn device(&self, file: &AgentConfiguration) -> Result<DeviceConfig> {
-        let own = &file.husk;
-        let data_dir = self.data_dir.clone().or_else(|| own.data_dir.clone()).unwrap_or_else(default_data_dir);
+    fn device(&self, file: &AgentConfiguration) -> Result<DaemonConfig> {
+        let husk_config = &file.husk;
+        let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone()).unwrap_or_else(default_data_dir);
         let data_dir =
             std::path::absolute(&data_dir).with_context(|| format!("{}: invalid path", data_dir.display()))?;
-        let node_name = self.node_name.clone().or_else(|| own.node_name.clone());
-        let images = own.images.clone().into_iter().chain(self.images.clone());
-        let static_pods = self.static_pods.as_ref().or(file.static_pod_path.as_ref()).map(|folder| {
-            let mut from = StaticPodsConfig::new(folder.clone());
-            from.gates = file.gates().0;
-            from.check = file.file_check_frequency.map_or(from.check, |span| span.0);
-            from
+        let node_name = self.node_name.clone().or_else(|| husk_config.node_name.clone());
+        let images = husk_config.images.clone().into_iter().chain(self.images.clone());
+        let static_pods = self.static_pods.as_ref().or(file.static_pod_path.as_ref()).map(|dir| {
+            let mut pods_config = StaticPodsConfig::new(dir.clone());
+            pods_config.gates = file.gates().0;
+            pods_config.check = file.file_check_frequency.map_or(pods_config.check, |span| span.0);
+            pods_config
         });
         let grace = file.shutdown_grace_period.map_or(Duration::ZERO, |span| span.0);
         let critical = file.shutdown_grace_period_critical_pods.map_or(SHUTDOWN_GRACE_CRITICAL, |span| span.0);
-        let keys = trusted_keys(own.trusted_keys.as_deref(), &data_dir);
-        let bundles_path = own.bundles_path.clone().unwrap_or_else(|| data_dir.join("bundles"));
-        let bundles = BundlesConfig::new(bundles_path, keys, own.require_signed_bundles.unwrap_or(false));
-        let credentials = own.credentials_path.clone().unwrap_or_else(|| data_dir.join("credentials"));
-        Ok(DeviceConfig {
-            node: AgentConfig {
-                cache_dir: Some(own.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
+        let keys = trusted_keys(husk_config.trusted_keys.as_deref(), &data_dir);
+        let bundles_path = husk_config.bundles_path.clone().unwrap_or_else(|| data_dir.join("bundles"));
+        let bundles = BundlesConfig::new(bundles_path, keys, husk_config.require_signed_bundles.unwrap_or(false));
+        let credentials = husk_config.credentials_path.clone().unwrap_or_else(|| data_dir.join("credentials"));
+        Ok(DaemonConfig {
+            node: KubeletConfig {
+                cache_dir: Some(husk_config.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
                 images: ImageTable::new(images),
                 images_config: images_config(file),
                 devices: file.devices(),
                 references: Arc::new(MemoryReferences::default()),
-                node_name: node_name.unwrap_or_else(machine_name),
+                node_name: node_name.unwrap_or_else(default_node_name),
                 limits: file.limits(),
                 data_dir,
             },
-            socket: self.socket.clone().or_else(|| own.socket.clone()).unwrap_or_else(default_socket),
-            listen: self.listen.or(own.listen),
-            secure_listen: own.secure_listen.map(|address| (address, credentials)),
+            socket: self.socket.clone().or_else(|| husk_config.socket.clone()).unwrap_or_else(default_socket),
+            listen: self.listen.or(husk_config.listen),
+            secure_listen: husk_config.secure_listen.map(|address| (address, credentials)),
             static_pods,
             bundles: Some(bundles),
             shutdown_grace: grace,
@@ -149,40 +149,40 @@ impl Agent {
         })
     }
 
-    async fn serve(&self, mut file: AgentConfiguration, config: DeviceConfig) -> Result<ExitCode> {
-        let mut end = signal(SignalKind::terminate()).context("cannot install signal handler")?;
+    async fn serve(&self, mut file: AgentConfiguration, config: DaemonConfig) -> Result<ExitCode> {
+        let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handler")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
-        let mut device = Device::start(config).await?;
+        let mut device = Daemon::start(config).await?;
         tracing::info!(socket = %socket.display(), "ready");
-        tell_systemd(NotifyState::Ready);
+        notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(device.node())));
         let broken = loop {
             tokio::select! {
-                _ = end.recv() => break None,
+                _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
                 _ = hang_up.recv() => self.reload(&mut file, &mut device),
-                what = device.broken() => break Some(what),
+                cause = device.task_exited() => break Some(cause),
             }
         };
         tracing::info!("shutting down: stopping pods");
-        tell_systemd(NotifyState::Stopping);
-        let needs = device.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
-        tell_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", needs.as_micros())));
+        notify_systemd(NotifyState::Stopping);
+        let stop_timeout = device.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
+        notify_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", stop_timeout.as_micros())));
         device.shut_down().await?;
         match broken {
             None => Ok(ExitCode::SUCCESS),
-            Some(what) => {
-                err(format_args!("husk agent failed: {what}"));
+            Some(cause) => {
+                err(format_args!("husk agent failed: {cause}"));
                 Ok(ExitCode::from(INTERNAL))
             }
         }
     }
 
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut AgentConfiguration, device: &mut Device) {
-        device.look();
+    fn reload(&self, file: &mut AgentConfiguration, device: &mut Daemon) {
+        device.rescan();
         let (new, config) = match self.file().and_then(|new| Ok((self.device(&new)?, new))) {
             Ok((config, new)) => (new, config),
             Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
@@ -200,7 +200,7 @@ impl Agent {
         device.reconfigure(config.reconfiguration());
         check_open_files(config.max_pods);
         // Fields that need a restart keep their running value, so that the next reload reports them again.
-        file.take_what_takes_effect(&new);
+        file.apply_reloadable(&new);
     }
 }
 
@@ -216,7 +216,7 @@ fn images_config(file: &AgentConfiguration) -> ImagesConfig {
     config
 }
 
-fn tell_systemd(state: NotifyState<'_>) {
+fn notify_systemd(state: NotifyState<'_>) {
     // The agent does not have to run under a service manager.
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::debug!(%error, "systemd");
@@ -228,19 +228,19 @@ fn tell_systemd(state: NotifyState<'_>) {
 /// Holds only a weak reference: the node keeps the state store open, and only its sole owner can close the store
 /// cleanly.
 async fn feed_watchdog(node: Weak<LocalNode>) {
-    let Some(patience) = sd_notify::watchdog_enabled() else { return };
-    let mut turns = tokio::time::interval(patience / 3);
+    let Some(watchdog_timeout) = sd_notify::watchdog_enabled() else { return };
+    let mut ticks = tokio::time::interval(watchdog_timeout / 3);
     loop {
-        turns.tick().await;
-        let Some(answers) = node.upgrade().map(|node| node.answers()) else { return };
-        if matches!(tokio::time::timeout(patience / 3, answers).await, Ok(true)) {
-            tell_systemd(NotifyState::Watchdog);
+        ticks.tick().await;
+        let Some(answers) = node.upgrade().map(|node| node.is_responsive()) else { return };
+        if matches!(tokio::time::timeout(watchdog_timeout / 3, answers).await, Ok(true)) {
+            notify_systemd(NotifyState::Watchdog);
         }
     }
 }
 
 /// Returns the hostname, converted to a valid node name.
-fn machine_name() -> String {
+fn default_node_name() -> String {
     let name = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).unwrap_or_default();
     let name: String = name.trim().to_ascii_lowercase().chars().map(|c| if c == '_' { '-' } else { c }).collect();
     if name.is_empty() { "husk".into() } else { name }

@@ -29,11 +29,11 @@ Examples:
 #[derive(Args)]
 pub(crate) struct Board {
     #[command(subcommand)]
-    verb: Verb,
+    verb: BoardCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum BoardCommand {
     /// Write a complete flash image for a new board
     Image {
         /// The initial bundle, which must be signed
@@ -68,19 +68,19 @@ impl Board {
         let link =
             || Link::open(device.context("no board specified: use --device serial:/dev/ttyUSB0 or tcp:HOST:PORT")?);
         match self.verb {
-            Verb::Image { bundle, firmware, key, output } => {
+            BoardCommand::Image { bundle, firmware, key, output } => {
                 let flash =
                     husk_mcu_host::flash_image(&read(&firmware)?, PublicKey::read(&key)?.as_bytes(), &read(&bundle)?);
                 write(&output, &flash.with_context(|| bundle.display().to_string())?)?;
                 out(format_args!("{}: write it to the start of the board's flash", output.display()));
             }
-            Verb::Apply { bundle, ready_within } => {
+            BoardCommand::Apply { bundle, ready_within } => {
                 let seconds =
                     ready_within.seconds().try_into().ok().context("--ready-within: duration out of range")?;
                 return apply(&read(&bundle)?, link()?, seconds).with_context(|| bundle.display().to_string());
             }
-            Verb::Status => status(link()?)?,
-            Verb::Reset => link()?.reset().map(|()| out("the board is restarting"))?,
+            BoardCommand::Status => status(link()?)?,
+            BoardCommand::Reset => link()?.reset().map(|()| out("the board is restarting"))?,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -105,14 +105,14 @@ fn apply(bundle: &[u8], mut link: Link, ready_within: u32) -> Result<ExitCode> {
 }
 
 fn status(mut link: Link) -> Result<()> {
-    let now = link.summary()?;
+    let summary = link.summary()?;
     let line = |name: &str, text: String| out(format_args!("{name:<11} {}", printable(&text)));
-    let up = now.now.saturating_sub(now.booted).max(1);
-    line("Board:", format!("{}, firmware {}", now.board, now.version));
-    line("Up:", format!("{} s, asleep for {} % of the time", up / 1000, now.slept.saturating_mul(100) / up));
-    line("Agent:", format!("{} bytes of heap and {} of stack at peak", now.heap_peak, now.stack_peak));
-    line("Records:", format!("{} bytes written since boot", now.written));
-    match now.bundle {
+    let up = summary.now.saturating_sub(summary.booted).max(1);
+    line("Board:", format!("{}, firmware {}", summary.board, summary.version));
+    line("Up:", format!("{} s, asleep for {} % of the time", up / 1000, summary.slept.saturating_mul(100) / up));
+    line("Agent:", format!("{} bytes of heap and {} of stack at peak", summary.heap_peak, summary.stack_peak));
+    line("Records:", format!("{} bytes written since boot", summary.written));
+    match summary.bundle {
         None => line("Bundle:", "none; deploy one with `husk board apply`".into()),
         Some(bundle) => {
             let state = if bundle.is_settled { "" } else { ", update in progress" };

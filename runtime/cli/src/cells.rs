@@ -34,10 +34,10 @@ mod tests {
 
     #[test]
     fn sizes_use_binary_units() {
-        for (count, wanted) in
+        for (count, expected) in
             [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (1_572_864, "1.5 MiB"), (u64::MAX, "16777215.9 TiB")]
         {
-            assert_eq!(bytes(count), wanted);
+            assert_eq!(bytes(count), expected);
         }
     }
 }

@@ -57,10 +57,10 @@ pub(crate) fn problems(warnings: &[Problem], errors: &[Problem]) {
 
 /// Formats a problem as `file:line: error: path: message`, like a compiler, so that editors can jump to it.
 fn line(kind: &str, problem: &Problem) -> String {
-    let place = match problem.line {
+    let location = match problem.line {
         Some(line) => format!("{}:{line}", problem.file),
         None => problem.file.clone(),
     };
     let path = if problem.path.is_empty() { String::new() } else { format!("{}: ", problem.path) };
-    format!("{place}: {kind}: {path}{}", problem.message)
+    format!("{location}: {kind}: {path}{}", problem.message)
 }

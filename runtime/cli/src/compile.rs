@@ -9,15 +9,15 @@ use husk_engine::{Compiler, Metering};
 
 /// First argument with which the agent starts the compiler process.
 #[cfg(feature = "compile")]
-pub(crate) const VERB: &str = "compile-as-told";
+pub(crate) const WORKER_SUBCOMMAND: &str = "compile-as-told";
 
 /// Returns the compiler process for a configuration. Returns `None` if this binary cannot re-execute itself, in which
 /// case modules are compiled in process.
 #[cfg(feature = "compile")]
 pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
     /// Path of the running binary. It stays valid even if the file has been replaced.
-    const THIS: &str = "/proc/self/exe";
-    std::path::Path::new(THIS).exists().then(|| configuration.compiler(THIS.into(), vec![VERB.into()]))
+    const SELF_EXE: &str = "/proc/self/exe";
+    std::path::Path::new(SELF_EXE).exists().then(|| configuration.compiler(SELF_EXE.into(), vec![WORKER_SUBCOMMAND.into()]))
 }
 
 /// Returns `None`: this build has no compiler.
@@ -89,8 +89,8 @@ mod cross {
                 bail!("{}: the output would overwrite the module; choose another --output", output.display());
             }
             // Write the file atomically.
-            let folder = output.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(".".as_ref());
-            let mut new = tempfile::NamedTempFile::new_in(folder).with_context(|| format!("{}", folder.display()))?;
+            let dir = output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(".".as_ref());
+            let mut new = tempfile::NamedTempFile::new_in(dir).with_context(|| format!("{}", dir.display()))?;
             std::io::Write::write_all(&mut new, &code).with_context(|| format!("{}", output.display()))?;
             let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
             fs::set_permissions(new.path(), mode).with_context(|| format!("{}", output.display()))?;

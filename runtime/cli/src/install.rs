@@ -35,7 +35,7 @@ impl Install {
     /// Writes the unit.
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let program = std::env::current_exe().context("cannot determine the path of this binary")?;
-        let config = self.config.as_deref().map(existing).transpose()?;
+        let config = self.config.as_deref().map(validated_config).transpose()?;
         let is_root =
             fs::metadata("/proc/self").is_ok_and(|process| std::os::unix::fs::MetadataExt::uid(&process) == 0);
         let unit = unit(&program, config.as_deref(), is_root)?;
@@ -43,14 +43,14 @@ impl Install {
             out(unit.trim_end());
             return Ok(ExitCode::SUCCESS);
         }
-        let folder = match (&self.units, is_root) {
-            (Some(folder), _) => folder.clone(),
+        let dir = match (&self.units, is_root) {
+            (Some(dir), _) => dir.clone(),
             (None, true) => "/etc/systemd/system".into(),
             (None, false) => user_units()?,
         };
-        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        let path = folder.join(UNIT);
-        let new = folder.join(format!(".{UNIT}.new"));
+        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        let path = dir.join(UNIT);
+        let new = dir.join(format!(".{UNIT}.new"));
         fs::write(&new, unit).with_context(|| format!("cannot write {}", new.display()))?;
         fs::rename(&new, &path).with_context(|| format!("cannot write {}", path.display()))?;
         let systemctl = if is_root { "systemctl" } else { "systemctl --user" };
@@ -64,9 +64,9 @@ impl Install {
 }
 
 fn unit(program: &Path, config: Option<&Path>, is_root: bool) -> Result<String> {
-    let mut command = format!("{} agent --log-format json", word(program)?);
+    let mut command = format!("{} agent --log-format json", quote_path(program)?);
     if let Some(config) = config {
-        write!(command, " --config {}", word(config)?)?;
+        write!(command, " --config {}", quote_path(config)?)?;
     }
     let wanted_by = if is_root { "multi-user.target" } else { "default.target" };
     let lines = PACKAGED_UNIT.lines().map(|line| match line.split_once('=') {
@@ -78,7 +78,7 @@ fn unit(program: &Path, config: Option<&Path>, is_root: bool) -> Result<String> 
 }
 
 /// Quotes a path as an argument of a unit's command line.
-fn word(path: &Path) -> Result<String> {
+fn quote_path(path: &Path) -> Result<String> {
     let Some(text) = path.to_str() else { bail!("{}: paths in a systemd unit must be UTF-8", path.display()) };
     if text.chars().any(char::is_control) {
         bail!("{}: paths in a systemd unit cannot contain control characters", path.display());
@@ -91,15 +91,15 @@ fn word(path: &Path) -> Result<String> {
     })
 }
 
-fn existing(path: &Path) -> Result<PathBuf> {
+fn validated_config(path: &Path) -> Result<PathBuf> {
     // Validate the file, so that an error is reported immediately rather than at the next boot.
     husk_agent::AgentConfiguration::read(path)?;
     std::path::absolute(path).with_context(|| format!("{}: invalid path", path.display()))
 }
 
 fn user_units() -> Result<PathBuf> {
-    let folder = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let config = folder("XDG_CONFIG_HOME").or_else(|| folder("HOME").map(|home| home.join(".config")));
+    let dir = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let config = dir("XDG_CONFIG_HOME").or_else(|| dir("HOME").map(|home| home.join(".config")));
     Ok(config.context("neither XDG_CONFIG_HOME nor HOME is set: pass a directory with --units")?.join("systemd/user"))
 }
 

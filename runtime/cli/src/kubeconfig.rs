@@ -65,8 +65,8 @@ impl Kubeconfig {
         // Report invalid credentials here, rather than later on an unattended node.
         Credentials::read(&credentials)?;
         let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-        let is_open = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
-        append(&tokens, &format!("{}{} {user}\n", if is_open { "\n" } else { "" }, Credentials::digest(&token)))?;
+        let lacks_newline = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
+        append(&tokens, &format!("{}{} {user}\n", if lacks_newline { "\n" } else { "" }, Credentials::digest(&token)))?;
         let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{user}@{device}"));
         out(serde_json::to_string_pretty(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": device,

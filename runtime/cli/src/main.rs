@@ -52,7 +52,7 @@ const INTERNAL: u8 = 125;
 #[command(name = "husk", version, after_help = HELP, max_term_width = 110)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Subcommands,
     /// Talk to a microcontroller instead of an agent: serial:/dev/ttyUSB0 or tcp:HOST:PORT
     #[cfg(feature = "mcu")]
     #[arg(long, value_name = "ADDRESS")]
@@ -69,7 +69,7 @@ Getting started:
   husk get pods                             list the agent's pods";
 
 #[derive(Subcommand)]
-enum Verb {
+enum Subcommands {
     /// Run pods locally, in the foreground
     #[command(after_help = RUN_HELP)]
     #[cfg(feature = "tools")]
@@ -114,16 +114,16 @@ enum Verb {
     #[command(after_help = COMPILE_HELP)]
     Compile(compile::Compile),
     #[command(flatten)]
-    Client(client::Verb),
+    Client(client::ClientCommand),
     /// Internal: compile the module on standard input for an agent
     #[cfg(feature = "compile")]
-    #[command(name = compile::VERB, hide = true)]
+    #[command(name = compile::WORKER_SUBCOMMAND, hide = true)]
     CompileAsTold {
         /// Compilation limits, encoded as one argument
         bounds: String,
     },
     /// Internal: pull the image described on standard input for an agent
-    #[command(name = pull::VERB, hide = true)]
+    #[command(name = pull::WORKER_SUBCOMMAND, hide = true)]
     #[cfg(feature = "pull")]
     PullAsTold,
     /// Generate shell completions
@@ -236,8 +236,8 @@ fn main() -> ExitCode {
     static_glibc::disable_nss_modules();
     #[cfg(feature = "builtin-images")]
     husk_images::BuiltinImage::register(builtin::IMAGES);
-    let done = if husk_init::is_called() { init::Init::without_arguments().run() } else { run(Cli::parse()) };
-    done.unwrap_or_else(|error| {
+    let result = if husk_init::is_pid1_init() { init::Init::without_arguments().run() } else { run(Cli::parse()) };
+    result.unwrap_or_else(|error| {
         out::err(format_args!("{}: {error:#}", style::red("error")));
         ExitCode::from(BAD_INPUT)
     })
@@ -246,39 +246,39 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.verb {
         #[cfg(feature = "mcu")]
-        Verb::Board(board) => board.run(cli.device.as_ref()),
+        Subcommands::Board(board) => board.run(cli.device.as_ref()),
         #[cfg(feature = "mcu")]
-        Verb::Client(verb) if let Some(device) = &cli.device => Ok(verb.run_on(device)),
+        Subcommands::Client(verb) if let Some(device) = &cli.device => Ok(verb.run_on(device)),
         #[cfg(feature = "mcu")]
         _ if cli.device.is_some() => {
             anyhow::bail!("--device: not supported by this subcommand; see `husk board --help`")
         }
         #[cfg(feature = "tools")]
-        Verb::Run(run) => run.run(),
+        Subcommands::Run(run) => run.run(),
         #[cfg(feature = "tools")]
-        Verb::New(new) => new.run(),
-        Verb::Agent(agent) => agent.run(),
+        Subcommands::New(new) => new.run(),
+        Subcommands::Agent(agent) => agent.run(),
         #[cfg(feature = "tools")]
-        Verb::Install(install) => install.run(),
+        Subcommands::Install(install) => install.run(),
         #[cfg(feature = "tools")]
-        Verb::Kubeconfig(kubeconfig) => kubeconfig.run(),
-        Verb::Init(init) => init.run(),
+        Subcommands::Kubeconfig(kubeconfig) => kubeconfig.run(),
+        Subcommands::Init(init) => init.run(),
         #[cfg(feature = "tools")]
-        Verb::Check(check) => Ok(check.run()),
+        Subcommands::Check(check) => Ok(check.run()),
         #[cfg(feature = "tools")]
-        Verb::Simulate(simulate) => simulate.run(),
-        Verb::Bundle(bundle) => bundle.run(),
+        Subcommands::Simulate(simulate) => simulate.run(),
+        Subcommands::Bundle(bundle) => bundle.run(),
         #[cfg(feature = "tools")]
-        Verb::Image(image) => image.run(),
-        Verb::Client(verb) => Ok(verb.run()),
+        Subcommands::Image(image) => image.run(),
+        Subcommands::Client(verb) => Ok(verb.run()),
         #[cfg(feature = "cross")]
-        Verb::Compile(compile) => compile.run(),
+        Subcommands::Compile(compile) => compile.run(),
         #[cfg(feature = "compile")]
-        Verb::CompileAsTold { bounds } => Ok(husk_engine::compile_as_told(&bounds)),
+        Subcommands::CompileAsTold { bounds } => Ok(husk_engine::run_compile_worker(&bounds)),
         #[cfg(feature = "pull")]
-        Verb::PullAsTold => Ok(husk_images::pull_as_told()),
+        Subcommands::PullAsTold => Ok(husk_images::run_pull_worker()),
         #[cfg(feature = "tools")]
-        Verb::Completions { shell } => {
+        Subcommands::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "husk", &mut script);
             out::out(String::from_utf8_lossy(&script).trim_end());

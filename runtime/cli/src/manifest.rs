@@ -11,7 +11,7 @@ use husk_api::{Document, Object, Problem};
 #[derive(Default)]
 pub(crate) struct Manifests {
     /// The valid pods, in order.
-    pub(crate) pods: Vec<Found>,
+    pub(crate) pods: Vec<ManifestPod>,
     /// The `ConfigMap`s that the pods may reference.
     pub(crate) config_maps: Vec<ConfigMap>,
     /// The `Secret`s that the pods may reference.
@@ -23,7 +23,7 @@ pub(crate) struct Manifests {
 }
 
 /// A pod and its source location.
-pub(crate) struct Found {
+pub(crate) struct ManifestPod {
     /// The pod: defaulted, validated and with a new UID.
     pub(crate) pod: Pod,
     /// Directory that its image paths are relative to.
@@ -36,7 +36,7 @@ pub(crate) struct Found {
     prefix: &'static str,
 }
 
-impl Found {
+impl ManifestPod {
     /// Creates a problem for a field of this pod.
     pub(crate) fn problem(&self, field: &str, message: String) -> Problem {
         let path = format!("{}{field}", self.prefix);
@@ -67,7 +67,7 @@ pub(crate) fn read(files: &[PathBuf]) -> Manifests {
     let mut manifests = Manifests::default();
     for path in files {
         let file = path.display().to_string();
-        match text_of(path) {
+        match read_text(path) {
             Ok(text) => manifests.add(path, &file, &text),
             Err(message) => {
                 let problem = Problem { file, document: 1, line: None, path: String::new(), message };
@@ -84,7 +84,7 @@ pub(crate) fn read(files: &[PathBuf]) -> Manifests {
 }
 
 /// Reads a manifest file as text, enforcing the size limit.
-pub(crate) fn text_of(path: &Path) -> Result<String, String> {
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
     let mut bytes = Vec::new();
     let read = match path.to_str() {
@@ -111,7 +111,7 @@ impl Manifests {
         self.errors.extend(decoded.errors);
         self.warnings.extend(decoded.warnings);
         let base = match path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder.to_owned(),
+            Some(dir) if !dir.as_os_str().is_empty() => dir.to_owned(),
             _ => PathBuf::from("."),
         };
         for document in decoded.documents {
@@ -122,19 +122,19 @@ impl Manifests {
             }
             let Some(mut pod) = husk_api::pod_of(&document.object) else { continue };
             let prefix = if document.object.template().is_some() { "spec.template." } else { "" };
-            name(&mut pod);
+            fill_metadata(&mut pod);
             husk_api::default_pod(&mut pod);
             if let Some(spec) = &mut pod.spec {
                 spec.service_account_name.get_or_insert_with(|| "default".into());
             }
-            let found = Found { pod, base: base.clone(), file: file.to_owned(), document, prefix };
+            let found = ManifestPod { pod, base: base.clone(), file: file.to_owned(), document, prefix };
             self.pods.push(found);
         }
     }
 }
 
 /// Fills in the metadata that the API server would set on creation.
-fn name(pod: &mut Pod) {
+fn fill_metadata(pod: &mut Pod) {
     let meta = &mut pod.metadata;
     let uid = uuid::Uuid::new_v4().to_string();
     if let (None, Some(prefix)) = (&meta.name, &meta.generate_name) {

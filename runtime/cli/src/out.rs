@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn guests_cannot_move_the_cursor() {
-        for (text, wanted) in [
+        for (text, expected) in [
             ("plain", "plain"),
             ("two\nlines\n", "two lines"),
             ("\x1b[31mred\x1b[0m", "red"),
@@ -57,7 +57,7 @@ mod tests {
             ("cut \x1b[", "cut "),
             ("a\tb", "a\tb"),
         ] {
-            assert_eq!(printable(text), wanted, "{text:?}");
+            assert_eq!(printable(text), expected, "{text:?}");
         }
     }
 }

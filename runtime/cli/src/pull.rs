@@ -6,13 +6,13 @@ use std::path::Path;
 use husk_images::Puller;
 
 /// First argument with which the pull worker is started.
-pub(crate) const VERB: &str = "pull-as-told";
+pub(crate) const WORKER_SUBCOMMAND: &str = "pull-as-told";
 
 /// Path of the running binary. It stays valid even if the file has been replaced.
-const THIS: &str = "/proc/self/exe";
+const SELF_EXE: &str = "/proc/self/exe";
 
 /// Returns the pull worker's command. Returns `None` if this binary cannot re-execute itself, in which case images are
 /// pulled in process.
 pub(crate) fn puller() -> Option<Puller> {
-    Path::new(THIS).exists().then(|| Puller { program: THIS.into(), arguments: vec![VERB.into()] })
+    Path::new(SELF_EXE).exists().then(|| Puller { program: SELF_EXE.into(), arguments: vec![WORKER_SUBCOMMAND.into()] })
 }

@@ -33,9 +33,9 @@ pub(crate) fn faint(text: &str) -> String {
 }
 
 /// Styles a name with the palette colour at the given index.
-pub(crate) fn named(place: usize, text: &str) -> String {
+pub(crate) fn named(index: usize, text: &str) -> String {
     const PALETTE: [&str; 6] = ["36", "35", "34", "33", "32", "96"];
-    paint(PALETTE[place % PALETTE.len()], text)
+    paint(PALETTE[index % PALETTE.len()], text)
 }
 
 fn paint(code: &str, text: &str) -> String {

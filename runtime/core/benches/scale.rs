@@ -14,7 +14,7 @@ use fleet::{EVENTS, Event, Fleet};
 const SIZES: [usize; 3] = [10, 1000, 10_000];
 
 /// Repetitions of an event per measurement. Kept small, so that some measurements are undisturbed by other processes.
-const TIMES: u32 = 20;
+const REPETITIONS: u32 = 20;
 
 /// Number of measurements. The fastest counts, because other load on the machine can only slow one down.
 const ROUNDS: usize = 300;
@@ -50,14 +50,14 @@ fn measure(event: &Event, fleets: &mut [Fleet]) -> String {
     for _ in 0..ROUNDS {
         for (fleet, (time, count)) in fleets.iter_mut().zip(&mut best) {
             (event.happen)(fleet);
-            let begun = Instant::now();
-            let (allocated, ()) = allocations(|| (0..TIMES).for_each(|_| (event.happen)(fleet)));
-            *time = begun.elapsed().min(*time);
-            *count = allocated / u64::from(TIMES);
+            let start = Instant::now();
+            let (allocated, ()) = allocations(|| (0..REPETITIONS).for_each(|_| (event.happen)(fleet)));
+            *time = start.elapsed().min(*time);
+            *count = allocated / u64::from(REPETITIONS);
         }
     }
     let cell = |(time, count): (Duration, u64)| {
-        let cell = format!("{} ({count})", time.as_nanos() / u128::from(TIMES));
+        let cell = format!("{} ({count})", time.as_nanos() / u128::from(REPETITIONS));
         format!("{cell:>16}")
     };
     best.into_iter().map(cell).collect()

@@ -11,7 +11,7 @@ use crate::reasons;
 use crate::restart;
 use crate::runtime::{Instance, InstanceState, RuntimeStatus, Verdict};
 use crate::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec};
-use crate::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated, Word};
+use crate::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated, CowStr};
 use crate::statuses::Statuses;
 use crate::time::Instant;
 
@@ -33,7 +33,7 @@ pub struct StatusInput<'a> {
     /// Containers that should be running but could not be started.
     pub start_failures: &'a [StartFailure],
     /// Reason and message if the node fails the pod, for example on its deadline or under pressure. Sets phase Failed.
-    pub failed_by_node: Option<(&'a Word, &'a str)>,
+    pub failed_by_node: Option<(&'a CowStr, &'a str)>,
     /// The start time to use if the previous status has none.
     pub now: Instant,
 }
@@ -44,7 +44,7 @@ pub struct StartFailure {
     /// Name of the container.
     pub container: String,
     /// Reason of the waiting state, such as `CrashLoopBackOff` (STATE-02).
-    pub reason: Word,
+    pub reason: CowStr,
     /// Human-readable message.
     pub message: String,
 }
@@ -99,7 +99,7 @@ fn set_phase(status: &mut PodStatus, input: StatusInput<'_>) {
         initialized: has_initialized(input.spec, input.runtime),
     });
     // A container that was stopped for a failure is restarted even if it exited with code 0 (RESTART-10).
-    if status.phase.is_terminal() && !input.terminal && comes_back(input) {
+    if status.phase.is_terminal() && !input.terminal && will_restart(input) {
         status.phase = Phase::Running;
     }
     // A terminal phase is final (PHASE-08). As upstream, its reason is dropped if the container states imply the other
@@ -123,7 +123,7 @@ fn set_phase(status: &mut PodStatus, input: StatusInput<'_>) {
 }
 
 /// Returns true if an app container that the node stopped will be restarted.
-fn comes_back(input: StatusInput<'_>) -> bool {
+fn will_restart(input: StatusInput<'_>) -> bool {
     input.spec.containers.iter().any(|container| {
         let stopped = input.runtime.newest(&container.name).filter(|instance| instance.stopped_for.is_some());
         stopped.is_some_and(|instance| {
@@ -151,7 +151,7 @@ fn set_probed(status: &mut PodStatus, input: StatusInput<'_>) {
                 _ if kind == ContainerKind::Ephemeral => false,
                 ContainerState::Terminated(end) => init && !spec.is_sidecar() && end.exit_code == 0,
                 _ if init && !spec.is_sidecar() => false,
-                _ => status.started && is_well(verdicts.readiness, spec.readiness_probe.is_some()),
+                _ => status.started && probe_passes(verdicts.readiness, spec.readiness_probe.is_some()),
             };
         }
     }
@@ -167,13 +167,13 @@ fn is_started(spec: &ContainerSpec, status: &ContainerStatus, startup: Option<Ve
 }
 
 /// Returns true if the probe succeeded or the container has no such probe (PROBE-08).
-fn is_well(verdict: Option<Verdict>, has_probe: bool) -> bool {
+fn probe_passes(verdict: Option<Verdict>, has_probe: bool) -> bool {
     verdict.map_or(!has_probe, |verdict| verdict == Verdict::Success)
 }
 
 fn conditions_of(status: &PodStatus, input: StatusInput<'_>) -> Vec<Condition> {
     let StatusInput { meta, spec, runtime, old, .. } = input;
-    let facts = ConditionInput {
+    let condition_input = ConditionInput {
         spec,
         generation: meta.generation,
         phase: status.phase,
@@ -183,11 +183,11 @@ fn conditions_of(status: &PodStatus, input: StatusInput<'_>) -> Vec<Condition> {
     let mut all = Vec::with_capacity(old.conditions.len() + 6);
     all.extend(old.conditions.iter().filter(|c| !reasons::is_owned_by_node(&c.kind)).cloned());
 
-    let containers_ready = conditions::containers_ready(facts);
-    let ready = conditions::ready(facts, &containers_ready, &all);
+    let containers_ready = conditions::containers_ready(condition_input);
+    let ready = conditions::ready(condition_input, &containers_ready, &all);
     all.extend([
-        conditions::ready_to_start_containers(facts, runtime),
-        conditions::initialized(facts),
+        conditions::ready_to_start_containers(condition_input, runtime),
+        conditions::initialized(condition_input),
         ready,
         containers_ready,
         Condition {
@@ -200,7 +200,7 @@ fn conditions_of(status: &PodStatus, input: StatusInput<'_>) -> Vec<Condition> {
         },
     ]);
     if conditions::has_restart_all_rule(spec) {
-        all.push(conditions::all_containers_restarting(facts, runtime));
+        all.push(conditions::all_containers_restarting(condition_input, runtime));
     }
     all
 }
@@ -226,21 +226,21 @@ impl Generator<'_> {
     }
 
     fn status(&self, kind: ContainerKind, spec: &ContainerSpec, old: Option<&ContainerStatus>) -> ContainerStatus {
-        let mut instances = self.input.runtime.of(&spec.name);
+        let mut instances = self.input.runtime.instances_of(&spec.name);
         let newest = instances.next();
         let mut status = match (newest, old) {
-            (Some(instance), _) => self.of_instance(spec, instance, old),
-            (None, Some(old)) => self.remembered(spec, old),
+            (Some(instance), _) => self.status_from_instance(spec, instance, old),
+            (None, Some(old)) => self.status_from_previous(spec, old),
             (None, None) => self.to_be_started(spec),
         };
         if let Some(previous) = instances.next() {
             status.last_state = terminated(previous);
         }
-        self.hold_back(kind, spec, newest, &mut status);
+        self.apply_start_failure(kind, spec, newest, &mut status);
         status
     }
 
-    fn of_instance(&self, spec: &ContainerSpec, instance: &Instance, old: Option<&ContainerStatus>) -> ContainerStatus {
+    fn status_from_instance(&self, spec: &ContainerSpec, instance: &Instance, old: Option<&ContainerStatus>) -> ContainerStatus {
         // An instance keeps the image that it was started with. Once the spec has changed, only the previous status has
         // its name.
         let started_with = old.filter(|old| old.container_id == instance.id || instance.changed);
@@ -283,7 +283,7 @@ impl Generator<'_> {
     }
 
     /// Derives the status of a container without instances from its previous status.
-    fn remembered(&self, spec: &ContainerSpec, old: &ContainerStatus) -> ContainerStatus {
+    fn status_from_previous(&self, spec: &ContainerSpec, old: &ContainerStatus) -> ContainerStatus {
         let waiting = ContainerStatus {
             restart_count: old.restart_count,
             last_state: old.last_state.clone(),
@@ -318,7 +318,7 @@ impl Generator<'_> {
     }
 
     /// Sets the waiting state and its reason for a container that should run but cannot be started (STATE-02).
-    fn hold_back(
+    fn apply_start_failure(
         &self,
         kind: ContainerKind,
         spec: &ContainerSpec,

@@ -50,11 +50,11 @@ impl Default for BackoffConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
     /// `None` until the first restart.
-    last: Option<LetGo>,
+    last: Option<LastRestart>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct LetGo {
+struct LastRestart {
     /// The delay before the next restart.
     delay: Duration,
     /// Time of the last restart.
@@ -76,7 +76,7 @@ impl Backoff {
     pub fn next(&mut self, finished_at: Instant, now: Instant, config: &BackoffConfig) {
         let delay =
             self.unexpired(finished_at).map_or(config.base, |last| last.delay.saturating_mul(2).min(config.max));
-        self.last = Some(LetGo { delay, at: now });
+        self.last = Some(LastRestart { delay, at: now });
     }
 
     /// Resets the back-off. Called when the container's definition changes.
@@ -84,7 +84,7 @@ impl Backoff {
         self.last = None;
     }
 
-    fn unexpired(&self, finished_at: Instant) -> Option<LetGo> {
+    fn unexpired(&self, finished_at: Instant) -> Option<LastRestart> {
         self.last.filter(|last| finished_at.saturating_since(last.at) <= RESET_AFTER)
     }
 }
@@ -92,14 +92,14 @@ impl Backoff {
 /// Returns the `CrashLoopBackOff` message (RESTART-04), such as `back-off 1m20s restarting failed container=app
 /// pod=web_default(uid)`.
 pub fn message(delay: Duration, container: &str, pod: &str, namespace: &str, uid: &str) -> String {
-    alloc::format!("back-off {} restarting failed container={container} pod={pod}_{namespace}({uid})", Spoken(delay))
+    alloc::format!("back-off {} restarting failed container={container} pod={pod}_{namespace}({uid})", GoDuration(delay))
 }
 
 /// A duration that is displayed in Go's format: `40s`, `1m20s`, `5m0s`, `1.5s`, `250ms`.
 #[derive(Clone, Copy, Debug)]
-pub struct Spoken(pub Duration);
+pub struct GoDuration(pub Duration);
 
-impl fmt::Display for Spoken {
+impl fmt::Display for GoDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (seconds, millis) = (self.0.as_secs(), self.0.subsec_millis());
         if seconds == 0 && millis > 0 {
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn durations_use_go_format() {
-        let spoken = |millis| Spoken(Duration::from_millis(millis)).to_string();
+        let formatted = |millis| GoDuration(Duration::from_millis(millis)).to_string();
         assert_eq!(
-            [10_000, 80_000, 300_000, 3_600_000, 7_384_050, 1_500, 250, 0].map(spoken),
+            [10_000, 80_000, 300_000, 3_600_000, 7_384_050, 1_500, 250, 0].map(formatted),
             ["10s", "1m20s", "5m0s", "1h0m0s", "2h3m4.05s", "1.5s", "250ms", "0s"]
         );
     }

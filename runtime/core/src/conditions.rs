@@ -141,7 +141,7 @@ fn initialized_finding(input: ConditionInput<'_>) -> Finding {
             false => Finding::no(reasons::UNKNOWN_CONTAINER_STATUSES, String::new()),
         };
     };
-    let shortfall = Shortfall::of(input.spec.init_containers.iter(), statuses, |container, status| {
+    let shortfall = Shortfall::collect(input.spec.init_containers.iter(), statuses, |container, status| {
         if container.is_sidecar() { status.started } else { status.ready }
     });
     if input.phase == Phase::Succeeded && shortfall.unknown.is_empty() {
@@ -161,7 +161,7 @@ fn containers_ready_finding(input: ConditionInput<'_>) -> Finding {
         return Finding::no(reasons::UNKNOWN_CONTAINER_STATUSES, String::new());
     };
     let sidecars = input.spec.init_containers.iter().filter(|c| c.is_sidecar());
-    let shortfall = Shortfall::of(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
+    let shortfall = Shortfall::collect(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
     match terminal_reason(input.phase) {
         Some(reason) if input.phase == Phase::Failed || shortfall.unknown.is_empty() => {
             Finding::no(reason, String::new())
@@ -172,7 +172,7 @@ fn containers_ready_finding(input: ConditionInput<'_>) -> Finding {
 }
 
 fn gates_finding(gates: &[String], present: &[Condition]) -> Finding {
-    let complaints: Vec<String> = gates
+    let failures: Vec<String> = gates
         .iter()
         .filter_map(|gate| match find(present, gate).map(|c| c.status) {
             None => Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist.")),
@@ -183,9 +183,9 @@ fn gates_finding(gates: &[String], present: &[Condition]) -> Finding {
             )),
         })
         .collect();
-    match complaints.is_empty() {
+    match failures.is_empty() {
         true => Finding::plain(true),
-        false => Finding::no(reasons::READINESS_GATES_NOT_READY, complaints.join(", ")),
+        false => Finding::no(reasons::READINESS_GATES_NOT_READY, failures.join(", ")),
     }
 }
 
@@ -199,16 +199,16 @@ struct Shortfall<'a> {
 }
 
 impl<'a> Shortfall<'a> {
-    fn of(
+    fn collect(
         containers: impl Iterator<Item = &'a ContainerSpec>,
         statuses: Statuses<'_>,
-        fine: impl Fn(&ContainerSpec, &ContainerStatus) -> bool,
+        satisfies: impl Fn(&ContainerSpec, &ContainerStatus) -> bool,
     ) -> Self {
         let mut shortfall = Self::default();
         for container in containers {
             match statuses.find(&container.name) {
                 None => shortfall.unknown.push(&container.name),
-                Some(status) if !fine(container, status) => shortfall.lacking.push(&container.name),
+                Some(status) if !satisfies(container, status) => shortfall.lacking.push(&container.name),
                 Some(_) => {}
             }
         }

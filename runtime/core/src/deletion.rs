@@ -45,19 +45,19 @@ pub struct Target {
 pub fn decide(target: &Target, requested: Option<i64>, now: Instant) -> Verdict {
     // A negative grace period is treated as one second.
     let grace_or_one = |seconds: i64| if seconds < 0 { 1 } else { seconds };
-    let Some(under_way) = target.deletion else {
+    let Some(in_progress) = target.deletion else {
         let runs = target.scheduled && !target.phase.is_terminal();
         let grace = requested.or(target.spec_grace_seconds).unwrap_or(0);
         let grace_seconds = if runs { grace_or_one(grace) } else { 0 };
         return Verdict::Begin(Deletion { grace_seconds, timestamp: now + seconds(grace_seconds) });
     };
-    if under_way.grace_seconds == 0 {
+    if in_progress.grace_seconds == 0 {
         return Verdict::RemoveNow;
     }
     match requested.map(grace_or_one) {
-        Some(grace_seconds) if grace_seconds < under_way.grace_seconds => {
+        Some(grace_seconds) if grace_seconds < in_progress.grace_seconds => {
             // The grace period counts from the first request.
-            let began = under_way.timestamp.since_epoch().saturating_sub(seconds(under_way.grace_seconds));
+            let began = in_progress.timestamp.since_epoch().saturating_sub(seconds(in_progress.grace_seconds));
             let timestamp = Instant::ZERO + began + seconds(grace_seconds);
             // If the new deadline has passed, move it to now and leave a grace period of at most one second.
             let grace_seconds = if timestamp < now { grace_seconds.min(1) } else { grace_seconds };
@@ -83,16 +83,16 @@ mod tests {
 
     #[test]
     fn first_request_defaults_to_spec_grace_period() {
-        let begun = |grace_seconds, at| Verdict::Begin(Deletion { grace_seconds, timestamp: Instant::from_secs(at) });
-        assert_eq!(decide(&running(None), None, NOW), begun(30, 130));
-        assert_eq!(decide(&running(None), Some(5), NOW), begun(5, 105));
+        let started = |grace_seconds, at| Verdict::Begin(Deletion { grace_seconds, timestamp: Instant::from_secs(at) });
+        assert_eq!(decide(&running(None), None, NOW), started(30, 130));
+        assert_eq!(decide(&running(None), Some(5), NOW), started(5, 105));
     }
 
     #[test]
     fn non_running_pod_gets_no_grace_period() {
         let ended = Target { phase: Phase::Succeeded, ..running(None) };
-        let nowhere = Target { scheduled: false, ..running(None) };
-        for target in [ended, nowhere] {
+        let unscheduled = Target { scheduled: false, ..running(None) };
+        for target in [ended, unscheduled] {
             assert_eq!(decide(&target, Some(30), NOW), Verdict::Begin(Deletion { grace_seconds: 0, timestamp: NOW }));
         }
     }

@@ -6,8 +6,8 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::io::PodUid;
-use crate::pod::Out;
-use crate::status::Word;
+use crate::pod::SyncContext;
+use crate::status::CowStr;
 use crate::time::Instant;
 
 /// A Kubernetes event about a pod.
@@ -20,7 +20,7 @@ pub struct Event {
     /// Normal or Warning.
     pub kind: EventKind,
     /// Machine-readable reason, such as `BackOff` or `Killing`.
-    pub reason: Word,
+    pub reason: CowStr,
     /// Human-readable message.
     pub message: String,
     /// Number of occurrences in this series, including this one.
@@ -76,10 +76,10 @@ impl Recorder {
     pub(crate) fn record(
         &mut self,
         pod: &PodUid,
-        out: &Out<'_>,
+        out: &SyncContext<'_>,
         field_path: String,
         kind: EventKind,
-        reason: Word,
+        reason: CowStr,
         message: String,
     ) -> Event {
         let now = out.now;

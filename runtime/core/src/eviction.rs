@@ -1,6 +1,6 @@
 //! Node-pressure eviction: thresholds and the ranking of pods (RES-09).
 
-mod judge;
+mod manager;
 mod storage;
 mod thresholds;
 
@@ -12,7 +12,7 @@ use core::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::judge::{Judge, Left, Look, Verdict};
+pub use self::manager::{EvictionManager, Observation, Observations, Verdict};
 pub use self::storage::StorageLimits;
 pub use self::thresholds::{Amount, EvictionConfig, Signal, Threshold};
 use crate::io::PodUid;

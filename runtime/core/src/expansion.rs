@@ -4,24 +4,24 @@ use alloc::string::String;
 use core::fmt;
 
 /// Maximum total size of a process's arguments and environment, in bytes. It matches the Linux limit.
-pub const MOST_BYTES: usize = 2 << 20;
+pub const MAX_BYTES: usize = 2 << 20;
 
-/// The remaining part of [`MOST_BYTES`]. A limit is needed because each variable can reference the previous one twice,
+/// The remaining part of [`MAX_BYTES`]. A limit is needed because each variable can reference the previous one twice,
 /// so sixty variables would exhaust any memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room(usize);
+pub struct ByteBudget(usize);
 
 /// The error returned when expanded text exceeds the byte budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooLong;
 
-impl Default for Room {
+impl Default for ByteBudget {
     fn default() -> Self {
-        Self(MOST_BYTES)
+        Self(MAX_BYTES)
     }
 }
 
-impl Room {
+impl ByteBudget {
     /// Deducts `bytes` from the budget.
     ///
     /// # Errors
@@ -37,10 +37,10 @@ impl Room {
 ///
 /// # Errors
 /// Fails if the result exceeds the byte budget. The length of the result is deducted from the budget.
-pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, room: &mut Room) -> Result<String, TooLong> {
+pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, budget: &mut ByteBudget) -> Result<String, TooLong> {
     let mut expanded = String::new();
     let mut push = |part: &str| -> Result<(), TooLong> {
-        room.take(part.len())?;
+        budget.take(part.len())?;
         expanded.push_str(part);
         Ok(())
     };
@@ -73,7 +73,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, room: &m
 
 impl fmt::Display for TooLong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "arguments and environment exceed {MOST_BYTES} bytes; shorten the values of $(NAME) references")
+        write!(f, "arguments and environment exceed {MAX_BYTES} bytes; shorten the values of $(NAME) references")
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
             "B" => Some("$(A)"),
             _ => None,
         };
-        expand(text, lookup, &mut Room::default()).unwrap()
+        expand(text, lookup, &mut ByteBudget::default()).unwrap()
     }
 
     #[test]
@@ -116,13 +116,13 @@ mod tests {
 
     #[test]
     fn exponential_expansion_is_rejected() {
-        let mut room = Room::default();
+        let mut budget = ByteBudget::default();
         let mut value = String::from("x");
         let doubled = (0..60).try_for_each(|_| {
-            value = expand("$(A)$(A)", |_| Some(&value), &mut room)?;
+            value = expand("$(A)$(A)", |_| Some(&value), &mut budget)?;
             Ok(())
         });
         assert_eq!(doubled, Err(TooLong));
-        assert!(value.len() < MOST_BYTES);
+        assert!(value.len() < MAX_BYTES);
     }
 }

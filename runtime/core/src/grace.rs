@@ -99,9 +99,9 @@ mod tests {
 
     #[test]
     fn override_beats_deletion_which_beats_probe() {
-        let (pod, container, why) = (pod(Some(30)), container(Some(5)), Some(StopReason::LivenessProbe));
-        assert_eq!(container_grace_seconds(&pod, &container, Some(60), why, None), 60);
-        assert_eq!(container_grace_seconds(&pod, &container, Some(60), why, Some(7)), 7);
+        let (pod, container, reason) = (pod(Some(30)), container(Some(5)), Some(StopReason::LivenessProbe));
+        assert_eq!(container_grace_seconds(&pod, &container, Some(60), reason, None), 60);
+        assert_eq!(container_grace_seconds(&pod, &container, Some(60), reason, Some(7)), 7);
     }
 
     #[test]

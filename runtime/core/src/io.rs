@@ -15,7 +15,7 @@ use crate::eviction::{Pressure, Shortage};
 use crate::group::{Group, GroupName};
 use crate::record::{Interruption, PodRecord};
 use crate::spec::{PodMeta, PodSpec, ProbeKind, Resources};
-use crate::status::Word;
+use crate::status::CowStr;
 
 /// The `metadata.uid` of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -89,7 +89,7 @@ pub enum Input {
         /// The attempt number from the action.
         attempt: u32,
         /// Event reason, such as `FailedCreatePodSandBox` or `FailedMount`.
-        reason: Word,
+        reason: CowStr,
         /// Human-readable message.
         message: String,
     },
@@ -119,7 +119,7 @@ pub enum Input {
         /// The instance that needs the image.
         instance: InstanceRef,
         /// `ErrImagePull`, `InvalidImageName`, `ErrImageNeverPull` or `ImageInspectError`.
-        reason: Word,
+        reason: CowStr,
         /// Human-readable message.
         message: String,
     },
@@ -135,7 +135,7 @@ pub enum Input {
         /// The instance.
         instance: InstanceRef,
         /// `CreateContainerConfigError`, `CreateContainerError` or `RunContainerError`.
-        reason: Word,
+        reason: CowStr,
         /// Human-readable message.
         message: String,
     },
@@ -175,7 +175,7 @@ pub enum Input {
         /// The instance.
         instance: InstanceRef,
         /// Event reason.
-        reason: Word,
+        reason: CowStr,
         /// Human-readable message.
         message: String,
     },
@@ -403,7 +403,7 @@ pub enum Action {
         /// The instance.
         instance: InstanceRef,
         /// Name of the signal, such as `SIGTERM`.
-        signal: Word,
+        signal: CowStr,
     },
     /// Kill the instance immediately, even if its start has not been confirmed yet.
     Kill {

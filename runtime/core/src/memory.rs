@@ -37,10 +37,10 @@ pub fn throttle(
 }
 
 /// Maximum delay of one growth, as with Linux's `memory.high`.
-const LONGEST: Duration = Duration::from_secs(2);
+const MAX_DELAY: Duration = Duration::from_secs(2);
 /// Growth size that incurs the full delay. Smaller ones are delayed in proportion, so many small ones cost as much as a
 /// large one.
-const WHOLE_GROWTH: u64 = 1 << 20;
+const FULL_DELAY_BYTES: u64 = 1 << 20;
 
 impl Throttle {
     /// Returns the delay for a container that has grown by `grown` bytes to `used` bytes. It increases quadratically
@@ -50,9 +50,9 @@ impl Throttle {
         let over = used.saturating_sub(self.above);
         let span = self.limit.saturating_sub(self.above).max(1);
         let thousandths = |part: u64, whole: u64| u128::from(part.min(whole)) * 1000 / u128::from(whole);
-        let share = thousandths(over, span).pow(2) * thousandths(grown, WHOLE_GROWTH);
+        let share = thousandths(over, span).pow(2) * thousandths(grown, FULL_DELAY_BYTES);
         // `share` is a fraction of 10^9: the product of three values in thousandths.
-        let nanos = LONGEST.as_nanos() * share / 1_000_000_000;
+        let nanos = MAX_DELAY.as_nanos() * share / 1_000_000_000;
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }

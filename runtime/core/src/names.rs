@@ -29,9 +29,9 @@ pub fn is_label_value(text: &str) -> bool {
 
 /// Returns true for at most 63 letters, digits, `-`, `_` and `.`, starting and ending with a letter or digit.
 fn is_name_part(text: &str) -> bool {
-    let ends_well = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
+    let is_alphanumeric = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
     text.len() <= 63
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-        && ends_well(text.bytes().next())
-        && ends_well(text.bytes().last())
+        && is_alphanumeric(text.bytes().next())
+        && is_alphanumeric(text.bytes().last())
 }

@@ -8,7 +8,7 @@ mod pods;
 mod preemption;
 mod pressure;
 mod resize;
-mod seats;
+mod allocations;
 mod shutdown;
 
 use alloc::boxed::Box;
@@ -16,10 +16,10 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use collect::Collection;
+use collect::PodGc;
 use groups::Groups;
 use pods::Pods;
-use seats::Seats;
+use allocations::Allocations;
 pub use shutdown::MAX_SUSPEND_DURATION;
 use shutdown::Shutdown;
 
@@ -28,7 +28,7 @@ use crate::backoff::BackoffConfig;
 use crate::deletion::Deletion;
 use crate::eviction::Pressure;
 use crate::io::{Action, Input, InstanceRef, PodUid};
-use crate::pod::{DeferredPlace, Out, Pod, ProbeResult};
+use crate::pod::{DeferredKey, SyncContext, Pod, ProbeResult};
 use crate::record::{Interruption, PodRecord};
 use crate::spec::{PodMeta, PodSpec, ProbeKind, ResourceList, Resources};
 use crate::status::PodStatus;
@@ -86,21 +86,21 @@ pub struct Node {
     accepted: u64,
     actions: VecDeque<Action>,
     /// Removed pods whose [`Action::Gone`] has not been polled yet.
-    parting: BTreeMap<PodUid, Box<Pod>>,
+    removed: BTreeMap<PodUid, Box<Pod>>,
     /// The node's resources and scheduling attributes.
     state: NodeState,
-    seats: Seats,
+    allocations: Allocations,
     groups: Groups,
     /// Deferred resizes, which are retried when resources are freed.
-    deferred: BTreeSet<DeferredPlace>,
+    deferred: BTreeSet<DeferredKey>,
     /// The resources under pressure.
-    short_of: BTreeSet<Pressure>,
+    pressures: BTreeSet<Pressure>,
     /// The pod most recently evicted for node pressure.
     victim: Option<PodUid>,
     /// Time at which an evicted pod last released its resources.
     freed_at: Instant,
     shutdown: Option<Shutdown>,
-    collection: Collection,
+    gc: PodGc,
 }
 
 impl Node {
@@ -120,21 +120,21 @@ impl Node {
         match input {
             Input::Applied { meta, spec } => self.apply(now, meta, *spec),
             Input::Restored { record, after } => self.restore(now, *record, after),
-            Input::NodeChanged { state } => self.change(now, *state),
-            Input::Pressure { resource, shortage } => self.feel_pressure(now, resource, shortage.as_deref()),
+            Input::NodeChanged { state } => self.update_state(now, *state),
+            Input::Pressure { resource, shortage } => self.handle_pressure(now, resource, shortage.as_deref()),
             Input::Shutdown { grace, critical } => self.shut_down(now, grace, critical),
             Input::GroupApplied { group } => self.apply_group(now, group),
             Input::GroupRemoved { name } => self.groups.forget(&name),
             Input::ProbeResult { instance, kind, run, result: outcome, message } => {
                 let result = ProbeResult { instance: &instance, kind, run, outcome, message: &message };
-                self.tend(now, &instance.pod, |pod, out| pod.hear_probe(result, out));
+                self.with_probes(now, &instance.pod, |pod, out| pod.handle_probe_result(result, out));
             }
-            about_pod => {
-                let Some(uid) = about_pod.pod() else { return };
-                self.with_pod(now, &uid, |pod, out| pod.observe(about_pod, out));
+            pod_input => {
+                let Some(uid) = pod_input.pod() else { return };
+                self.with_pod(now, &uid, |pod, out| pod.observe(pod_input, out));
             }
         }
-        self.use_room(now);
+        self.retry_pending(now);
     }
 
     /// Advances time to `now` and processes all timers that are due.
@@ -147,17 +147,17 @@ impl Node {
             if let Some(pod) = self.pods.get_mut(&uid) {
                 pod.wake = None;
             }
-            self.tend(now, &uid, |pod, out| pod.tend_probes(due, out));
+            self.with_probes(now, &uid, |pod, out| pod.run_due_probes(due, out));
         }
-        self.go_on_shutting_down(now);
-        self.use_room(now);
+        self.advance_shutdown(now);
+        self.retry_pending(now);
     }
 
     /// Returns the next action, oldest first.
     pub fn poll_action(&mut self) -> Option<Action> {
         let action = self.actions.pop_front()?;
         if let Action::Gone { pod } = &action {
-            self.parting.remove(pod);
+            self.removed.remove(pod);
             if let Some(pod) = self.pods.get_mut(pod) {
                 pod.hidden = true;
             }
@@ -169,7 +169,7 @@ impl Node {
     /// set.
     pub fn next_wake(&self) -> Option<Instant> {
         let pod = self.wakes.first().map(|(due, _)| *due);
-        let shutdown = self.shutdown.as_ref().and_then(|shutdown| shutdown.next_wake(&self.seats));
+        let shutdown = self.shutdown.as_ref().and_then(|shutdown| shutdown.next_wake(&self.allocations));
         pod.into_iter().chain(shutdown).min()
     }
 
@@ -201,13 +201,13 @@ impl Node {
 
     /// Writes the [encoded record](PodRecord::to_bytes) without allocating. Returns its length, or `None` if it does
     /// not fit.
-    pub fn write_record(&self, pod: &PodUid, room: &mut [u8]) -> Option<usize> {
-        PodRecord::write(self.now, self.pods.get(pod)?, room)
+    pub fn write_record(&self, pod: &PodUid, buffer: &mut [u8]) -> Option<usize> {
+        PodRecord::write(self.now, self.pods.get(pod)?, buffer)
     }
 
     /// Returns the uids of all existing pods.
     pub fn pods(&self) -> impl Iterator<Item = &PodUid> {
-        let all = self.pods.iter().chain(self.parting.values().map(|pod| &**pod));
+        let all = self.pods.iter().chain(self.removed.values().map(|pod| &**pod));
         all.filter(|pod| !pod.hidden).map(|pod| &pod.uid)
     }
 
@@ -242,7 +242,7 @@ impl Node {
 
     /// Returns the sum of the granted requests of all admitted pods. The `pods` entry is their number.
     pub fn used(&self) -> &ResourceList {
-        self.seats.used()
+        self.allocations.used()
     }
 
     /// Returns the pod most recently evicted for node pressure (RES-09).
@@ -251,8 +251,8 @@ impl Node {
     }
 
     /// Returns true if any pod is terminating and has not released its resources yet.
-    pub fn somebody_leaves(&self) -> bool {
-        self.seats.that_leave().next().is_some()
+    pub fn has_terminating_pods(&self) -> bool {
+        self.allocations.terminating_pods().next().is_some()
     }
 
     /// Returns true once a shutdown is complete: all affected pods have stopped or their time has expired (TERM-10).
@@ -261,7 +261,7 @@ impl Node {
     }
 
     fn visible(&self, pod: &PodUid) -> Option<&Pod> {
-        self.pods.get(pod).or_else(|| self.parting.get(pod).map(|pod| &**pod)).filter(|pod| !pod.hidden)
+        self.pods.get(pod).or_else(|| self.removed.get(pod).map(|pod| &**pod)).filter(|pod| !pod.hidden)
     }
 
     fn clock(&mut self, now: Instant) -> Instant {
@@ -273,52 +273,52 @@ impl Node {
         let uid = PodUid::from(meta.uid.as_str());
         if let Some(pod) = self.pods.get_mut(&uid) {
             if pod.meta.labels != meta.labels {
-                self.seats.company_changed();
+                self.allocations.peers_changed();
             }
-            pod.update(meta, spec, &mut Out { now, config: &self.config, actions: &mut self.actions });
+            pod.update(meta, spec, &mut SyncContext { now, config: &self.config, actions: &mut self.actions });
             self.try_resize(now, &uid);
-            self.try_seat(now, &uid);
-            return self.settle(now, &uid);
+            self.try_admit(now, &uid);
+            return self.sync_pod(now, &uid);
         }
-        let namesakes = self.names.entry((meta.namespace.clone(), meta.name.clone())).or_default();
-        let blocked = !namesakes.is_empty();
-        namesakes.push(uid.clone());
+        let same_name = self.names.entry((meta.namespace.clone(), meta.name.clone())).or_default();
+        let blocked = !same_name.is_empty();
+        same_name.push(uid.clone());
         let pod = Box::new(Pod::new(uid.clone(), meta, spec, blocked, self.accepted));
         self.accepted = self.accepted.saturating_add(1);
         self.groups.join(&pod);
         self.pods.insert(pod);
-        self.try_seat(now, &uid);
-        self.settle(now, &uid);
+        self.try_admit(now, &uid);
+        self.sync_pod(now, &uid);
     }
 
     /// Applies a new node state, which may admit pending pods and evict admitted ones.
-    fn change(&mut self, now: Instant, state: NodeState) {
+    fn update_state(&mut self, now: Instant, state: NodeState) {
         let taints_changed = state.taints != self.state.taints;
         self.state = state;
-        self.seats.make_room();
+        self.allocations.request_retry();
         if taints_changed {
-            let seated: Vec<PodUid> =
-                self.pods.iter().filter(|pod| pod.is_seated()).map(|pod| pod.uid.clone()).collect();
+            let admitted: Vec<PodUid> =
+                self.pods.iter().filter(|pod| pod.is_admitted()).map(|pod| pod.uid.clone()).collect();
             let taints = self.state.taints.clone();
-            for uid in seated {
-                self.with_pod(now, &uid, |pod, out| pod.mind_taints(&taints, out));
+            for uid in admitted {
+                self.with_pod(now, &uid, |pod, out| pod.apply_taints(&taints, out));
             }
         }
     }
 
     /// Calls `act` on a pod, then syncs the pod.
-    fn with_pod(&mut self, now: Instant, uid: &PodUid, act: impl FnOnce(&mut Pod, &mut Out<'_>)) {
+    fn with_pod(&mut self, now: Instant, uid: &PodUid, act: impl FnOnce(&mut Pod, &mut SyncContext<'_>)) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
-        act(pod, &mut Out { now, config: &self.config, actions: &mut self.actions });
-        self.settle(now, uid);
+        act(pod, &mut SyncContext { now, config: &self.config, actions: &mut self.actions });
+        self.sync_pod(now, uid);
     }
 
     /// Calls `act` on a pod's probes, and syncs the pod only if it returns true. Probe results rarely change, so
     /// usually only the timer is updated.
-    fn tend(&mut self, now: Instant, uid: &PodUid, act: impl FnOnce(&mut Pod, &mut Out<'_>) -> bool) {
+    fn with_probes(&mut self, now: Instant, uid: &PodUid, act: impl FnOnce(&mut Pod, &mut SyncContext<'_>) -> bool) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
-        if act(pod, &mut Out { now, config: &self.config, actions: &mut self.actions }) {
-            self.settle(now, uid);
+        if act(pod, &mut SyncContext { now, config: &self.config, actions: &mut self.actions }) {
+            self.sync_pod(now, uid);
         } else {
             self.rearm(now, uid);
         }
@@ -331,49 +331,49 @@ impl Node {
         if self.pods.contains(&uid) {
             return;
         }
-        let namesakes = self.names.entry((pod.meta.namespace.clone(), pod.meta.name.clone())).or_default();
+        let same_name = self.names.entry((pod.meta.namespace.clone(), pod.meta.name.clone())).or_default();
         let older = |other: &PodUid| self.pods.get(other).is_some_and(|other| other.accepted <= pod.accepted);
-        let place = namesakes.partition_point(older);
-        namesakes.insert(place, uid.clone());
+        let place = same_name.partition_point(older);
+        same_name.insert(place, uid.clone());
         pod.blocked = place > 0;
         self.accepted = self.accepted.max(pod.accepted.saturating_add(1));
         self.groups.join(&pod);
         if after == Interruption::Handover && !pod.is_finished() {
-            pod.go_on();
+            pod.mark_persisted();
             self.wakes.extend(pod.wake.map(|due| (due, uid.clone())));
             self.pods.insert(pod);
-            self.keep_books(now, &uid);
-            return self.seats.wait_for_records();
+            self.update_accounting(now, &uid);
+            return self.allocations.cancel_retry();
         }
-        pod.go_on();
+        pod.mark_persisted();
         pod.wake = None;
-        pod.begin_again(after, &mut Out { now, config: &self.config, actions: &mut self.actions });
+        pod.resume(after, &mut SyncContext { now, config: &self.config, actions: &mut self.actions });
         self.pods.insert(pod);
-        self.settle(now, &uid);
-        self.seats.wait_for_records();
+        self.sync_pod(now, &uid);
+        self.allocations.cancel_retry();
     }
 
     /// Syncs a pod and updates its timer.
-    fn settle(&mut self, now: Instant, uid: &PodUid) {
+    fn sync_pod(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
-        pod.sync(&mut Out { now, config: &self.config, actions: &mut self.actions });
+        pod.sync(&mut SyncContext { now, config: &self.config, actions: &mut self.actions });
         if pod.is_finished() {
             let key = (pod.meta.namespace.clone(), pod.meta.name.clone());
             if let Some(due) = pod.wake {
                 self.wakes.remove(&(due, uid.clone()));
             }
-            self.leave(uid);
+            self.unregister(uid);
             if let Some(pod) = self.pods.remove(uid).filter(|pod| !pod.hidden) {
-                self.parting.insert(uid.clone(), pod);
+                self.removed.insert(uid.clone(), pod);
             }
             self.actions.push_back(Action::Forget { pod: uid.clone() });
-            self.go_on_shutting_down(now);
+            self.advance_shutdown(now);
             self.release_name(now, &key, uid);
             return;
         }
-        self.keep_books(now, uid);
+        self.update_accounting(now, uid);
         let Some(pod) = self.pods.get_mut(uid) else { return };
-        if let Some(urgency) = pod.has_to_be_persisted() {
+        if let Some(urgency) = pod.take_persist_urgency() {
             self.actions.push_back(Action::Persist { pod: uid.clone(), urgency });
         }
         self.rearm(now, uid);
@@ -396,9 +396,9 @@ impl Node {
     }
 
     /// Updates the node's accounting and indexes from a pod's state.
-    fn keep_books(&mut self, now: Instant, uid: &PodUid) {
+    fn update_accounting(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
-        let deferred = pod.deferred_place();
+        let deferred = pod.deferred_key();
         if deferred != pod.deferred {
             if let Some(before) = core::mem::replace(&mut pod.deferred, deferred.clone()) {
                 self.deferred.remove(&before);
@@ -406,30 +406,30 @@ impl Node {
             self.deferred.extend(deferred);
         }
         let had = pod.charged.is_some();
-        self.seats.keep(pod);
+        self.allocations.update(pod);
         let ended = pod.is_stopped();
         let is_released = had && pod.charged.is_none();
         if ended && let Some(shutdown) = &mut self.shutdown {
             shutdown.ended(uid);
         }
-        self.collection.note(pod);
+        self.gc.track(pod);
         if is_released {
-            self.note_relief(now, uid);
+            self.record_reclaim(now, uid);
         }
-        self.go_on_shutting_down(now);
-        self.collect(now);
+        self.advance_shutdown(now);
+        self.collect_terminal_pods(now);
     }
 
     /// Removes a pod from the node's accounting and indexes.
-    fn leave(&mut self, uid: &PodUid) {
-        self.note_relief(self.now, uid);
+    fn unregister(&mut self, uid: &PodUid) {
+        self.record_reclaim(self.now, uid);
         let Some(pod) = self.pods.get_mut(uid) else { return };
         if let Some(deferred) = &pod.deferred {
             self.deferred.remove(deferred);
         }
-        self.seats.remove(pod);
+        self.allocations.remove(pod);
         self.groups.leave(pod);
-        self.collection.remove(pod);
+        self.gc.remove(pod);
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.ended(uid);
         }
@@ -437,9 +437,9 @@ impl Node {
 
     /// Unblocks the next pod that has the same name as the removed pod `ended`.
     fn release_name(&mut self, now: Instant, key: &(String, String), ended: &PodUid) {
-        let Some(namesakes) = self.names.get_mut(key) else { return };
-        namesakes.retain(|uid| uid != ended);
-        match namesakes.first().cloned() {
+        let Some(same_name) = self.names.get_mut(key) else { return };
+        same_name.retain(|uid| uid != ended);
+        match same_name.first().cloned() {
             None => {
                 self.names.remove(key);
             }
@@ -447,7 +447,7 @@ impl Node {
                 if let Some(pod) = self.pods.get_mut(&next) {
                     pod.blocked = false;
                 }
-                self.settle(now, &next);
+                self.sync_pod(now, &next);
             }
         }
     }

@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::{Duration, Instant};
 
 /// An eviction that has not deleted its pod within this time is disregarded.
@@ -82,7 +82,7 @@ impl Share {
         share.map_err(|_| BudgetError::NotAShare(text.into()))
     }
 
-    fn of(self, total: i32) -> i32 {
+    fn resolve(self, total: i32) -> i32 {
         match self {
             Self::Count(count) => count,
             Self::Percent(percent) => {
@@ -110,11 +110,11 @@ pub fn budget_status(
         Budget::MinAvailable(Share::Count(count)) => (i32::try_from(pods.len()).unwrap_or(i32::MAX), count),
         Budget::MinAvailable(share) => {
             let expected = expected_scale(pods, scale)?;
-            (expected, share.of(expected))
+            (expected, share.resolve(expected))
         }
         Budget::MaxUnavailable(share) => {
             let expected = expected_scale(pods, scale)?;
-            (expected, (expected - share.of(expected)).max(0))
+            (expected, (expected - share.resolve(expected)).max(0))
         }
     };
     let since_eviction = |pod: &BudgetedPod| pod.evicted_at.map(|at| now.saturating_since(at));
@@ -135,8 +135,8 @@ pub fn budget_status(
 }
 
 /// Returns the reason of the `DisruptionAllowed` condition, which is True only for `SufficientPods`.
-pub fn condition_reason(status: &Result<BudgetStatus, BudgetError>) -> Word {
-    Word::Borrowed(match status {
+pub fn condition_reason(status: &Result<BudgetStatus, BudgetError>) -> CowStr {
+    CowStr::Borrowed(match status {
         Ok(status) if status.disruptions_allowed > 0 => "SufficientPods",
         Ok(_) => "InsufficientPods",
         Err(_) => "SyncFailed",

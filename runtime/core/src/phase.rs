@@ -62,7 +62,7 @@ impl Init {
     fn count(input: PhaseInput<'_>) -> Self {
         let mut init = Self::default();
         for container in input.spec.init_containers.iter().filter(|c| !c.is_sidecar()) {
-            match Stage::of(container, input.statuses) {
+            match Stage::from_status(container, input.statuses) {
                 Stage::Unknown | Stage::Waiting | Stage::Running { .. } => init.pending = true,
                 Stage::Ended(last) | Stage::WaitingAgain(last) => {
                     init.failed |= last.exit_code != 0 && !may_restart(container, input.spec.restart_policy, last);
@@ -96,7 +96,7 @@ impl Containers {
     fn count(input: PhaseInput<'_>) -> Self {
         let mut all = Self::default();
         for sidecar in input.spec.init_containers.iter().filter(|c| c.is_sidecar()) {
-            match Stage::of(sidecar, input.statuses) {
+            match Stage::from_status(sidecar, input.statuses) {
                 Stage::Unknown => all.unknown = true,
                 Stage::Waiting => {
                     all.waiting = true;
@@ -111,7 +111,7 @@ impl Containers {
             }
         }
         for app in &input.spec.containers {
-            let stage = Stage::of(app, input.statuses);
+            let stage = Stage::from_status(app, input.statuses);
             match stage {
                 Stage::Unknown => all.unknown = true,
                 Stage::Waiting => all.waiting = true,
@@ -138,7 +138,7 @@ enum Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    fn of(container: &ContainerSpec, statuses: Statuses<'a>) -> Self {
+    fn from_status(container: &ContainerSpec, statuses: Statuses<'a>) -> Self {
         let Some(status) = statuses.find(&container.name) else { return Self::Unknown };
         match (&status.state, &status.last_state) {
             (ContainerState::Running { .. }, _) => Self::Running { started: status.started },

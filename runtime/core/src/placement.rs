@@ -60,7 +60,7 @@ pub struct SpreadConstraint {
 
 /// The node attributes that affect scheduling.
 #[derive(Clone, Copy, Debug)]
-pub struct Site<'a> {
+pub struct NodeInfo<'a> {
     /// Name of the node.
     pub name: &'a str,
     /// Labels of the node.
@@ -83,15 +83,15 @@ pub struct Peer<'a> {
 }
 
 /// Returns the scheduler's reason if the node itself does not satisfy the pod's constraints.
-pub fn node_obstacle(placement: &Placement, site: Site<'_>) -> Option<String> {
-    if site.cordoned && !tolerates_cordon(placement) {
+pub fn node_obstacle(placement: &Placement, node: NodeInfo<'_>) -> Option<String> {
+    if node.cordoned && !tolerates_cordon(placement) {
         return Some("node(s) were unschedulable".to_string());
     }
     // A malformed term matches nothing.
-    if !placement.demand.matches(site.name, site.labels).unwrap_or(false) {
+    if !placement.demand.matches(node.name, node.labels).unwrap_or(false) {
         return Some("node(s) didn't match Pod's node affinity/selector".to_string());
     }
-    let taint = scheduling::first_untolerated(site.taints, &placement.tolerations)?;
+    let taint = scheduling::first_untolerated(node.taints, &placement.tolerations)?;
     Some(alloc::format!("node(s) had untolerated taint {{{}: {}}}", taint.key, taint.value))
 }
 
@@ -107,10 +107,10 @@ fn tolerates_cordon(placement: &Placement) -> bool {
 /// Returns the scheduler's reason if affinity or spread constraints are violated. `peers` are all admitted pods.
 pub fn peer_obstacle<'a>(
     pod: Peer<'_>,
-    site: Site<'_>,
+    node: NodeInfo<'_>,
     peers: impl Iterator<Item = Peer<'a>> + Clone,
 ) -> Option<&'static str> {
-    let has = |key: &str| site.labels.contains_key(key);
+    let has = |key: &str| node.labels.contains_key(key);
     let forbids = |theirs: Peer<'_>| {
         let terms = &theirs.placement.anti_affinity;
         terms.iter().any(|term| has(&term.topology_key) && term.matches(theirs.namespace, pod))
@@ -119,10 +119,10 @@ pub fn peer_obstacle<'a>(
         return Some("node(s) didn't satisfy existing pods anti-affinity rules");
     }
     for term in &pod.placement.affinity {
-        let company = peers.clone().any(|peer| term.matches(pod.namespace, peer));
+        let has_match = peers.clone().any(|peer| term.matches(pod.namespace, peer));
         // The first pod of a set with affinity to itself may be scheduled without a matching peer.
-        let may_begin = || pod.placement.affinity.iter().all(|term| term.matches(pod.namespace, pod));
-        if !has(&term.topology_key) || !(company || may_begin()) {
+        let matches_itself = || pod.placement.affinity.iter().all(|term| term.matches(pod.namespace, pod));
+        if !has(&term.topology_key) || !(has_match || matches_itself()) {
             return Some("node(s) didn't match pod affinity rules");
         }
     }
@@ -131,7 +131,7 @@ pub fn peer_obstacle<'a>(
     if pod.placement.anti_affinity.iter().any(unwanted) {
         return Some("node(s) didn't match pod anti-affinity rules");
     }
-    pod.placement.spread.iter().find_map(|constraint| constraint.obstacle(pod, site, peers.clone()))
+    pod.placement.spread.iter().find_map(|constraint| constraint.violation(pod, node, peers.clone()))
 }
 
 impl PodTerm {
@@ -150,13 +150,13 @@ impl PodTerm {
 impl SpreadConstraint {
     /// Returns the reason if the constraint is violated. A single node is a single domain, so other pods add skew only
     /// if `minDomains` is above 1.
-    fn obstacle<'a>(
+    fn violation<'a>(
         &self,
         pod: Peer<'_>,
-        site: Site<'_>,
+        node: NodeInfo<'_>,
         peers: impl Iterator<Item = Peer<'a>>,
     ) -> Option<&'static str> {
-        if !site.labels.contains_key(&self.topology_key) {
+        if !node.labels.contains_key(&self.topology_key) {
             return Some("node(s) didn't match pod topology spread constraints (missing required label)");
         }
         let counts = |peer: &Peer<'_>| peer.namespace == pod.namespace && self.selector.matches(peer.labels);

@@ -3,7 +3,7 @@
 //! Inputs update the state ([`Pod::observe`]). [`Pod::sync`] then computes the required actions from the whole state.
 
 mod disruption;
-mod ending;
+mod termination;
 mod generation;
 mod observe;
 mod persisting;
@@ -11,7 +11,7 @@ mod probing;
 mod report;
 mod resize;
 mod restoring;
-mod seat;
+mod admission_state;
 mod slot;
 mod start_order;
 mod starting;
@@ -23,13 +23,13 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use ending::Ending;
-pub(crate) use ending::NodeVerdict;
+use termination::Termination;
+pub(crate) use termination::NodeVerdict;
 use generation::Generation;
 pub(crate) use probing::ProbeResult;
 use resize::Resize;
-pub(crate) use resize::{DeferredPlace, Pending};
-use seat::Seat;
+pub(crate) use resize::{DeferredKey, Pending};
+use admission_state::AdmissionState;
 use serde::{Deserialize, Serialize};
 use slot::{Slot, SlotState};
 
@@ -41,18 +41,18 @@ use crate::qos;
 use crate::reasons;
 use crate::runtime::{RuntimeStatus, Verdict};
 use crate::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec, ProbeKind, ResourceList};
-use crate::status::{PodStatus, Word};
+use crate::status::{PodStatus, CowStr};
 use crate::time::Instant;
 
 /// The context of a pod sync: the current time, the node's configuration and the action queue.
-pub(crate) struct Out<'a> {
+pub(crate) struct SyncContext<'a> {
     pub(crate) now: Instant,
     pub(crate) config: &'a NodeConfig,
     pub(crate) actions: &'a mut VecDeque<Action>,
 }
 
-impl Out<'_> {
-    fn order(&mut self, action: Action) {
+impl SyncContext<'_> {
+    fn emit(&mut self, action: Action) {
         self.actions.push_back(action);
     }
 }
@@ -80,7 +80,7 @@ pub(crate) struct Pod {
     pub(crate) charged: Option<ResourceList>,
     /// The pod's entry in the node's index of deferred resizes.
     #[serde(skip)]
-    pub(crate) deferred: Option<DeferredPlace>,
+    pub(crate) deferred: Option<DeferredKey>,
     /// Whether the pod is in the node's queue of pending pods.
     #[serde(skip)]
     pub(crate) queued: bool,
@@ -89,7 +89,7 @@ pub(crate) struct Pod {
     suspended: bool,
     /// The pods that must terminate before this one fits, or `None` if no preemption is in progress for it.
     pub(crate) nomination: Option<BTreeSet<PodUid>>,
-    seat: Seat,
+    seat: AdmissionState,
     /// Time at which the pod is evicted for a taint that it tolerates only temporarily.
     taint_deadline: Option<Instant>,
     resize: Resize,
@@ -97,7 +97,7 @@ pub(crate) struct Pod {
     slots: Vec<Slot>,
     runtime: RuntimeStatus,
     sandbox: SandboxState,
-    ending: Option<Ending>,
+    ending: Option<Termination>,
     /// Whether `RestartAllContainers` is in progress (RESTART-09).
     restart_all: bool,
     recorder: Recorder,
@@ -140,7 +140,7 @@ impl Pod {
             queued: false,
             suspended: false,
             nomination: None,
-            seat: Seat::Waiting { reason: Word::Borrowed(reasons::UNSCHEDULABLE), message: String::new() },
+            seat: AdmissionState::Waiting { reason: CowStr::Borrowed(reasons::UNSCHEDULABLE), message: String::new() },
             taint_deadline: None,
             resize: Resize::default(),
             generation: Generation::default(),
@@ -152,14 +152,14 @@ impl Pod {
             recorder: Recorder::default(),
             persisted: None,
         };
-        pod.begin_generation();
+        pod.init_generation();
         pod.add_slots();
         pod
     }
 
     /// Applies a changed spec. Instances whose container definition differs are marked as outdated (POD-08).
-    pub(crate) fn update(&mut self, meta: PodMeta, spec: PodSpec, out: &mut Out<'_>) {
-        if !self.may_become(&meta, &spec) {
+    pub(crate) fn update(&mut self, meta: PodMeta, spec: PodSpec, out: &mut SyncContext<'_>) {
+        if !self.is_valid_update(&meta, &spec) {
             return;
         }
         let known: Vec<u64> = (0..self.slots.len()).map(|index| self.container(index).hash).collect();
@@ -167,8 +167,8 @@ impl Pod {
             self.persisted = None;
         }
         self.pin_starting_images(&spec);
-        self.number_generation(meta, &spec);
-        self.take_spec(spec, out.now);
+        self.update_generation(meta, &spec);
+        self.apply_spec(spec, out.now);
         self.add_slots();
         for (index, before) in known.into_iter().enumerate() {
             let hash = self.container(index).hash;
@@ -177,11 +177,11 @@ impl Pod {
             }
             let slot = &mut self.slots[index];
             match slot.state {
-                SlotState::Idle => slot.forget_failures(),
+                SlotState::Idle => slot.reset_backoff(),
                 SlotState::Pulling { .. } | SlotState::Fetching { .. } => {
                     // The image may have changed, so the result of the pull is stale.
                     slot.state = SlotState::Idle;
-                    slot.forget_failures();
+                    slot.reset_backoff();
                 }
                 SlotState::Starting { .. } | SlotState::Live(_) => {}
             }
@@ -193,7 +193,7 @@ impl Pod {
     }
 
     /// Returns true if the update keeps the pod's name and containers. Only ephemeral containers may be added (POD-08).
-    fn may_become(&self, meta: &PodMeta, spec: &PodSpec) -> bool {
+    fn is_valid_update(&self, meta: &PodMeta, spec: &PodSpec) -> bool {
         (&self.meta.namespace, &self.meta.name) == (&meta.namespace, &meta.name)
             && same_names(&self.spec.init_containers, &spec.init_containers)
             && same_names(&self.spec.containers, &spec.containers)
@@ -280,15 +280,15 @@ impl Pod {
     /// Records an event about a container or, without a slot, about the pod.
     pub(crate) fn event(
         &mut self,
-        out: &mut Out<'_>,
+        out: &mut SyncContext<'_>,
         slot: Option<usize>,
         kind: EventKind,
-        reason: impl Into<Word>,
+        reason: impl Into<CowStr>,
         message: impl Into<String>,
     ) {
         let field_path = slot.map(|slot| self.slots[slot].field_path()).unwrap_or_default();
         let event = self.recorder.record(&self.uid, out, field_path, kind, reason.into(), message.into());
-        out.order(Action::Record { event });
+        out.emit(Action::Record { event });
     }
 }
 

@@ -150,8 +150,8 @@ impl Prober {
         let Some(instance) = view.instance.filter(|instance| !instance.id.is_empty()) else {
             return Begun { changed: false, next: Next::Wait };
         };
-        let renewed = self.take_up(&instance);
-        let (published, next) = self.judge(view.deleting, &instance, probe, now);
+        let renewed = self.switch_instance(&instance);
+        let (published, next) = self.evaluate(view.deleting, &instance, probe, now);
         let changed = published.is_some_and(|verdict| self.publish(verdict));
         Begun { changed: renewed || changed, next }
     }
@@ -193,7 +193,7 @@ impl Prober {
 
     /// Switches to a new instance, which starts with the initial result unless it was adopted (NODE-03). An adopted
     /// sidecar that had started keeps its startup success, so later init containers need not wait for another probe.
-    fn take_up(&mut self, instance: &InstanceView<'_>) -> bool {
+    fn switch_instance(&mut self, instance: &InstanceView<'_>) -> bool {
         if self.id == instance.id {
             return false;
         }
@@ -209,7 +209,7 @@ impl Prober {
         }
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         deleting: bool,
         instance: &InstanceView<'_>,
@@ -310,8 +310,8 @@ mod tests {
 
     #[test]
     fn deletion_stops_liveness_but_not_readiness() {
-        let going = View { deleting: true, ..view("c1", true) };
-        assert_eq!(begin(&mut Prober::new(ProbeKind::Liveness), &going), Next::Stop);
-        assert_eq!(begin(&mut Prober::new(ProbeKind::Readiness), &going), Next::Probe);
+        let deleting = View { deleting: true, ..view("c1", true) };
+        assert_eq!(begin(&mut Prober::new(ProbeKind::Liveness), &deleting), Next::Stop);
+        assert_eq!(begin(&mut Prober::new(ProbeKind::Readiness), &deleting), Next::Probe);
     }
 }

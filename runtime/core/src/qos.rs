@@ -33,15 +33,15 @@ const COMPUTE: [&str; 2] = ["cpu", "memory"];
 
 /// Returns the class of a pod: from its pod-level resources if set, otherwise from all init and app containers.
 pub fn qos_class(pod: &PodSpec) -> QosClass {
-    match pod.resources.as_ref().filter(|resources| says_something(resources)) {
+    match pod.resources.as_ref().filter(|resources| has_pod_level_resources(resources)) {
         Some(resources) => class_of([resources].into_iter()),
         None => class_of(pod.init_containers.iter().chain(&pod.containers).map(|c: &ContainerSpec| &c.resources)),
     }
 }
 
 fn class_of<'a>(all: impl Iterator<Item = &'a Resources> + Clone) -> QosClass {
-    let asks = |list: &ResourceList| COMPUTE.iter().any(|name| amount(list, name).is_some());
-    if !all.clone().any(|resources| asks(&resources.requests) || asks(&resources.limits)) {
+    let has_compute = |list: &ResourceList| COMPUTE.iter().any(|name| amount(list, name).is_some());
+    if !all.clone().any(|resources| has_compute(&resources.requests) || has_compute(&resources.limits)) {
         return QosClass::BestEffort;
     }
     let every_limit_set = all.clone().all(|r| COMPUTE.iter().all(|name| amount(&r.limits, name).is_some()));
@@ -59,7 +59,7 @@ fn amount<'a>(list: &'a ResourceList, name: &str) -> Option<&'a Quantity> {
     list.get(name).filter(|amount| !amount.is_zero() && !amount.is_negative())
 }
 
-fn says_something(resources: &Resources) -> bool {
+fn has_pod_level_resources(resources: &Resources) -> bool {
     resources.requests.keys().chain(resources.limits.keys()).any(|name| is_pod_level(name))
 }
 

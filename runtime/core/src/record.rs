@@ -99,8 +99,8 @@ impl PodRecord {
     }
 
     /// Encodes a record without cloning the pod. Serialisation skips the fields that a record omits.
-    pub(crate) fn write(saved_at: Instant, pod: &Pod, room: &mut [u8]) -> Option<usize> {
-        postcard::to_slice(&(VERSION, saved_at, pod), room).ok().map(|bytes| bytes.len())
+    pub(crate) fn write(saved_at: Instant, pod: &Pod, buffer: &mut [u8]) -> Option<usize> {
+        postcard::to_slice(&(VERSION, saved_at, pod), buffer).ok().map(|bytes| bytes.len())
     }
 
     pub(crate) fn into_pod(self) -> Pod {
@@ -149,11 +149,11 @@ impl PodRecord {
 
     /// Returns true if the pod had terminated or was terminating, and so needs no more node resources.
     pub fn is_ending(&self) -> bool {
-        self.pod.is_ending()
+        self.pod.is_terminating()
     }
 
     /// Returns true if the pod was being deleted.
-    pub const fn is_leaving(&self) -> bool {
+    pub const fn is_deleting(&self) -> bool {
         self.pod.deletion.is_some()
     }
 
@@ -169,7 +169,7 @@ impl PodRecord {
 
     /// Returns true if the pod is waiting for admission and nothing of it was started.
     pub fn is_waiting(&self) -> bool {
-        self.pod.is_waiting() && !self.pod.is_ending()
+        self.pod.is_waiting() && !self.pod.is_terminating()
     }
 
     /// Encodes the record for persisting.

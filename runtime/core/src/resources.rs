@@ -33,32 +33,32 @@ pub fn is_pod_level(resource: &str) -> bool {
 }
 
 fn over_containers(pod: &PodSpec, list: impl Fn(&Resources) -> &ResourceList) -> ResourceList {
-    let of = |container: &ContainerSpec| list(&container.resources).clone();
-    let mut at_work = ResourceList::new();
+    let amounts = |container: &ContainerSpec| list(&container.resources).clone();
+    let mut running = ResourceList::new();
     for container in &pod.containers {
-        add(&mut at_work, &of(container));
+        add(&mut running, &amounts(container));
     }
     // A regular init container runs together with the sidecars that started before it.
-    let (mut sidecars, mut worst_init) = (ResourceList::new(), ResourceList::new());
+    let (mut sidecars, mut init_peak) = (ResourceList::new(), ResourceList::new());
     for container in &pod.init_containers {
-        let mut at_once = of(container);
+        let mut concurrent = amounts(container);
         if container.is_sidecar() {
-            add(&mut at_work, &at_once);
-            add(&mut sidecars, &at_once);
-            at_once.clone_from(&sidecars);
+            add(&mut running, &concurrent);
+            add(&mut sidecars, &concurrent);
+            concurrent.clone_from(&sidecars);
         } else {
-            add(&mut at_once, &sidecars);
+            add(&mut concurrent, &sidecars);
         }
-        raise(&mut worst_init, &at_once);
+        raise(&mut init_peak, &concurrent);
     }
-    raise(&mut at_work, &worst_init);
-    at_work
+    raise(&mut running, &init_peak);
+    running
 }
 
 fn set_pod_level(total: &mut ResourceList, pod: &PodSpec, list: impl Fn(&Resources) -> &ResourceList) {
     let Some(resources) = &pod.resources else { return };
-    let bounded = list(resources).iter().filter(|(name, _)| is_pod_level(name));
-    total.extend(bounded.map(|(name, amount)| (name.clone(), amount.clone())));
+    let pod_level = list(resources).iter().filter(|(name, _)| is_pod_level(name));
+    total.extend(pod_level.map(|(name, amount)| (name.clone(), amount.clone())));
 }
 
 fn add(total: &mut ResourceList, more: &ResourceList) {
@@ -66,9 +66,9 @@ fn add(total: &mut ResourceList, more: &ResourceList) {
 }
 
 fn raise(total: &mut ResourceList, at_least: &ResourceList) {
-    merge(total, at_least, |most, amount| {
-        if amount > most {
-            most.clone_from(amount);
+    merge(total, at_least, |max, amount| {
+        if amount > max {
+            max.clone_from(amount);
         }
     });
 }

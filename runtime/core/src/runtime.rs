@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::Instant;
 
 /// The sandboxes and instances of a pod, as the runtime reports them.
@@ -56,7 +56,7 @@ pub struct Instance {
     /// The terminating signal, or 0 if there was none.
     pub signal: i32,
     /// Termination reason, if exited.
-    pub reason: Word,
+    pub reason: CowStr,
     /// Termination message.
     pub message: String,
     /// `imageID`.
@@ -128,7 +128,7 @@ pub enum StopReason {
 
 impl RuntimeStatus {
     /// Returns the instances of a container, newest first.
-    pub fn of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Instance> {
+    pub fn instances_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Instance> {
         self.instances.iter().filter(move |i| i.name == name)
     }
 

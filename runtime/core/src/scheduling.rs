@@ -50,7 +50,7 @@ pub enum TolerationOperator {
 impl Toleration {
     /// Returns true if this toleration matches the taint.
     pub fn tolerates(&self, taint: &Taint) -> bool {
-        let any_or = |wanted: &str, is: &str| wanted.is_empty() || wanted == is;
+        let any_or = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
         any_or(&self.effect, &taint.effect)
             && any_or(&self.key, &taint.key)
             && match self.operator {
@@ -77,8 +77,8 @@ pub fn tolerated_seconds(taints: &[Taint], tolerations: &[Toleration]) -> Option
         if used.peek().is_none() {
             return Some(0);
         }
-        let least = used.filter_map(|toleration| toleration.seconds).min();
-        shortest = shortest.into_iter().chain(least).min();
+        let min_seconds = used.filter_map(|toleration| toleration.seconds).min();
+        shortest = shortest.into_iter().chain(min_seconds).min();
     }
     shortest.map(|seconds| seconds.max(0))
 }
@@ -166,10 +166,10 @@ impl NodeSelectorRequirement {
         let [value] = self.values.as_slice() else {
             return Err(SelectorError::new(alloc::format!("field {:?} needs one value", self.key)));
         };
-        let is = if self.key == "metadata.name" { node_name } else { "" };
+        let actual = if self.key == "metadata.name" { node_name } else { "" };
         match self.operator.as_str() {
-            "In" => Ok(value == is),
-            "NotIn" => Ok(value != is),
+            "In" => Ok(value == actual),
+            "NotIn" => Ok(value != actual),
             other => {
                 Err(SelectorError::new(alloc::format!("{other:?} is not an operator for fields: use In or NotIn")))
             }

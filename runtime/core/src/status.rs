@@ -11,7 +11,7 @@ use crate::spec::{ResourceList, Resources};
 use crate::time::Instant;
 
 /// A short identifier that is usually a constant, such as a reason or a condition type.
-pub type Word = Cow<'static, str>;
+pub type CowStr = Cow<'static, str>;
 
 /// `status` of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct PodStatus {
     /// `message`.
     pub message: String,
     /// `reason`, such as `Evicted` or `DeadlineExceeded`.
-    pub reason: Word,
+    pub reason: CowStr,
     /// `podIPs`; the first is `podIP`.
     pub pod_ips: Vec<String>,
     /// `startTime`: when the node admitted the pod.
@@ -78,11 +78,11 @@ impl Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// `type`, such as `Ready`.
-    pub kind: Word,
+    pub kind: CowStr,
     /// `status`.
     pub status: ConditionStatus,
     /// `reason`.
-    pub reason: Word,
+    pub reason: CowStr,
     /// `message`.
     pub message: String,
     /// `lastTransitionTime`: when `status` last changed (COND-02).
@@ -141,7 +141,7 @@ pub enum ContainerState {
     /// Waiting to be started or restarted.
     Waiting {
         /// Reason, such as `CrashLoopBackOff` (STATE-02).
-        reason: Word,
+        reason: CowStr,
         /// Human-readable message.
         message: String,
     },
@@ -156,7 +156,7 @@ pub enum ContainerState {
 
 impl Default for ContainerState {
     fn default() -> Self {
-        Self::Waiting { reason: Word::Borrowed(""), message: String::new() }
+        Self::Waiting { reason: CowStr::Borrowed(""), message: String::new() }
     }
 }
 
@@ -168,7 +168,7 @@ pub struct Terminated {
     /// `signal`, 0 if none.
     pub signal: i32,
     /// Reason, such as `Completed`, `Error` or `OOMKilled` (STATE-03).
-    pub reason: Word,
+    pub reason: CowStr,
     /// Termination message.
     pub message: String,
     /// When it started.

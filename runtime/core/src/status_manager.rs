@@ -48,12 +48,12 @@ pub fn merge(old: &PodStatus, mut new: PodStatus, could_have_running_containers:
 /// the app containers of a pod that did not finish initializing, and init containers that were not reached.
 pub fn terminate(meta: &PodMeta, spec: &PodSpec, status: &mut PodStatus) {
     if has_been_initialized(spec, status) {
-        status.container_statuses.iter_mut().for_each(fill_in_end);
+        status.container_statuses.iter_mut().for_each(mark_lost);
     }
     let last_reached = status.init_container_statuses.iter().rposition(has_left_waiting);
     // The first init container always counts as reached.
     let reached = last_reached.map_or(1, |last| last + 1);
-    status.init_container_statuses.iter_mut().take(reached).for_each(fill_in_end);
+    status.init_container_statuses.iter_mut().take(reached).for_each(mark_lost);
 
     if !meta.is_static && !status.phase.is_terminal() {
         status.phase = Phase::Failed;
@@ -73,8 +73,8 @@ pub fn check_transition(spec: &PodSpec, old: &PodStatus, new: &PodStatus) -> Res
     for (init, specs, old, new) in [apps, inits] {
         let revived = old.iter().find(|was| {
             let is = new.iter().find(|is| is.name == was.name);
-            let ended_for_good = end(was).is_some_and(|end| is_final(spec, specs, was, end));
-            ended_for_good && is.is_some_and(|is| end(is).is_none())
+            let was_final = terminated_state(was).is_some_and(|end| is_final(spec, specs, was, end));
+            was_final && is.is_some_and(|is| terminated_state(is).is_none())
         });
         if let Some(status) = revived {
             return Err(IllegalTransition { container: status.name.clone(), init });
@@ -149,7 +149,7 @@ fn has_been_initialized(spec: &PodSpec, status: &PodStatus) -> bool {
         Some(container) if container.is_sidecar() => {
             matches!(last.state, ContainerState::Running { .. }) && last.started
         }
-        Some(_) => end(last).into_iter().chain(&last.last_state).any(|end| end.exit_code == 0),
+        Some(_) => terminated_state(last).into_iter().chain(&last.last_state).any(|end| end.exit_code == 0),
         None => false,
     }
 }
@@ -158,8 +158,8 @@ fn has_left_waiting(status: &ContainerStatus) -> bool {
     !matches!(status.state, ContainerState::Waiting { .. }) || status.last_state.is_some()
 }
 
-fn fill_in_end(status: &mut ContainerStatus) {
-    if end(status).is_none() {
+fn mark_lost(status: &mut ContainerStatus) {
+    if terminated_state(status).is_none() {
         status.state = ContainerState::Terminated(api_status::lost(reasons::LOST_AT_TERMINATION));
     }
 }
@@ -173,7 +173,7 @@ fn is_final(spec: &PodSpec, specs: &[ContainerSpec], status: &ContainerStatus, e
     container.is_none_or(|c| !restart::should_restart_after_exit(c, spec.restart_policy, end.exit_code))
 }
 
-fn end(status: &ContainerStatus) -> Option<&Terminated> {
+fn terminated_state(status: &ContainerStatus) -> Option<&Terminated> {
     match &status.state {
         ContainerState::Terminated(end) => Some(end),
         ContainerState::Waiting { .. } | ContainerState::Running { .. } => None,

@@ -59,11 +59,11 @@ struct Machine {
 }
 
 impl Machine {
-    fn new(processors: usize) -> Self {
+    fn new(cpus: usize) -> Self {
         Self {
             queue: RunQueue::default(),
             now: Instant::ZERO,
-            idle: processors,
+            idle: cpus,
             programs: Vec::new(),
             next: BinaryHeap::new(),
         }
@@ -76,11 +76,11 @@ impl Machine {
     /// Adds a container and starts a program in it.
     fn run(&mut self, pod: Pod, share: CpuShare, program: Program) -> Member {
         let member = self.queue.add(self.now, pod, share).expect("the pod exists");
-        self.begin(member, program);
+        self.start(member, program);
         member
     }
 
-    fn begin(&mut self, member: Member, program: Program) {
+    fn start(&mut self, member: Member, program: Program) {
         let left = program.computes;
         self.programs.push(Running { program, member, left, wants: self.now, longest_wait: Duration::ZERO });
         self.next.push(Reverse((self.now, Next::Wakes(self.programs.len() - 1))));
@@ -101,7 +101,7 @@ impl Machine {
             self.next.pop();
             self.now = at;
             match next {
-                Next::Wakes(number) => self.wants(number),
+                Next::Wakes(number) => self.enqueue(number),
                 Next::Done(number, slice, turn) => self.done(number, slice, turn),
                 Next::Refill => {}
             }
@@ -110,7 +110,7 @@ impl Machine {
         self.now = end;
     }
 
-    fn wants(&mut self, number: usize) {
+    fn enqueue(&mut self, number: usize) {
         self.programs[number].wants = self.now;
         self.queue.wait(self.now, self.programs[number].member, number);
     }
@@ -123,10 +123,10 @@ impl Machine {
             running.left = running.program.computes;
             let wakes = self.now + running.program.sleeps;
             self.next.push(Reverse((wakes, Next::Wakes(number))));
-        } else if self.queue.may_go_on(self.now, running.member, turn) {
+        } else if self.queue.may_continue(self.now, running.member, turn) {
             return self.slice(number, turn);
         } else {
-            self.wants(number);
+            self.enqueue(number);
         }
         self.idle += 1;
     }
@@ -168,7 +168,7 @@ impl Machine {
 }
 
 #[track_caller]
-fn near(shares: &[f64], wanted: &[f64], points: f64) {
+fn assert_near(shares: &[f64], wanted: &[f64], points: f64) {
     let is_near =
         shares.len() == wanted.len() && shares.iter().zip(wanted).all(|(is, want)| (is - want).abs() <= points);
     assert!(is_near, "{shares:?} is not {wanted:?}");
@@ -189,11 +189,11 @@ fn weights_and_quotas_match_cgroups() {
 
 #[test]
 fn cpu_is_shared_in_proportion_to_requests() {
-    for processors in [1, 2] {
-        let mut machine = Machine::new(processors);
+    for cpus in [1, 2] {
+        let mut machine = Machine::new(cpus);
         let members = [100, 200, 400, 300].map(|millis| machine.single(request(millis), BUSY));
-        let all = 100.0 * processors as f64;
-        near(&machine.shares(members, ms(10_000)), &[10.0, 20.0, 40.0, 30.0].map(|part| part * all / 100.0), 0.6);
+        let all = 100.0 * cpus as f64;
+        assert_near(&machine.shares(members, ms(10_000)), &[10.0, 20.0, 40.0, 30.0].map(|part| part * all / 100.0), 0.6);
     }
 }
 
@@ -206,19 +206,19 @@ fn containers_divide_their_pods_share() {
     let second = machine.run(pod, request(150), Program { computes: ms(3), sleeps: ms(9_000) });
     machine.run_for(ms(1000));
     // CPU time that a container leaves unused goes to its own pod first.
-    near(&machine.shares([other, first, second], ms(5000)), &[50.0, 50.0, 0.0], 0.5);
-    machine.begin(second, BUSY);
-    near(&machine.shares([other, first, second], ms(10_000)), &[50.0, 12.5, 37.5], 0.5);
+    assert_near(&machine.shares([other, first, second], ms(5000)), &[50.0, 50.0, 0.0], 0.5);
+    machine.start(second, BUSY);
+    assert_near(&machine.shares([other, first, second], ms(10_000)), &[50.0, 12.5, 37.5], 0.5);
 }
 
 #[test]
 fn zero_request_gets_leftovers_and_never_starves() {
     let mut machine = Machine::new(1);
     let least = machine.single(request(0), BUSY);
-    near(&machine.shares([least], ms(1000)), &[100.0], 0.1);
+    assert_near(&machine.shares([least], ms(1000)), &[100.0], 0.1);
     let other = machine.single(request(1000), BUSY);
     let shares = machine.shares([least, other], ms(60_000));
-    near(&shares, &[0.2, 99.8], 0.1);
+    assert_near(&shares, &[0.2, 99.8], 0.1);
     assert!(shares[0] > 0.1, "{shares:?}");
 }
 
@@ -226,18 +226,18 @@ fn zero_request_gets_leftovers_and_never_starves() {
 fn limit_holds_under_any_load() {
     for millis in [10, 50, 100, 250, 500, 900, 1000] {
         for busy in [0, 1, 3] {
-            for processors in [1, 2] {
-                let mut machine = Machine::new(processors);
+            for cpus in [1, 2] {
+                let mut machine = Machine::new(cpus);
                 // Low requests, so that the limited container can reach its limit.
                 let others: Vec<_> = (0..busy).map(|_| machine.single(request(10), BUSY)).collect();
                 let member = machine.single(CpuShare { request: 100_000, limit: Some(millis) }, BUSY);
                 let wanted = millis as f64 / 10.0;
                 // A container that needs a whole CPU and yields briefly gets it back after one quantum.
-                near(&machine.shares([member], ms(10_000)), &[wanted], 1.0);
+                assert_near(&machine.shares([member], ms(10_000)), &[wanted], 1.0);
                 // The others get the CPU time above the limit.
-                let of_others: Duration = others.iter().map(|other| machine.usage(*other).cpu).sum();
-                let rest = (100.0 * processors.min(busy + 1) as f64 - wanted).min(100.0 * busy as f64);
-                near(&[of_others.as_secs_f64() * 10.0], &[rest], 1.0);
+                let others_usage: Duration = others.iter().map(|other| machine.usage(*other).cpu).sum();
+                let rest = (100.0 * cpus.min(busy + 1) as f64 - wanted).min(100.0 * busy as f64);
+                assert_near(&[others_usage.as_secs_f64() * 10.0], &[rest], 1.0);
             }
         }
     }
@@ -251,9 +251,9 @@ fn throttling_is_reported_in_stats() {
     let free = machine.single(request(100), Program { computes: ms(2), sleeps: ms(48) });
     machine.run_for(ms(10_050));
     let Usage { cpu, quota } = machine.usage(limited);
-    near(&[cpu.as_secs_f64()], &[2.525], 0.03);
+    assert_near(&[cpu.as_secs_f64()], &[2.525], 0.03);
     assert!((100..=101).contains(&quota.periods) && (100..=101).contains(&quota.throttled_periods), "{quota:?}");
-    near(&[quota.throttled.as_secs_f64()], &[7.1], 0.2);
+    assert_near(&[quota.throttled.as_secs_f64()], &[7.1], 0.2);
     let quota = machine.usage(modest).quota;
     assert!(quota.periods >= 99 && quota.throttled_periods == 0 && quota.throttled.is_zero(), "{quota:?}");
     assert_eq!(machine.usage(free).quota, Default::default());
@@ -266,10 +266,10 @@ fn pod_limit_caps_all_containers_together() {
     let members = [machine.run(pod, request(100), BUSY), machine.run(pod, request(200), BUSY)];
     let other = machine.single(request(1), BUSY);
     let [first, second, other] = machine.shares([members[0], members[1], other], ms(10_000));
-    near(&[first + second], &[60.0], 0.5);
+    assert_near(&[first + second], &[60.0], 0.5);
     assert!(first > 15.0 && second > 15.0, "{first} {second}");
     // The other pod waits while both containers run, and has a whole CPU otherwise.
-    near(&[other], &[70.0], 1.0);
+    assert_near(&[other], &[70.0], 1.0);
     let usage = machine.queue.usage_of_pod(pod).expect("the pod exists");
     assert!(usage.quota.throttled_periods >= 99, "{usage:?}");
 }
@@ -279,20 +279,20 @@ fn share_change_takes_effect_immediately() {
     let mut machine = Machine::new(1);
     let pod = machine.pod(limit(100));
     let member = machine.run(pod, limit(100), BUSY);
-    near(&machine.shares([member], ms(5000)), &[10.0], 0.3);
+    assert_near(&machine.shares([member], ms(5000)), &[10.0], 0.3);
     machine.queue.change_pod(machine.now, pod, limit(400));
     machine.queue.change(machine.now, member, limit(400));
-    near(&machine.shares([member], ms(5000)), &[40.0], 0.5);
+    assert_near(&machine.shares([member], ms(5000)), &[40.0], 0.5);
     machine.queue.change_pod(machine.now, pod, request(100));
     machine.queue.change(machine.now, member, request(100));
-    machine.begin(member, BUSY);
-    near(&machine.shares([member], ms(5000)), &[100.0], 0.1);
+    machine.start(member, BUSY);
+    assert_near(&machine.shares([member], ms(5000)), &[100.0], 0.1);
     let other = machine.single(request(100), BUSY);
-    near(&machine.shares([member, other], ms(5000)), &[50.0, 50.0], 0.5);
+    assert_near(&machine.shares([member, other], ms(5000)), &[50.0, 50.0], 0.5);
     machine.queue.change(machine.now, other, request(300));
     let pod = machine.pod(request(300));
     let third = machine.run(pod, request(1), BUSY);
-    near(&machine.shares([member, other, third], ms(10_000)), &[20.0, 20.0, 60.0], 0.5);
+    assert_near(&machine.shares([member, other, third], ms(10_000)), &[20.0, 20.0, 60.0], 0.5);
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn briefly_sleeping_task_keeps_its_share() {
                 "{computes:?} {sleeps:?} {others}m: {blocks} {busy}"
             );
             // The CPU never idles while a program is runnable.
-            near(&[blocks + busy], &[100.0], 0.2);
+            assert_near(&[blocks + busy], &[100.0], 0.2);
         }
     }
 }
@@ -341,24 +341,24 @@ fn unused_share_does_not_accumulate() {
     // Each program is single-threaded, so the first can use at most one of the two CPUs, although its share is larger.
     let mut machine = Machine::new(2);
     let members = [4000, 200, 100].map(|millis| machine.single(request(millis), BUSY));
-    near(&machine.shares(members, ms(60_000)), &[100.0, 66.7, 33.3], 0.5);
+    assert_near(&machine.shares(members, ms(60_000)), &[100.0, 66.7, 33.3], 0.5);
     // A sleeping program does not accumulate credit either.
     let sleeper = machine.single(request(100), Program { computes: ms(1), sleeps: ms(100_000) });
     machine.run_for(ms(90_000));
     let late = machine.single(request(100), BUSY);
-    machine.begin(sleeper, BUSY);
+    machine.start(sleeper, BUSY);
     let [first, second, third] = members;
-    near(&machine.shares([first, second, third, sleeper, late], ms(1000)), &[100.0, 40.0, 20.0, 20.0, 20.0], 2.0);
+    assert_near(&machine.shares([first, second, third, sleeper, late], ms(1000)), &[100.0, 40.0, 20.0, 20.0, 20.0], 2.0);
 }
 
 #[test]
 fn tasks_of_one_container_divide_its_share() {
     let mut machine = Machine::new(1);
     let member = machine.single(request(100), BUSY);
-    machine.begin(member, BUSY);
-    machine.begin(member, Program { computes: ms(1), sleeps: ms(10) });
+    machine.start(member, BUSY);
+    machine.start(member, Program { computes: ms(1), sleeps: ms(10) });
     let other = machine.single(request(100), BUSY);
-    near(&machine.shares([member, other], ms(10_000)), &[50.0, 50.0], 0.5);
+    assert_near(&machine.shares([member, other], ms(10_000)), &[50.0, 50.0], 0.5);
     let longest = machine.programs.iter().map(|program| program.longest_wait).max();
     assert!(longest.is_some_and(|longest| longest < ms(20)), "{longest:?}");
 }
@@ -416,13 +416,13 @@ proptest! {
                 Step::Remove(which) if !members.is_empty() => {
                     let (_, member) = members.swap_remove(which % members.len());
                     queue.remove(member);
-                    waiting.retain(|_, of| *of != member);
+                    waiting.retain(|_, owner| *owner != member);
                 }
                 Step::RemovePod(which) if !pods.is_empty() => {
                     let gone = pods.swap_remove(which % pods.len());
                     queue.remove_pod(gone);
-                    let of_it: Vec<_> = members.extract_if(.., |(pod, _)| *pod == gone).map(|(_, member)| member).collect();
-                    waiting.retain(|_, of| !of_it.contains(of));
+                    let removed: Vec<_> = members.extract_if(.., |(pod, _)| *pod == gone).map(|(_, member)| member).collect();
+                    waiting.retain(|_, owner| !removed.contains(owner));
                     prop_assert_eq!(queue.add(now, gone, CpuShare::default()), None);
                 }
                 Step::Change(which, share) if !members.is_empty() => queue.change(now, members[which % members.len()].1, share),

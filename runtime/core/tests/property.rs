@@ -17,7 +17,7 @@ use proptest::prelude::*;
 
 const PODS: usize = 3;
 const GRACE_SECONDS: i64 = 20;
-const MOST_GRACE_SECONDS: i64 = 40;
+const MAX_GRACE_SECONDS: i64 = 40;
 
 /// A random operation. Indexes select among the items that exist at that moment.
 #[derive(Clone, Copy, Debug)]
@@ -32,12 +32,12 @@ enum Operation {
     },
     /// Responds to an action with success or failure.
     Answer {
-        order: usize,
-        well: bool,
+        index: usize,
+        succeeds: bool,
     },
     /// Responds to an action with a wrong attempt number.
     Stale {
-        order: usize,
+        index: usize,
     },
     Exit {
         instance: usize,
@@ -67,10 +67,10 @@ fn operation_or_interruption() -> impl Strategy<Value = Operation> {
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         1 => (0..PODS, 0..SHAPES.len()).prop_map(|(pod, shape)| Operation::Apply { pod, shape }),
-        1 => (0..PODS, prop_oneof![Just(None), (0..MOST_GRACE_SECONDS).prop_map(Some)])
+        1 => (0..PODS, prop_oneof![Just(None), (0..MAX_GRACE_SECONDS).prop_map(Some)])
             .prop_map(|(pod, grace)| Operation::Delete { pod, grace }),
-        12 => (any::<usize>(), prop::bool::weighted(0.8)).prop_map(|(order, well)| Operation::Answer { order, well }),
-        1 => any::<usize>().prop_map(|order| Operation::Stale { order }),
+        12 => (any::<usize>(), prop::bool::weighted(0.8)).prop_map(|(index, succeeds)| Operation::Answer { index, succeeds }),
+        1 => any::<usize>().prop_map(|index| Operation::Stale { index }),
         3 => (any::<usize>(), prop_oneof![Just(0), Just(1), Just(42)])
             .prop_map(|(instance, code)| Operation::Exit { instance, code }),
         4 => (0..20_000_u64).prop_map(|millis| Operation::Wait { millis }),
@@ -147,7 +147,7 @@ fn hooked(name: &str) -> ContainerSpec {
 
 /// The state of one pod, as derived from the actions alone.
 #[derive(Debug, Default)]
-struct Seen {
+struct Observed {
     spec: PodSpec,
     /// Instances whose start was requested and that have not exited.
     alive: BTreeMap<String, u32>,
@@ -167,8 +167,8 @@ struct World {
     now: Instant,
     inputs: Vec<(Instant, Option<Input>)>,
     outputs: Vec<Action>,
-    open: Vec<Action>,
-    pods: BTreeMap<PodUid, Seen>,
+    pending: Vec<Action>,
+    pods: BTreeMap<PodUid, Observed>,
     /// The persisted records.
     stored: BTreeMap<PodUid, Vec<u8>>,
     names: [u32; PODS],
@@ -181,7 +181,7 @@ impl World {
             now: Instant::from_secs(1),
             inputs: Vec::new(),
             outputs: Vec::new(),
-            open: Vec::new(),
+            pending: Vec::new(),
             pods: BTreeMap::new(),
             stored: BTreeMap::new(),
             names: [0; PODS],
@@ -212,20 +212,20 @@ impl World {
                     is_static: false,
                     ..PodMeta::default()
                 };
-                self.pods.insert(uid, Seen { spec: spec.clone(), ..Seen::default() });
+                self.pods.insert(uid, Observed { spec: spec.clone(), ..Observed::default() });
                 self.input(Input::Applied { meta, spec: Box::new(spec) });
             }
             Operation::Delete { pod, grace } => self.delete(self.uid(pod), grace),
-            Operation::Answer { order, well } => {
-                if !self.open.is_empty() {
-                    let action = self.open.remove(order % self.open.len());
-                    self.answer(action, well);
+            Operation::Answer { index, succeeds } => {
+                if !self.pending.is_empty() {
+                    let action = self.pending.remove(index % self.pending.len());
+                    self.respond(action, succeeds);
                 }
             }
-            Operation::Stale { order } => {
-                if !self.open.is_empty() {
-                    let action = self.open[order % self.open.len()].clone();
-                    self.answer_stale(action);
+            Operation::Stale { index } => {
+                if !self.pending.is_empty() {
+                    let action = self.pending[index % self.pending.len()].clone();
+                    self.respond_stale(action);
                 }
             }
             Operation::Exit { instance, code } => {
@@ -249,7 +249,7 @@ impl World {
     }
 
     fn interrupt(&mut self, after: Interruption) {
-        self.open.clear();
+        self.pending.clear();
         for (uid, seen) in &mut self.pods {
             // Sidecars that were running restart before the containers they serve.
             seen.ever_started.retain(|name| !seen.started.contains_key(name));
@@ -283,23 +283,23 @@ impl World {
         })
     }
 
-    fn answer(&mut self, action: Action, well: bool) {
+    fn respond(&mut self, action: Action, succeeds: bool) {
         let message = || "drawn".to_owned();
         match action {
-            Action::SetUp { pod, attempt } if well => {
+            Action::SetUp { pod, attempt } if succeeds => {
                 self.input(Input::SandboxReady { pod, attempt, ips: vec!["127.1.1.1".into()] });
             }
             Action::SetUp { pod, attempt } => {
                 let reason = "FailedMount".into();
                 self.input(Input::SandboxFailed { pod, attempt, reason, message: message() });
             }
-            Action::PullImage { instance } if well => {
+            Action::PullImage { instance } if succeeds => {
                 self.input(Input::ImageReady { instance, image_id: "sha256:1".into(), pulled: None });
             }
             Action::PullImage { instance } => {
                 self.input(Input::ImageFailed { instance, reason: "ErrImagePull".into(), message: message() });
             }
-            Action::Start { instance } if well => {
+            Action::Start { instance } if succeeds => {
                 let seen = self.pods.get_mut(&instance.pod).expect("a known pod");
                 seen.started.insert(instance.container.to_string(), true);
                 seen.ever_started.insert(instance.container.to_string());
@@ -311,14 +311,14 @@ impl World {
                 seen.alive.remove(&*instance.container);
                 self.input(Input::StartFailed { instance, reason: "CreateContainerError".into(), message: message() });
             }
-            Action::Signal { instance, .. } if well => self.exit(instance, Outcome::Signal(15)),
+            Action::Signal { instance, .. } if succeeds => self.exit(instance, Outcome::Signal(15)),
             Action::Kill { instance } => self.killed(instance),
             Action::RunProbe { instance, kind, run, .. } => {
-                let result = if well { ProbeOutcome::Success } else { ProbeOutcome::Failure };
+                let result = if succeeds { ProbeOutcome::Success } else { ProbeOutcome::Failure };
                 self.input(Input::ProbeResult { instance, kind, run, result, message: message() });
             }
             Action::RunHook { instance, hook } => {
-                let result = if well { Ok(()) } else { Err(message()) };
+                let result = if succeeds { Ok(()) } else { Err(message()) };
                 self.input(Input::HookDone { instance, hook, result });
             }
             Action::Teardown { pod, attempt } => self.input(Input::TornDown { pod, attempt }),
@@ -327,7 +327,7 @@ impl World {
     }
 
     /// Sends inputs for a stale instance, which must produce no action.
-    fn answer_stale(&mut self, action: Action) {
+    fn respond_stale(&mut self, action: Action) {
         let (Action::Start { instance } | Action::Signal { instance, .. } | Action::RunHook { instance, .. }) = action
         else {
             return;
@@ -348,8 +348,8 @@ impl World {
         if seen.started.get(&*at.container) == Some(&true) {
             self.exit(at, Outcome::Signal(9));
         } else {
-            self.open.retain(|open| !matches!(open, Action::Start { instance } if *instance == at));
-            self.answer(Action::Start { instance: at }, false);
+            self.pending.retain(|pending| !matches!(pending, Action::Start { instance } if *instance == at));
+            self.respond(Action::Start { instance: at }, false);
         }
     }
 
@@ -407,7 +407,7 @@ impl World {
                     | Action::Persist { .. }
                     | Action::Forget { .. }
             ) {
-                self.open.push(action);
+                self.pending.push(action);
             }
         }
     }
@@ -472,15 +472,15 @@ impl World {
             self.delete(uid, None);
         }
         let containers = 5;
-        let limit = self.now + Duration::from_secs(MOST_GRACE_SECONDS.unsigned_abs() + 2 * containers + 2);
+        let limit = self.now + Duration::from_secs(MAX_GRACE_SECONDS.unsigned_abs() + 2 * containers + 2);
         let mut steps = 0;
         loop {
             steps += 1;
             assert!(steps < 10_000, "termination does not finish");
-            let obeyed = |action: &Action| !matches!(action, Action::Signal { .. } | Action::RunHook { .. });
-            if let Some(next) = self.open.iter().position(obeyed) {
-                let action = self.open.remove(next);
-                self.answer(action, true);
+            let is_performed = |action: &Action| !matches!(action, Action::Signal { .. } | Action::RunHook { .. });
+            if let Some(next) = self.pending.iter().position(is_performed) {
+                let action = self.pending.remove(next);
+                self.respond(action, true);
                 continue;
             }
             match self.node.next_wake() {
@@ -498,7 +498,7 @@ impl World {
     }
 }
 
-fn check_status(seen: &Seen, status: &PodStatus) {
+fn check_status(seen: &Observed, status: &PodStatus) {
     let old = &seen.status;
     if old.phase.is_terminal() {
         assert_eq!(old.phase, status.phase, "a terminal phase was left");
@@ -555,18 +555,18 @@ proptest! {
         world.finish();
 
         // The same inputs produce the same outputs, even if the node is repeatedly handed over through its records.
-        let mut again = Node::new(NodeConfig::default());
+        let mut replay = Node::new(NodeConfig::default());
         let mut outputs = Vec::new();
         for (step, (at, input)) in world.inputs.into_iter().enumerate() {
             match input {
-                Some(input) => again.handle(at, input),
-                None => again.advance(at),
+                Some(input) => replay.handle(at, input),
+                None => replay.advance(at),
             }
-            outputs.extend(std::iter::from_fn(|| again.poll_action()));
+            outputs.extend(std::iter::from_fn(|| replay.poll_action()));
             if step % every == 0 {
-                let records = world.pods.keys().filter_map(|uid| Some(again.record(uid)?.to_bytes()));
-                again = restored(at, records, Interruption::Handover);
-                prop_assert_eq!(again.poll_action(), None);
+                let records = world.pods.keys().filter_map(|uid| Some(replay.record(uid)?.to_bytes()));
+                replay = restored(at, records, Interruption::Handover);
+                prop_assert_eq!(replay.poll_action(), None);
             }
         }
         prop_assert_eq!(outputs, world.outputs);

@@ -15,13 +15,13 @@ const MANY: usize = 10_000;
 
 /// Minimum number of probes per allocation when all pods are probed. Timers are reordered, so their index occasionally
 /// allocates a leaf.
-const PROBES_FOR_A_LEAF: u64 = 4;
+const MIN_PROBES_PER_ALLOCATION: u64 = 4;
 
 /// Maximum allocations for any other event of one pod, up to a whole lifecycle from creation to deletion.
-const FOR_AN_EVENT: u64 = 300;
+const MAX_ALLOCATIONS_PER_EVENT: u64 = 300;
 
 /// Tolerance for B-tree leaves that are full at one node size and not at another.
-const LEAVES: u64 = 10;
+const LEAF_TOLERANCE: u64 = 10;
 
 #[test]
 fn unchanged_probe_result_does_not_allocate() {
@@ -44,7 +44,7 @@ fn probing_all_pods_allocates_only_for_timers() {
         let (count, ()) = allocations(|| (0..10).for_each(|_| fleet.probe()));
         let probes = fleet.probes - before;
         assert!(probes >= 10 * 2 * pods as u64, "{probes} probes of {pods} pods");
-        assert!(count * PROBES_FOR_A_LEAF <= probes, "{count} allocations for {probes} probes of {pods} pods");
+        assert!(count * MIN_PROBES_PER_ALLOCATION <= probes, "{count} allocations for {probes} probes of {pods} pods");
     }
 }
 
@@ -75,7 +75,7 @@ fn event_allocations_are_independent_of_pod_count() {
         })
     });
     for (event, (few, many)) in EVENTS.iter().zip(few.into_iter().zip(many)) {
-        assert!(few.max(many) <= FOR_AN_EVENT, "{}: {few} and {many}", event.name);
-        assert!(few.abs_diff(many) <= LEAVES, "{}: {few} beside {FEW} pods, {many} beside {MANY}", event.name);
+        assert!(few.max(many) <= MAX_ALLOCATIONS_PER_EVENT, "{}: {few} and {many}", event.name);
+        assert!(few.abs_diff(many) <= LEAF_TOLERANCE, "{}: {few} beside {FEW} pods, {many} beside {MANY}", event.name);
     }
 }

@@ -66,7 +66,7 @@ const KERNELS: [(&str, &str); 5] = [
 
 /// Preemption mechanism.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stop {
+enum Preemption {
     Neither,
     Fuel,
     Epochs,
@@ -78,8 +78,8 @@ fn main() -> Result<(), Error> {
     println!("  kernel       neither    with fuel  with epochs");
     for (name, body) in KERNELS {
         let mut guests = Vec::new();
-        for stop in [Stop::Neither, Stop::Fuel, Stop::Epochs] {
-            guests.push((Guest::new(stop, body)?, Vec::with_capacity(runs)));
+        for preemption in [Preemption::Neither, Preemption::Fuel, Preemption::Epochs] {
+            guests.push((Guest::new(preemption, body)?, Vec::with_capacity(runs)));
         }
         for _ in 0..runs {
             // Interleave the runs, so that background load affects all variants equally.
@@ -107,33 +107,33 @@ fn median(times: &mut [Duration]) -> Duration {
 struct Guest {
     store: Store<()>,
     instance: Instance,
-    stop: Stop,
+    preemption: Preemption,
 }
 
 impl Guest {
-    fn new(stop: Stop, body: &str) -> Result<Self, Error> {
+    fn new(preemption: Preemption, body: &str) -> Result<Self, Error> {
         let mut config = Config::new();
-        config.consume_fuel(stop == Stop::Fuel).epoch_interruption(stop == Stop::Epochs);
+        config.consume_fuel(preemption == Preemption::Fuel).epoch_interruption(preemption == Preemption::Epochs);
         let engine = Engine::new(&config)?;
         let module = Module::new(&engine, wat::parse_str(format!("(module {body})"))?)?;
         let mut store = Store::new(&engine, ());
-        if stop == Stop::Epochs {
+        if preemption == Preemption::Epochs {
             store.set_epoch_deadline(u64::MAX / 2);
         }
-        if stop == Stop::Fuel {
+        if preemption == Preemption::Fuel {
             store.set_fuel(u64::MAX)?;
         }
         let instance = Instance::new(&mut store, &module, &[])?;
-        Ok(Self { store, instance, stop })
+        Ok(Self { store, instance, preemption })
     }
 
     fn run(&mut self) -> Result<Duration, Error> {
-        if self.stop == Stop::Fuel {
+        if self.preemption == Preemption::Fuel {
             self.store.set_fuel(u64::MAX)?;
         }
         let run = self.instance.get_typed_func::<(), i64>(&mut self.store, "run")?;
-        let begun = Instant::now();
+        let started = Instant::now();
         std::hint::black_box(run.call(&mut self.store, ())?);
-        Ok(begun.elapsed())
+        Ok(started.elapsed())
     }
 }

@@ -87,9 +87,9 @@ fn module(body: &str) -> String {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let count: usize = std::env::args().nth(1).map_or(Ok(200), |text| text.parse())?;
     let engine = Engine::new(EngineConfig::default())?;
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     for (what, body) in GUESTS {
-        let path = folder.path().join("guest.wat");
+        let path = dir.path().join("guest.wat");
         std::fs::write(&path, module(body))?;
         let image = Image::open(&path)?;
         engine.prepare(&image).await?;

@@ -24,24 +24,24 @@ const OTHERS: usize = 2;
 async fn main() -> Result<(), Error> {
     let seconds: u64 = std::env::args().nth(1).map_or(Ok(10), |text| text.parse())?;
     let time = Duration::from_secs(seconds);
-    let processors = std::thread::available_parallelism()?.get();
-    println!("CPU usage over {seconds} s, in millicores ({processors} CPUs)");
+    let cpus = std::thread::available_parallelism()?.get();
+    println!("CPU usage over {seconds} s, in millicores ({cpus} CPUs)");
     let cgroup = Cgroup::new();
     println!(
         "  limit     alone  among {} others{}",
-        OTHERS * processors,
+        OTHERS * cpus,
         if cgroup.is_some() { "  native under cfs quota" } else { "" }
     );
     for limit in LIMITS {
         let share = CpuShare { request: limit, limit: Some(limit) };
-        let alone = used(&bench(processors)?, &[share], 0, time).await?[0];
-        let others = used(&bench(processors)?, &[share], OTHERS * processors, time).await?[0];
+        let alone = used(&bench(cpus)?, &[share], 0, time).await?[0];
+        let others = used(&bench(cpus)?, &[share], OTHERS * cpus, time).await?[0];
         let native = cgroup.as_ref().map(|cgroup| cgroup.used(limit, time)).transpose()?;
         let native = native.map_or_else(String::new, |native| format!("  {native:>8.1}"));
         println!("  {limit:>5}  {alone:>8.1}  {others:>14.1}{native}");
     }
     println!("requests 1:2:4, all CPU-bound");
-    for (threads, each) in [(1, 1), (processors, processors)] {
+    for (threads, each) in [(1, 1), (cpus, cpus)] {
         let shares: Vec<CpuShare> =
             [100, 200, 400].into_iter().flat_map(|request| vec![CpuShare { request, limit: None }; each]).collect();
         let used = used(&bench(threads)?, &shares, 0, time).await?;
@@ -50,14 +50,14 @@ async fn main() -> Result<(), Error> {
     }
     println!(
         "throughput of {} guests relative to the defaults, medians of 5 interleaved runs (min to max)",
-        OTHERS * processors
+        OTHERS * cpus
     );
     let slice = EngineConfig::default().slice;
-    for (slice, workers) in [(slice / 10, processors), (slice * 10, processors), (slice, 1), (slice, processors * 2)] {
+    for (slice, workers) in [(slice / 10, cpus), (slice * 10, cpus), (slice, 1), (slice, cpus * 2)] {
         let mut ratios = Vec::new();
         for _ in 0..5 {
-            let other = work(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * processors).await?;
-            ratios.push(other / work(EngineConfig::default(), OTHERS * processors).await?);
+            let other = work(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * cpus).await?;
+            ratios.push(other / work(EngineConfig::default(), OTHERS * cpus).await?);
         }
         ratios.sort_by(f64::total_cmp);
         println!(
@@ -77,9 +77,9 @@ async fn work(config: EngineConfig, guests: usize) -> Result<f64, Error> {
         all.push(engine.start(ContainerConfig::new(Image::open(file.path())?), Log::default()).await?);
     }
     let burnt = || all.iter().map(Container::fuel).sum::<u64>();
-    let (before, begun) = (burnt(), Instant::now());
+    let (before, started) = (burnt(), Instant::now());
     tokio::time::sleep(Duration::from_millis(500)).await;
-    Ok((burnt() - before) as f64 / begun.elapsed().as_secs_f64())
+    Ok((burnt() - before) as f64 / started.elapsed().as_secs_f64())
 }
 
 fn bench(workers: usize) -> Result<Engine, Error> {
@@ -106,24 +106,24 @@ async fn used(engine: &Engine, shares: &[CpuShare], others: usize, time: Duratio
         measured.push(start(*share).await?);
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
-    let look = || measured.iter().map(|container| container.cpu().cpu).collect::<Vec<_>>();
-    let (begun, before) = (Instant::now(), look());
+    let sample = || measured.iter().map(|container| container.cpu().cpu).collect::<Vec<_>>();
+    let (started, before) = (Instant::now(), sample());
     tokio::time::sleep(time).await;
-    let (after, took) = (look(), begun.elapsed());
+    let (after, took) = (sample(), started.elapsed());
     crowd.iter().chain(&measured).for_each(Container::kill);
     for container in crowd.iter().chain(&measured) {
         container.wait().await;
     }
-    Ok(before.iter().zip(after).map(|(before, after)| thousandths(after - *before, took)).collect())
+    Ok(before.iter().zip(after).map(|(before, after)| millicores(after - *before, took)).collect())
 }
 
-fn thousandths(used: Duration, of: Duration) -> f64 {
+fn millicores(used: Duration, of: Duration) -> f64 {
     used.as_secs_f64() / of.as_secs_f64() * 1000.0
 }
 
 /// A cgroup for a native process, if this user may create one.
 struct Cgroup {
-    folder: PathBuf,
+    dir: PathBuf,
     /// Whether it is in the unified (v2) hierarchy.
     is_v2: bool,
 }
@@ -133,10 +133,10 @@ impl Cgroup {
         let name = format!("husk-bench-{}", std::process::id());
         let places = [("/sys/fs/cgroup", true, "cpu.max"), ("/sys/fs/cgroup/cpu", false, "cpu.cfs_quota_us")];
         places.into_iter().find_map(|(place, is_v2, file)| {
-            let folder = Path::new(place).join(&name);
-            fs::create_dir(&folder).ok()?;
-            let cgroup = Self { folder, is_v2 };
-            cgroup.folder.join(file).exists().then_some(cgroup)
+            let dir = Path::new(place).join(&name);
+            fs::create_dir(&dir).ok()?;
+            let cgroup = Self { dir, is_v2 };
+            cgroup.dir.join(file).exists().then_some(cgroup)
         })
     }
 
@@ -144,20 +144,20 @@ impl Cgroup {
     fn used(&self, limit: u64, time: Duration) -> Result<f64, Error> {
         let quota = limit * 100;
         match self.is_v2 {
-            true => fs::write(self.folder.join("cpu.max"), format!("{quota} 100000"))?,
+            true => fs::write(self.dir.join("cpu.max"), format!("{quota} 100000"))?,
             false => {
-                fs::write(self.folder.join("cpu.cfs_period_us"), "100000")?;
-                fs::write(self.folder.join("cpu.cfs_quota_us"), quota.to_string())?;
+                fs::write(self.dir.join("cpu.cfs_period_us"), "100000")?;
+                fs::write(self.dir.join("cpu.cfs_quota_us"), quota.to_string())?;
             }
         }
         let mut process = Command::new("sh").args(["-c", "while :; do :; done"]).stdin(Stdio::null()).spawn()?;
         let pid = process.id();
         let measured = || -> Result<f64, Error> {
-            fs::write(self.folder.join("cgroup.procs"), pid.to_string())?;
+            fs::write(self.dir.join("cgroup.procs"), pid.to_string())?;
             std::thread::sleep(Duration::from_millis(500));
-            let (begun, before) = (Instant::now(), of_process(pid)?);
+            let (started, before) = (Instant::now(), process_cpu_time(pid)?);
             std::thread::sleep(time);
-            Ok(thousandths(of_process(pid)? - before, begun.elapsed()))
+            Ok(millicores(process_cpu_time(pid)? - before, started.elapsed()))
         };
         let result = measured();
         process.kill()?;
@@ -169,12 +169,12 @@ impl Cgroup {
 impl Drop for Cgroup {
     fn drop(&mut self) {
         // The cgroup is empty. If removal fails, it is left behind.
-        let _ = fs::remove_dir(&self.folder);
+        let _ = fs::remove_dir(&self.dir);
     }
 }
 
 /// Returns the CPU time that a process has used.
-fn of_process(pid: u32) -> Result<Duration, Error> {
+fn process_cpu_time(pid: u32) -> Result<Duration, Error> {
     let text = fs::read_to_string(format!("/proc/{pid}/schedstat"))?;
     let nanos = text.split(' ').next().ok_or("no time")?.parse()?;
     Ok(Duration::from_nanos(nanos))

@@ -8,7 +8,7 @@ use husk_core::memory::{Reservation, Throttle};
 
 /// An allocation would exceed the memory limit of the container, the pod or the node.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("memory limit of {whose} ({limit} bytes) exceeded: {used} bytes in use, {asked} more requested{}", self.kept_for_others())]
+#[error("memory limit of {whose} ({limit} bytes) exceeded: {used} bytes in use, {asked} more requested{}", self.reservation_suffix())]
 pub(crate) struct OutOfMemory {
     whose: Level,
     limit: u64,
@@ -19,7 +19,7 @@ pub(crate) struct OutOfMemory {
 }
 
 impl OutOfMemory {
-    fn kept_for_others(&self) -> String {
+    fn reservation_suffix(&self) -> String {
         if self.kept == 0 { String::new() } else { format!(", {} reserved for other pods", self.kept) }
     }
 }
@@ -49,12 +49,12 @@ impl fmt::Display for Level {
 #[derive(Debug)]
 pub(crate) struct Account {
     level: Level,
-    above: Option<Arc<Account>>,
-    held: Mutex<Held>,
+    parent: Option<Arc<Account>>,
+    held: Mutex<AccountState>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct AccountState {
     limit: u64,
     used: u64,
     peak: u64,
@@ -65,9 +65,9 @@ struct Held {
     kept: Reservation,
 }
 
-impl Held {
+impl AccountState {
     /// Returns the unused part of a pod's reservation.
-    fn left_of_kept(&self) -> Reservation {
+    fn unused_reservation(&self) -> Reservation {
         self.kept.without(Reservation { hard: self.used, soft: self.used })
     }
 }
@@ -97,7 +97,7 @@ pub struct InUse {
 
 /// Selects which limits can reject a charge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Claim {
+enum ChargeKind {
     /// All limits apply.
     Ordinary,
     /// Only the container and pod limits apply. The node counts the charge but grants it even when full.
@@ -108,19 +108,19 @@ enum Claim {
 #[derive(Debug)]
 pub(crate) struct Charge {
     account: Arc<Account>,
-    claim: Claim,
+    claim: ChargeKind,
     bytes: u64,
 }
 
 impl Charge {
     /// Creates a charge of zero bytes.
     pub(crate) fn new(account: Arc<Account>) -> Self {
-        Self { account, claim: Claim::Ordinary, bytes: 0 }
+        Self { account, claim: ChargeKind::Ordinary, bytes: 0 }
     }
 
     /// Creates a charge of zero bytes that is exempt from the node's limit.
     pub(crate) fn assured(account: Arc<Account>) -> Self {
-        Self { account, claim: Claim::Assured, bytes: 0 }
+        Self { account, claim: ChargeKind::Assured, bytes: 0 }
     }
 
     /// Resizes the charge to `bytes`. On error the charge is unchanged.
@@ -128,8 +128,8 @@ impl Charge {
         let none = Reservation::default();
         match bytes.checked_sub(self.bytes) {
             Some(0) => {}
-            Some(more) => self.account.take_for(more, self.claim, none, none)?,
-            None => self.account.give_back(self.bytes - bytes),
+            Some(more) => self.account.charge_for_child(more, self.claim, none, none)?,
+            None => self.account.release(self.bytes - bytes),
         }
         self.bytes = bytes;
         Ok(())
@@ -138,36 +138,36 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.account.give_back(self.bytes);
+        self.account.release(self.bytes);
     }
 }
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.keep(Reservation::default());
+        self.set_reservation(Reservation::default());
     }
 }
 
 impl Account {
     /// Creates the root account for the node.
-    pub(crate) fn of_node(limit: Option<u64>) -> Self {
-        Self::of(Level::Node, None, limit)
+    pub(crate) fn for_node(limit: Option<u64>) -> Self {
+        Self::new(Level::Node, None, limit)
     }
 
     /// Creates a pod's account.
-    pub(crate) fn of_pod(node: Arc<Self>, limit: Option<u64>) -> Self {
-        Self::of(Level::Pod, Some(node), limit)
+    pub(crate) fn for_pod(node: Arc<Self>, limit: Option<u64>) -> Self {
+        Self::new(Level::Pod, Some(node), limit)
     }
 
     /// Creates a container's account.
-    pub(crate) fn of_container(pod: Arc<Self>, limit: Option<u64>) -> Self {
-        Self::of(Level::Container, Some(pod), limit)
+    pub(crate) fn for_container(pod: Arc<Self>, limit: Option<u64>) -> Self {
+        Self::new(Level::Container, Some(pod), limit)
     }
 
-    pub(crate) fn of(level: Level, above: Option<Arc<Self>>, limit: Option<u64>) -> Self {
+    pub(crate) fn new(level: Level, parent: Option<Arc<Self>>, limit: Option<u64>) -> Self {
         let limit = limit.unwrap_or(u64::MAX);
-        let held = Held { limit, used: 0, peak: 0, refused: 0, throttle: None, kept: Reservation::default() };
-        Self { level, above, held: Mutex::new(held) }
+        let held = AccountState { limit, used: 0, peak: 0, refused: 0, throttle: None, kept: Reservation::default() };
+        Self { level, parent, held: Mutex::new(held) }
     }
 
     /// Sets the limit unconditionally. If usage exceeds it, existing allocations remain and new ones fail.
@@ -191,44 +191,44 @@ impl Account {
     }
 
     /// Sets a pod's reservation (`memory.min`, `memory.low`).
-    pub(crate) fn keep(&self, kept: Reservation) {
+    pub(crate) fn set_reservation(&self, kept: Reservation) {
         let mut held = self.held();
-        let before = held.left_of_kept();
+        let before = held.unused_reservation();
         held.kept = kept;
-        self.tell_node(before, held.left_of_kept());
+        self.update_node_reservation(before, held.unused_reservation());
     }
 
     /// Returns the current and peak usage.
     pub(crate) fn usage(&self) -> MemoryUse {
-        let Held { limit, used, peak, refused, .. } = *self.held();
+        let AccountState { limit, used, peak, refused, .. } = *self.held();
         MemoryUse { used, peak, limit: (limit < u64::MAX).then_some(limit), refused }
     }
 
-    pub(crate) fn has_room(&self, asked: u64) -> bool {
+    pub(crate) fn has_room(&self, requested: u64) -> bool {
         let held = self.held();
-        let has_room = held.used.saturating_add(asked) <= held.limit;
+        let has_room = held.used.saturating_add(requested) <= held.limit;
         drop(held);
-        has_room && self.above.as_ref().is_none_or(|above| above.has_room(asked))
+        has_room && self.parent.as_ref().is_none_or(|parent| parent.has_room(requested))
     }
 
     /// Checks that the node has `bytes` free for temporary use, ignoring the pod and container limits.
-    pub(crate) fn node_lends(&self, bytes: u64) -> Result<(), OutOfMemory> {
-        match &self.above {
-            Some(above) => above.node_lends(bytes),
-            None => self.take(bytes).map(|()| self.give_back(bytes)),
+    pub(crate) fn check_node_headroom(&self, bytes: u64) -> Result<(), OutOfMemory> {
+        match &self.parent {
+            Some(parent) => parent.check_node_headroom(bytes),
+            None => self.charge(bytes).map(|()| self.release(bytes)),
         }
     }
 
     /// Charges bytes to this account and its ancestors. Locks are only taken from child to parent, which prevents
     /// deadlock.
-    pub(crate) fn take(&self, asked: u64) -> Result<(), OutOfMemory> {
-        self.take_for(asked, Claim::Ordinary, Reservation::default(), Reservation::default())
+    pub(crate) fn charge(&self, asked: u64) -> Result<(), OutOfMemory> {
+        self.charge_for_child(asked, ChargeKind::Ordinary, Reservation::default(), Reservation::default())
     }
 
     /// Charges bytes on behalf of a child whose unused reservation is `before` without the charge and `after` with it.
-    fn take_for(&self, asked: u64, claim: Claim, before: Reservation, after: Reservation) -> Result<(), OutOfMemory> {
+    fn charge_for_child(&self, asked: u64, claim: ChargeKind, before: Reservation, after: Reservation) -> Result<(), OutOfMemory> {
         let mut held = self.held();
-        let Held { limit, used, .. } = *held;
+        let AccountState { limit, used, .. } = *held;
         let total = used.saturating_add(asked);
         let others = match self.level {
             Level::Node => held.kept.without(before),
@@ -237,13 +237,13 @@ impl Account {
         // Other pods' soft reservations yield to a request that the pod's own reservation covers.
         let has_claim = before.hard + before.soft >= asked;
         let kept = others.hard + if has_claim { 0 } else { others.soft };
-        if total.saturating_add(kept) > limit && (claim, self.level) != (Claim::Assured, Level::Node) {
+        if total.saturating_add(kept) > limit && (claim, self.level) != (ChargeKind::Assured, Level::Node) {
             held.refused += 1;
             return Err(OutOfMemory { whose: self.level, limit, used, kept, asked });
         }
-        match &self.above {
-            Some(above) => {
-                above.take_for(asked, claim, held.left_of_kept(), Held { used: total, ..*held }.left_of_kept())?;
+        match &self.parent {
+            Some(parent) => {
+                parent.charge_for_child(asked, claim, held.unused_reservation(), AccountState { used: total, ..*held }.unused_reservation())?;
             }
             None => held.kept = others.and(after),
         }
@@ -252,31 +252,31 @@ impl Account {
         Ok(())
     }
 
-    pub(crate) fn give_back(&self, bytes: u64) {
+    pub(crate) fn release(&self, bytes: u64) {
         let mut held = self.held();
-        let before = held.left_of_kept();
+        let before = held.unused_reservation();
         held.used -= bytes;
-        self.tell_node(before, held.left_of_kept());
-        if let Some(above) = &self.above {
-            above.give_back(bytes);
+        self.update_node_reservation(before, held.unused_reservation());
+        if let Some(parent) = &self.parent {
+            parent.release(bytes);
         }
     }
 
     /// Returns how long the container is throttled after growing by `grown` bytes.
-    pub(crate) fn delay_of(&self, grown: u64) -> Duration {
+    pub(crate) fn throttle_delay(&self, grown: u64) -> Duration {
         let held = self.held();
         held.throttle.map_or(Duration::ZERO, |throttle| throttle.delay(held.used, grown))
     }
 
     /// Updates the node's total after a pod's unused reservation has changed.
-    fn tell_node(&self, before: Reservation, after: Reservation) {
-        if let (Level::Pod, Some(node)) = (self.level, &self.above) {
+    fn update_node_reservation(&self, before: Reservation, after: Reservation) {
+        if let (Level::Pod, Some(node)) = (self.level, &self.parent) {
             let mut node = node.held();
             node.kept = node.kept.without(before).and(after);
         }
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, AccountState> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -285,50 +285,50 @@ impl Account {
 mod tests {
     use super::*;
 
-    const NOTHING: Reservation = Reservation { hard: 0, soft: 0 };
+    const NO_RESERVATION: Reservation = Reservation { hard: 0, soft: 0 };
 
     // spec: RES-10
     #[test]
     fn reserved_memory_stays_available_to_its_pod() {
-        let node = Arc::new(Account::of_node(Some(100)));
+        let node = Arc::new(Account::for_node(Some(100)));
         let pod = |kept: Reservation| {
-            let pod = Arc::new(Account::of_pod(node.clone(), None));
-            pod.keep(kept);
-            (Account::of_container(pod.clone(), None), pod)
+            let pod = Arc::new(Account::for_pod(node.clone(), None));
+            pod.set_reservation(kept);
+            (Account::for_container(pod.clone(), None), pod)
         };
         let (guaranteed, _) = pod(Reservation { hard: 40, soft: 0 });
         let (burstable, own) = pod(Reservation { hard: 0, soft: 20 });
-        let (best_effort, _) = pod(NOTHING);
-        assert!(best_effort.take(40).is_ok());
-        let refused = best_effort.take(1).expect_err("60 bytes are reserved for other pods").to_string();
-        let words = "memory limit of the node (100 bytes) exceeded: 40 bytes in use, 1 more requested, 60 reserved for other pods";
-        assert_eq!(refused, words);
-        assert!(burstable.take(20).is_ok(), "within its reservation");
-        assert!(burstable.take(1).is_err(), "beyond its reservation");
-        assert!(guaranteed.take(40).is_ok());
+        let (best_effort, _) = pod(NO_RESERVATION);
+        assert!(best_effort.charge(40).is_ok());
+        let refused = best_effort.charge(1).expect_err("60 bytes are reserved for other pods").to_string();
+        let expected = "memory limit of the node (100 bytes) exceeded: 40 bytes in use, 1 more requested, 60 reserved for other pods";
+        assert_eq!(refused, expected);
+        assert!(burstable.charge(20).is_ok(), "within its reservation");
+        assert!(burstable.charge(1).is_err(), "beyond its reservation");
+        assert!(guaranteed.charge(40).is_ok());
         assert_eq!(node.usage().used, 100);
         // Released memory is reserved again for as long as the pod exists.
-        burstable.give_back(20);
-        assert!(best_effort.take(1).is_err());
+        burstable.release(20);
+        assert!(best_effort.charge(1).is_err());
         drop((burstable, own));
-        assert!(best_effort.take(20).is_ok());
+        assert!(best_effort.charge(20).is_ok());
     }
 
     // spec: RES-10
     #[test]
     fn soft_reservation_yields_to_requests_hard_does_not() {
-        let node = Arc::new(Account::of_node(Some(100)));
+        let node = Arc::new(Account::for_node(Some(100)));
         let pod = |kept: Reservation| {
-            let pod = Arc::new(Account::of_pod(node.clone(), None));
-            pod.keep(kept);
-            Account::of_container(pod, None)
+            let pod = Arc::new(Account::for_pod(node.clone(), None));
+            pod.set_reservation(kept);
+            Account::for_container(pod, None)
         };
         let first = pod(Reservation { hard: 0, soft: 60 });
         // Reservations exceed the capacity, as happens when a node's memory shrinks.
         let second = pod(Reservation { hard: 70, soft: 0 });
-        assert!(first.take(31).is_err(), "hard");
-        assert!(first.take(30).is_ok());
-        assert!(second.take(70).is_ok(), "soft");
+        assert!(first.charge(31).is_err(), "hard");
+        assert!(first.charge(30).is_ok());
+        assert!(second.charge(70).is_ok(), "soft");
         assert_eq!(node.usage().used, 100);
     }
 }

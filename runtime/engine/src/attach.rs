@@ -13,18 +13,18 @@ use crate::container::Container;
 use crate::exec::Streams;
 use crate::log::{Log, Stream};
 use crate::outcome::Ended;
-use crate::stdio::{Channel, Room, Sink};
+use crate::stdio::{Channel, SinkState, Sink};
 use crate::terminal;
 
 /// Maximum time for which a container blocks on an attached client that is not reading.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client's attachment to a container's standard streams. Dropping it detaches the client.
 #[derive(Debug)]
 pub struct Attached {
     ended: watch::Receiver<Option<Ended>>,
     is_stuck: watch::Receiver<bool>,
-    typing: Option<AbortHandle>,
+    stdin_task: Option<AbortHandle>,
 }
 
 /// The reason why an attachment ended.
@@ -53,20 +53,20 @@ impl Attached {
                 output.attach(Reader { channel: channel.clone(), is_stuck: is_stuck.clone() });
             }
         }
-        let typing = stdin.zip(container.stdin()).map(|(stdin, input)| {
-            let last = ends_input.then(|| ClosesInput(container.clone()));
+        let stdin_task = stdin.zip(container.stdin()).map(|(stdin, input)| {
+            let last = ends_input.then(|| StdinGuard(container.clone()));
             let control = container.0.control.clone();
-            let typing = container.0.context.engine.threads().spawn(async move {
+            let stdin_task = container.0.context.engine.threads().spawn(async move {
                 let _last = last;
                 if is_terminal {
                     terminal::edit(stdin, input, stdout, control).await;
                 } else {
-                    pass_on(stdin, input).await;
+                    forward(stdin, input).await;
                 }
             });
-            typing.abort_handle()
+            stdin_task.abort_handle()
         });
-        Self { ended: container.0.context.ended.subscribe(), is_stuck: is_stuck.subscribe(), typing }
+        Self { ended: container.0.context.ended.subscribe(), is_stuck: is_stuck.subscribe(), stdin_task }
     }
 
     /// Waits until the attachment ends. This method is cancel safe.
@@ -81,22 +81,22 @@ impl Attached {
 
 impl Drop for Attached {
     fn drop(&mut self) {
-        if let Some(typing) = &self.typing {
-            typing.abort();
+        if let Some(stdin_task) = &self.stdin_task {
+            stdin_task.abort();
         }
     }
 }
 
 /// Guard that closes a container's stdin on drop.
-struct ClosesInput(Container);
+struct StdinGuard(Container);
 
-impl Drop for ClosesInput {
+impl Drop for StdinGuard {
     fn drop(&mut self) {
         self.0.close_stdin();
     }
 }
 
-async fn pass_on(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
+async fn forward(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
     while let Some(bytes) = from.recv().await {
         if to.send(bytes).await.is_err() {
             return;
@@ -106,7 +106,7 @@ async fn pass_on(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
 
 /// A container's stdout or stderr.
 #[derive(Debug)]
-pub(crate) struct OwnOutput {
+pub(crate) struct ContainerOutput {
     log: Log,
     stream: Stream,
     /// Total bytes written.
@@ -125,7 +125,7 @@ struct Reader {
     is_stuck: watch::Sender<bool>,
 }
 
-impl OwnOutput {
+impl ContainerOutput {
     pub(crate) fn new(log: Log, stream: Stream) -> Self {
         Self {
             log,
@@ -154,7 +154,7 @@ impl OwnOutput {
         self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn give_up(&self, stuck: &Reader) {
+    fn disconnect(&self, stuck: &Reader) {
         stuck.is_stuck.send_replace(true);
         if let Some(readers) = &mut *self.readers() {
             readers.retain(|reader| !Arc::ptr_eq(&reader.channel, &stuck.channel));
@@ -163,7 +163,7 @@ impl OwnOutput {
 }
 
 #[async_trait::async_trait]
-impl Sink for OwnOutput {
+impl Sink for ContainerOutput {
     fn write(&self, bytes: Bytes) {
         // Write to the readers first, so that a client that attaches after seeing a line in the log does not receive
         // that line again.
@@ -181,17 +181,17 @@ impl Sink for OwnOutput {
             + for_readers
     }
 
-    fn room(&self) -> Room {
+    fn state(&self) -> SinkState {
         if self.log.pause_until().is_some() {
-            return Room::Full;
+            return SinkState::Full;
         }
         let mut readers = self.readers();
-        let Some(readers) = &mut *readers else { return Room::Free };
+        let Some(readers) = &mut *readers else { return SinkState::Free };
         // Drop clients that have detached.
-        readers.retain(|reader| reader.channel.room() != Room::Closed);
-        match readers.iter().all(|reader| reader.channel.room() == Room::Free) {
-            true => Room::Free,
-            false => Room::Full,
+        readers.retain(|reader| reader.channel.state() != SinkState::Closed);
+        match readers.iter().all(|reader| reader.channel.state() == SinkState::Free) {
+            true => SinkState::Free,
+            false => SinkState::Full,
         }
     }
 
@@ -202,8 +202,8 @@ impl Sink for OwnOutput {
         }
         let readers = self.readers().clone();
         for reader in readers.into_iter().flatten() {
-            if tokio::time::timeout(PATIENCE, reader.channel.ready()).await.is_err() {
-                self.give_up(&reader);
+            if tokio::time::timeout(READER_STALL_TIMEOUT, reader.channel.ready()).await.is_err() {
+                self.disconnect(&reader);
             }
         }
     }
@@ -217,31 +217,31 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn log_rate_limit_blocks_writer_without_loss() {
         let log = Log::new(crate::LogConfig { rate: 1000, ..Default::default() });
-        let output = OwnOutput::new(log.clone(), Stream::Stdout);
-        let begun = tokio::time::Instant::now();
+        let output = ContainerOutput::new(log.clone(), Stream::Stdout);
+        let started = tokio::time::Instant::now();
         for _ in 0..50 {
-            assert_eq!(output.room(), Room::Free);
+            assert_eq!(output.state(), SinkState::Free);
             output.write(format!("{}\n", "x".repeat(99)).into());
             output.ready().await;
         }
         // Time is virtual. The first second's worth of bytes is accepted as a burst.
-        assert_eq!(tokio::time::Instant::now(), begun + Duration::from_secs(4));
+        assert_eq!(tokio::time::Instant::now(), started + Duration::from_secs(4));
         assert_eq!((log.lines().len(), output.pauses.load(Ordering::Relaxed)), (50, 40));
     }
 
     #[tokio::test(start_paused = true)]
     async fn stalled_reader_is_detached_after_timeout() {
-        let output = OwnOutput::new(Log::default(), Stream::Stdout);
+        let output = ContainerOutput::new(Log::default(), Stream::Stdout);
         let is_stuck = watch::Sender::new(false);
         let reader = |sender| Reader { channel: Arc::new(Channel::new(sender, false)), is_stuck: is_stuck.clone() };
         let ((stuck, _pieces), (gone, _)) = (mpsc::channel(1), mpsc::channel(1));
         output.attach(reader(stuck));
         output.attach(reader(gone));
         output.write("one".into());
-        assert_eq!(output.room(), Room::Full);
+        assert_eq!(output.state(), SinkState::Full);
         assert!(!*is_stuck.borrow());
         output.ready().await;
-        assert_eq!(output.room(), Room::Free);
+        assert_eq!(output.state(), SinkState::Free);
         assert!(*is_stuck.borrow());
     }
 }

@@ -20,14 +20,14 @@ use crate::net::PodNet;
 use crate::stdio::{Sink, Stdio};
 
 /// Size of a wasmtime-wasi stream's read-ahead or write buffer, in bytes.
-const STREAM: u64 = 64 << 10;
+const STREAM_BUFFER: u64 = 64 << 10;
 /// Buffer space that is free of charge, like the stack. It covers the standard streams, a file, a listener and a
 /// probe's connection.
-const INCLUDED: u64 = 8 * STREAM;
+const FREE_ALLOWANCE: u64 = 8 * STREAM_BUFFER;
 /// Listen backlog. Each pending connection has a kernel buffer.
 pub(crate) const BACKLOG: u64 = 32;
 /// Memory that must remain available after accepting a connection, so that the guest can respond.
-const TO_ANSWER: u64 = 4 * STREAM;
+const RESPONSE_HEADROOM: u64 = 4 * STREAM_BUFFER;
 
 pub(crate) const NOT_PERMITTED: &str = "more was written than check-write permits";
 
@@ -36,7 +36,7 @@ pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<
     linker.instance(&crate::wasi::interface("io/streams"))?.func_wrap(
         "[method]output-stream.write",
         |mut store: StoreContextMut<'_, Guest>, (stream, bytes): (Resource<DynOutputStream>, Vec<u8>)| {
-            if bytes.len() as u64 > STREAM {
+            if bytes.len() as u64 > STREAM_BUFFER {
                 return Err(wasmtime::Error::msg(NOT_PERMITTED));
             }
             let table = store.data_mut().ctx().table;
@@ -72,21 +72,21 @@ impl Buffers {
 
     /// Updates the charges to the current usage. Output is charged after it is written, so a guest that hits its limit
     /// loses no lines.
-    pub(crate) fn count(&mut self, table: &mut ResourceTable, net: &PodNet) -> Result<(), OutOfMemory> {
+    pub(crate) fn update_charges(&mut self, table: &mut ResourceTable, net: &PodNet) -> Result<(), OutOfMemory> {
         self.listings
             .retain(|handle, _| table.get_any_mut(*handle).is_ok_and(|held| held.is::<DirectoryEntryStream>()));
-        self.handles.set(self.of_handles(table, net))?;
+        self.handles.set(self.handle_bytes(table, net))?;
         self.output.set(self.sinks.iter().map(|sink| sink.held() as u64).sum())
     }
 
     /// Returns whether there is memory for a newly accepted connection. Incoming connections are outside the guest's
     /// control and must not get it OOM-killed.
     pub(crate) fn admit(&mut self, table: &mut ResourceTable, net: &PodNet) -> bool {
-        let bytes = self.of_handles(table, net);
-        self.handles.set(bytes).is_ok() && (bytes == 0 || self.account.has_room(TO_ANSWER))
+        let bytes = self.handle_bytes(table, net);
+        self.handles.set(bytes).is_ok() && (bytes == 0 || self.account.has_room(RESPONSE_HEADROOM))
     }
 
-    fn of_handles(&self, table: &mut ResourceTable, net: &PodNet) -> u64 {
+    fn handle_bytes(&self, table: &mut ResourceTable, net: &PodNet) -> u64 {
         let [mut inputs, mut outputs, mut tcp, mut udp] = [0_u64; 4];
         for held in table.iter_mut() {
             inputs += u64::from(held.is::<DynInputStream>());
@@ -95,18 +95,18 @@ impl Buffers {
             udp += u64::from(held.is::<UdpSocket>());
         }
         // A connection's input stream reads from the kernel buffer and has no buffer of its own.
-        let bytes = (outputs + inputs.saturating_sub(tcp)) * STREAM + (tcp + udp) * 2 * self.socket;
-        bytes.saturating_sub(INCLUDED) + net.listeners().saturating_sub(1) * BACKLOG * self.socket
+        let bytes = (outputs + inputs.saturating_sub(tcp)) * STREAM_BUFFER + (tcp + udp) * 2 * self.socket;
+        bytes.saturating_sub(FREE_ALLOWANCE) + net.listeners().saturating_sub(1) * BACKLOG * self.socket
     }
 
     /// Charges `bytes` until the returned guard is dropped.
-    pub(crate) fn take(&self, bytes: u64) -> Result<Charge, OutOfMemory> {
+    pub(crate) fn reserve(&self, bytes: u64) -> Result<Charge, OutOfMemory> {
         let mut charge = Charge::new(self.account.clone());
         charge.set(bytes).map(|()| charge)
     }
 
     /// Holds the charge for a directory listing until the listing is closed.
-    pub(crate) fn keep(&mut self, listing: u32, charge: Charge) {
+    pub(crate) fn hold_listing_charge(&mut self, listing: u32, charge: Charge) {
         self.listings.insert(listing, charge);
     }
 }

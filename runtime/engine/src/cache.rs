@@ -108,8 +108,8 @@ impl Cache {
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
             let (name, path) = (entry.file_name(), entry.path());
             let name = name.to_str().unwrap_or_default();
-            match Kept::of(name) {
-                Some(Kept::Code { compatibility }) if compatibility != self.compatibility => {
+            match CacheFile::from_name(name) {
+                Some(CacheFile::Code { compatibility }) if compatibility != self.compatibility => {
                     drop(fs::remove_file(path))
                 }
                 Some(_) => {
@@ -137,7 +137,7 @@ impl Cache {
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let name = name.to_str().unwrap_or_default();
-            let is_code = matches!(Kept::of(name), Some(Kept::Code { .. }));
+            let is_code = matches!(CacheFile::from_name(name), Some(CacheFile::Code { .. }));
             if !is_code || used.iter().any(|prefix| name.starts_with(prefix.as_str())) {
                 continue;
             }
@@ -166,7 +166,7 @@ const SUFFIX: &str = ".cwasm";
 const UNFINISHED: &str = ".tmp";
 
 /// Kind of a cache file, determined by its name. Files with other names do not belong to the cache.
-enum Kept<'a> {
+enum CacheFile<'a> {
     Code {
         compatibility: &'a str,
     },
@@ -174,8 +174,8 @@ enum Kept<'a> {
     Unfinished,
 }
 
-impl<'a> Kept<'a> {
-    fn of(name: &'a str) -> Option<Self> {
+impl<'a> CacheFile<'a> {
+    fn from_name(name: &'a str) -> Option<Self> {
         if name.starts_with('.') && name.ends_with(UNFINISHED) {
             return Some(Self::Unfinished);
         }

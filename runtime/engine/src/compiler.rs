@@ -23,7 +23,7 @@ use crate::image::{ImageError, ModuleFile};
 /// Configuration for compiling modules in child processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compiler {
-    /// The worker program. It must pass its last argument to `compile_as_told`.
+    /// The worker program. It must pass its last argument to `run_compile_worker`.
     pub program: PathBuf,
     /// Arguments that precede the job argument.
     pub arguments: Vec<OsString>,
@@ -53,18 +53,18 @@ pub(crate) const FAILED: u8 = 3;
 /// Maximum size of one module's compiled code, in bytes.
 pub(crate) const MAX_CODE: u64 = 1 << 30;
 /// Maximum number of bytes read from a worker's stderr.
-const MAX_WORDS: u64 = 16 << 10;
+const MAX_STDERR: u64 = 16 << 10;
 
 impl Job {
-    fn to_word(self) -> String {
+    fn to_arg(self) -> String {
         let Self { memory, seconds, metering, stack, memory_reservation } = self;
         let reservation = memory_reservation.map_or_else(|| "-".to_owned(), |bytes| bytes.to_string());
         format!("{memory},{seconds},{metering:?},{stack},{reservation}")
     }
 
     #[cfg(any(feature = "compile", test))]
-    pub(crate) fn of_word(word: &str) -> Option<Self> {
-        let parts: Vec<&str> = word.split(',').collect();
+    pub(crate) fn from_arg(arg: &str) -> Option<Self> {
+        let parts: Vec<&str> = arg.split(',').collect();
         let &[memory, seconds, metering, stack, reservation] = parts.as_slice() else { return None };
         let memory_reservation = if reservation == "-" { None } else { Some(reservation.parse().ok()?) };
         Some(Self {
@@ -85,9 +85,9 @@ impl Compiler {
         module: &ModuleFile,
         bytes: Vec<u8>,
     ) -> Result<File, ImageError> {
-        let cannot = |error: io::Error| ImageError::compiler(module, &error);
+        let compiler_error = |error: io::Error| ImageError::compiler(module, &error);
         // Use a memfd so that compilation does not depend on free disk space.
-        let code = memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| cannot(error.into()))?;
+        let code = memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| compiler_error(error.into()))?;
         let job = Job {
             memory: self.memory,
             seconds: self.time.as_secs().max(1),
@@ -97,43 +97,43 @@ impl Compiler {
         };
         let mut process = Command::new(&self.program)
             .args(&self.arguments)
-            .arg(job.to_word())
+            .arg(job.to_arg())
             .env_clear()
             .current_dir("/")
             .stdin(Stdio::piped())
-            .stdout(code.try_clone().map_err(cannot)?)
+            .stdout(code.try_clone().map_err(compiler_error)?)
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(cannot)?;
+            .map_err(compiler_error)?;
         let (stdin, stderr) = (process.stdin.take(), process.stderr.take());
-        let give = async move {
+        let write_module = async move {
             // Ignore write errors: a worker that exits early reports the cause itself.
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(&bytes).await;
             }
         };
-        let hear = async move {
-            let mut words = Vec::new();
+        let read_stderr = async move {
+            let mut message = Vec::new();
             if let Some(stderr) = stderr {
-                let _ = stderr.take(MAX_WORDS).read_to_end(&mut words).await;
+                let _ = stderr.take(MAX_STDERR).read_to_end(&mut message).await;
             }
-            String::from_utf8_lossy(&words).trim().to_owned()
+            String::from_utf8_lossy(&message).trim().to_owned()
         };
-        let ((), words) = tokio::join!(give, hear);
-        let status = process.wait().await.map_err(cannot)?;
-        if status.success() { Ok(code) } else { Err(self.why(status, words, job, module)) }
+        let ((), message) = tokio::join!(write_module, read_stderr);
+        let status = process.wait().await.map_err(compiler_error)?;
+        if status.success() { Ok(code) } else { Err(self.exit_error(status, message, job, module)) }
     }
 
-    fn why(&self, status: ExitStatus, words: String, job: Job, module: &ModuleFile) -> ImageError {
+    fn exit_error(&self, status: ExitStatus, message: String, job: Job, module: &ModuleFile) -> ImageError {
         let path = module.path.clone();
         let signal = status.signal().and_then(Signal::from_named_raw);
         let code = status.code().and_then(|code| u8::try_from(code).ok());
         // On allocation failure, Rust's standard library prints the first message and aborts. The second is wasmtime's.
-        let has_no_memory = ["memory allocation of", "out-of-memory"].iter().any(|said| words.contains(said));
+        let has_no_memory = ["memory allocation of", "out-of-memory"].iter().any(|pattern| message.contains(pattern));
         let most = match (code, signal) {
-            (Some(INVALID), _) => return ImageError::Invalid { path, detail: words },
-            (Some(FAILED), _) => return ImageError::Compiler { path, detail: words },
+            (Some(INVALID), _) => return ImageError::Invalid { path, detail: message },
+            (Some(FAILED), _) => return ImageError::Compiler { path, detail: message },
             (Some(NO_MEMORY), _) => format!("{} bytes of memory", job.memory),
             _ if has_no_memory => format!("{} bytes of memory", job.memory),
             (_, Some(Signal::XCPU)) => format!("{} s of CPU time", job.seconds),
@@ -142,7 +142,7 @@ impl Compiler {
                 let detail = "the compiler was killed, most likely because the system is low on memory".into();
                 return ImageError::Compiler { path, detail };
             }
-            _ => return ImageError::Compiler { path, detail: format!("the compiler ended with {status}: {words}") },
+            _ => return ImageError::Compiler { path, detail: format!("the compiler ended with {status}: {message}") },
         };
         ImageError::TooCostly { path, most }
     }
@@ -164,10 +164,10 @@ mod tests {
     fn job_round_trips_through_argument() {
         for (metering, memory_reservation) in [(Metering::Fuel, None), (Metering::Epochs, Some(1 << 20))] {
             let job = Job { memory: 1 << 30, seconds: 300, metering, stack: 1 << 19, memory_reservation };
-            assert_eq!(Job::of_word(&job.to_word()), Some(job));
+            assert_eq!(Job::from_arg(&job.to_arg()), Some(job));
         }
-        for word in ["", "1,2,Fuel,5", "1,2,Fuel,5,6,7", "1,2,Air,5,6", "a,2,Fuel,5,6", "1,2,Fuel,5,x"] {
-            assert_eq!(Job::of_word(word), None, "{word}");
+        for arg in ["", "1,2,Fuel,5", "1,2,Fuel,5,6,7", "1,2,Air,5,6", "a,2,Fuel,5,6", "1,2,Fuel,5,x"] {
+            assert_eq!(Job::from_arg(arg), None, "{arg}");
         }
     }
 }

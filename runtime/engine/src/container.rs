@@ -12,13 +12,13 @@ use husk_core::memory::Throttle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::account::{InUse, MemoryUse};
-use crate::attach::{Attached, OwnOutput};
+use crate::attach::{Attached, ContainerOutput};
 use crate::context::{ExecContext, GuestParts};
-use crate::devices::{ClaimError, Claims, Device};
+use crate::devices::{ClaimError, Claims, Peripheral};
 use crate::engine::{Engine, Metering};
 use crate::exec::{Exec, Process, Streams};
 use crate::image::{DEFAULT_PATH, Image, ImageError};
-use crate::last_words::LastWords;
+use crate::termination_message::TerminationMessageFile;
 use crate::log::{Line, Log, Stream};
 use crate::mount::Mount;
 use crate::net::{Egress, PodAddress, Protocol};
@@ -32,7 +32,7 @@ use crate::stdio::Stdio;
 use crate::wasi;
 
 /// Maximum number of stdin chunks queued for the guest.
-const STDIN_PIECES: usize = 4;
+const STDIN_CHUNKS: usize = 4;
 
 /// Configuration of a container. Start from [`ContainerConfig::new`].
 #[derive(Clone, Debug)]
@@ -78,10 +78,10 @@ pub struct ContainerConfig {
     /// Throttle that slows memory growth before the limit is reached (RES-10).
     pub memory_throttle: Option<Throttle>,
     /// Peripherals that the container claims exclusively for its lifetime.
-    pub devices: Vec<Device>,
+    pub devices: Vec<Peripheral>,
     /// Maximum fuel that an instance may consume in its lifetime.
     pub fuel_budget: Option<u64>,
-    /// Absolute path of the termination message file (`terminationMessagePath`), read by [`Container::last_words`]. The
+    /// Absolute path of the termination message file (`terminationMessagePath`), read by [`Container::termination_message`]. The
     /// file exists and is empty when the guest starts, unless the path is in a read-only directory that has other
     /// files.
     pub last_words: Option<String>,
@@ -173,15 +173,15 @@ pub(crate) struct Inner {
     pub(crate) control: Control,
     ready: watch::Sender<Option<bool>>,
     /// Whether the container has been started.
-    begun: watch::Sender<bool>,
+    is_started: watch::Sender<bool>,
     stdin: Mutex<Option<mpsc::Sender<Bytes>>>,
-    pub(crate) stdout: Arc<OwnOutput>,
-    pub(crate) stderr: Arc<OwnOutput>,
+    pub(crate) stdout: Arc<ContainerOutput>,
+    pub(crate) stderr: Arc<ContainerOutput>,
     log: Log,
     /// Number of lines written to the log before this container was created.
     lines_before: u64,
     /// The container's own scratch directories on disk.
-    folders: Vec<PathBuf>,
+    scratch_dirs: Vec<PathBuf>,
 }
 
 impl Drop for Inner {
@@ -192,16 +192,16 @@ impl Drop for Inner {
 
 impl Container {
     pub(crate) async fn create(engine: Engine, mut config: ContainerConfig, log: Log) -> Result<Self, StartError> {
-        complete(&mut config);
+        apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.0.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
             return Err(StartError { reason: "CreateContainerError", message });
         }
-        let acts_as = config.owner.as_ref().map(|owner| engine.owners().of(owner)).transpose()?;
+        let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
         let mut own = root::add(&mut config, engine.scratch())?;
-        let last_words = LastWords::prepare(&mut config, engine.scratch(), &mut own)?;
+        let last_words = TerminationMessageFile::prepare(&mut config, engine.scratch(), &mut own)?;
         if let Some(owner) = &config.owner {
-            root::hand_over(&own, owner)?;
+            root::chown_all(&own, owner)?;
         }
         let address = Arc::new(PodAddress {
             ip: config.ip,
@@ -210,17 +210,17 @@ impl Container {
             egress: config.egress,
             ports: engine.ports().clone(),
         });
-        let (seat, memory) = match config.pod.take() {
+        let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
-            None => Pod::of_one(&engine, config.cpu, config.memory_limit),
+            None => Pod::standalone(&engine, config.cpu, config.memory_limit),
         };
         let memory = Arc::new(memory);
         memory.set_throttle(config.memory_throttle);
         let devices = std::mem::take(&mut config.devices);
         let devices = Arc::new(Claims::take(devices, engine.threads().clone()).await?);
         let tty = config.tty;
-        let stdout = Arc::new(OwnOutput::new(log.clone(), Stream::Stdout));
-        let stderr = if tty { stdout.clone() } else { Arc::new(OwnOutput::new(log.clone(), Stream::Stderr)) };
+        let stdout = Arc::new(ContainerOutput::new(log.clone(), Stream::Stdout));
+        let stderr = if tty { stdout.clone() } else { Arc::new(ContainerOutput::new(log.clone(), Stream::Stderr)) };
         let context = Arc::new(ExecContext {
             outputs: [stdout.clone(), stderr.clone()],
             fuel: Arc::default(),
@@ -229,32 +229,32 @@ impl Container {
             config,
             address,
             memory,
-            seat,
+            sched_entity,
             devices,
             acts_as,
             ended: watch::Sender::new(None),
-            last_words: OnceLock::new(),
+            termination_message: OnceLock::new(),
         });
         let (module, argv) = context.module(&context.config.command, &context.config.args);
         let program = context.engine.program(module).await?;
 
         let (stdin, guest_stdin) = match context.config.stdin {
-            true => Some(mpsc::channel(STDIN_PIECES)).unzip(),
+            true => Some(mpsc::channel(STDIN_CHUNKS)).unzip(),
             false => (None, None),
         };
         let stdio = Stdio { stdin: guest_stdin, stdout: stdout.clone(), stderr: stderr.clone(), is_terminal: tty };
         let control = Control::new(program.handles_signals);
-        let (ready, begun) = (watch::Sender::new(None), watch::Sender::new(false));
+        let (ready, is_started) = (watch::Sender::new(None), watch::Sender::new(false));
         let guest =
             context.guest(GuestParts { argv: &argv, stdio, signals: control.pending.clone(), ready: ready.clone() })?;
 
-        let (begin, stop) = (begun.subscribe(), control.stop.subscribe());
+        let (begin, stop) = (is_started.subscribe(), control.stop.subscribe());
         let inner = Inner {
-            folders: own.iter().map(|own| own.path().to_path_buf()).collect(),
+            scratch_dirs: own.iter().map(|own| own.path().to_path_buf()).collect(),
             id: new_id(),
             control,
             ready,
-            begun,
+            is_started,
             stdin: Mutex::new(stdin),
             stdout: stdout.clone(),
             stderr: stderr.clone(),
@@ -265,12 +265,12 @@ impl Container {
         let engine = context.engine.clone();
         engine.threads().spawn(async move {
             // The guard notifies waiters however this task ends.
-            let end = End { context, log, own };
+            let end = ExitGuard { context, log, own };
             let ended = end.context.run(program, guest, begin, stop).await;
             end.context.devices.release().await;
             end.log.flush();
             if let Some(last_words) = last_words.and_then(|file| file.read()) {
-                let _ = end.context.last_words.set(last_words);
+                let _ = end.context.termination_message.set(last_words);
             }
             end.context.ended.send_replace(Some(ended));
             for output in [stdout, stderr] {
@@ -282,13 +282,13 @@ impl Container {
 
     /// Starts the guest. Does nothing if it is already running or has been killed.
     pub fn start(&self) {
-        self.0.begun.send_replace(true);
+        self.0.is_started.send_replace(true);
     }
 
     /// Waits until [`start`](Self::start) has been called.
     pub async fn started(&self) {
         // The sender is part of `self`, so the channel cannot close.
-        let _ = self.0.begun.subscribe().wait_for(|begun| *begun).await;
+        let _ = self.0.is_started.subscribe().wait_for(|is_started| *is_started).await;
     }
 
     /// Returns the unique ID of this container instance (`containerID`).
@@ -315,7 +315,7 @@ impl Container {
     /// Waits for the container to exit. When this returns, the guest's memory, files and sockets have been released.
     pub async fn wait(&self) -> Outcome {
         let mut ended = self.0.context.ended.subscribe();
-        signal::said(&mut ended).await.unwrap_or_else(Ended::lost).outcome
+        signal::wait_for_value(&mut ended).await.unwrap_or_else(Ended::lost).outcome
     }
 
     /// Returns how the container exited, or `None` if it has not.
@@ -330,8 +330,8 @@ impl Container {
 
     /// Returns the tail of the termination message file ([`ContainerConfig::last_words`]). Empty until the container
     /// has exited.
-    pub fn last_words(&self) -> &[u8] {
-        self.0.context.last_words.get().map_or(&[], Vec::as_slice)
+    pub fn termination_message(&self) -> &[u8] {
+        self.0.context.termination_message.get().map_or(&[], Vec::as_slice)
     }
 
     /// Returns this container's lines that are still in the log. Successive containers may share a log.
@@ -355,8 +355,8 @@ impl Container {
     }
 
     /// Returns the container's scratch directories, which back its writable root and are deleted when it exits.
-    pub fn folders(&self) -> &[PathBuf] {
-        &self.0.folders
+    pub fn scratch_dirs(&self) -> &[PathBuf] {
+        &self.0.scratch_dirs
     }
 
     /// Returns the memory usage of all instances: linear memories, tables and host buffers.
@@ -366,7 +366,7 @@ impl Container {
 
     /// Returns the CPU usage of all instances.
     pub fn cpu(&self) -> Usage {
-        self.0.context.seat.usage()
+        self.0.context.sched_entity.usage()
     }
 
     /// Returns the fuel consumed by all instances, or 0 if the node does not meter fuel.
@@ -381,7 +381,7 @@ impl Container {
 
     /// Changes the CPU weight and limit in place (RES-11).
     pub fn change_cpu(&self, share: CpuShare) {
-        self.0.context.seat.change(share);
+        self.0.context.sched_entity.change(share);
     }
 
     /// Changes the memory limit in place (RES-11).
@@ -437,13 +437,13 @@ impl Container {
 }
 
 /// Guard that cleans up when a container's task ends, even if it panics.
-struct End {
+struct ExitGuard {
     context: Arc<ExecContext>,
     log: Log,
     own: Vec<Scratch>,
 }
 
-impl Drop for End {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.context.ended.send_if_modified(|ended| {
             let lost = ended.is_none();
@@ -462,7 +462,7 @@ impl Drop for End {
 }
 
 /// Fills in defaults from the image, and the environment variables that every container has.
-fn complete(config: &mut ContainerConfig) {
+fn apply_defaults(config: &mut ContainerConfig) {
     let image = config.image.clone();
     config.working_dir = config.working_dir.take().or_else(|| image.working_dir().map(String::from));
     let mut add = |name: &str, value: &str| {

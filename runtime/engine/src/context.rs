@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 
 use crate::account::Account;
-use crate::asked::Asked;
-use crate::attach::OwnOutput;
+use crate::call_hook::HostCallHook;
+use crate::attach::ContainerOutput;
 use crate::buffers::Buffers;
 use crate::container::{ContainerConfig, StartError};
 use crate::devices::Claims;
@@ -15,16 +15,16 @@ use crate::engine::{Engine, Metering};
 use crate::guest::Guest;
 use crate::handles::Lease;
 use crate::image::{DEFAULT_PATH, ModuleFile};
-use crate::limits::Meter;
+use crate::limits::MemoryLimiter;
 use crate::net::{PodAddress, PodNet};
 use crate::outcome::Ended;
-use crate::owner::ActsAs;
+use crate::owner::OwnerThreads;
 use crate::proc_fd::ProcFds;
 use crate::program::Program;
 use crate::signal::{self, Pending};
 use crate::stdio::Stdio;
-use crate::turns::Seat;
-use crate::wasi::{self, Setting};
+use crate::scheduler::SchedEntity;
+use crate::wasi::{self, WasiConfig};
 
 /// State shared by all instances of a container: the main process and exec processes.
 #[derive(Debug)]
@@ -33,17 +33,17 @@ pub(crate) struct ExecContext {
     pub(crate) config: ContainerConfig,
     pub(crate) address: Arc<PodAddress>,
     pub(crate) memory: Arc<Account>,
-    pub(crate) seat: Seat,
+    pub(crate) sched_entity: SchedEntity,
     pub(crate) devices: Arc<Claims>,
-    pub(crate) acts_as: Option<ActsAs>,
+    pub(crate) acts_as: Option<OwnerThreads>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
-    pub(crate) last_words: OnceLock<Vec<u8>>,
+    pub(crate) termination_message: OnceLock<Vec<u8>>,
     /// Fuel consumed by all instances.
     pub(crate) fuel: Arc<AtomicU64>,
     /// Permits that limit concurrent exec sessions.
     pub(crate) execs: Arc<Semaphore>,
     /// The stdout and stderr of the main process.
-    pub(crate) outputs: [Arc<OwnOutput>; 2],
+    pub(crate) outputs: [Arc<ContainerOutput>; 2],
 }
 
 /// Per-instance settings.
@@ -64,8 +64,8 @@ impl ExecContext {
     /// Creates the store data for an instance.
     pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let bounds = &self.engine.0.bounds;
-        let words = parts.argv.iter().chain(self.config.env.iter().flat_map(|(name, value)| [name, value]));
-        let bytes: usize = words.map(|word| word.len() + 1).sum();
+        let strings = parts.argv.iter().chain(self.config.env.iter().flat_map(|(name, value)| [name, value]));
+        let bytes: usize = strings.map(|string| string.len() + 1).sum();
         if bytes > bounds.arguments {
             let message = format!(
                 "argument list too long: arguments and environment have {bytes} bytes, and this node allows {} \
@@ -75,7 +75,7 @@ impl ExecContext {
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio);
-        let wasi = wasi::context(Setting {
+        let wasi = wasi::context(WasiConfig {
             argv: parts.argv,
             env: &self.config.env,
             working_dir: self.config.working_dir.as_deref(),
@@ -86,7 +86,7 @@ impl ExecContext {
         Ok(Guest {
             wasi,
             buffers,
-            meter: Meter::new(self.memory.clone()),
+            meter: MemoryLimiter::new(self.memory.clone()),
             handles: Lease::new(self.engine.0.handles.clone()),
             devices: self.devices.clone(),
             signals: parts.signals,
@@ -107,14 +107,14 @@ impl ExecContext {
     ) -> Ended {
         let (stopped, ended) = (stop.clone(), self.ended.subscribe());
         let running = async {
-            if begin.wait_for(|begun| *begun).await.is_err() {
+            if begin.wait_for(|started| *started).await.is_err() {
                 // The container was dropped before it started, so the stop branch below completes.
                 std::future::pending::<()>().await;
             }
             let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
             store.limiter_async(|guest| &mut guest.meter);
             let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
-            store.call_hook_async(Asked {
+            store.call_hook_async(HostCallHook {
                 stop: stopped,
                 ended,
                 fuel_left: fuel.into(),
@@ -128,8 +128,8 @@ impl ExecContext {
         tokio::select! {
             // The stop signal is checked before each time slice, and by the call hook at each host call.
             biased;
-            signal = signal::said(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
-            ended = self.seat.run(self.acting(running)) => ended,
+            signal = signal::wait_for_value(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
+            ended = self.sched_entity.run(self.with_credentials(running)) => ended,
         }
     }
 
@@ -149,7 +149,7 @@ impl ExecContext {
     }
 
     /// Polls an instance with the file system credentials of the container's user.
-    async fn acting<T>(&self, running: impl Future<Output = T>) -> T {
+    async fn with_credentials<T>(&self, running: impl Future<Output = T>) -> T {
         match &self.acts_as {
             Some(owner) => owner.run(running).await,
             None => running.await,

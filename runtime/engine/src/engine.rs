@@ -18,7 +18,7 @@ use crate::cache::Cache;
 use crate::compiler::{CodeConfig, Compiler};
 use crate::container::{Container, ContainerConfig, StartError};
 use crate::guest::Guest;
-use crate::handles::Handles;
+use crate::handles::HandlePool;
 use crate::image::{Image, ImageError, ModuleFile};
 use crate::log::Log;
 use crate::net::Ports;
@@ -28,15 +28,15 @@ use crate::program::{Linkers, Program};
 use crate::remove::Scratch;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::turns::Turns;
+use crate::scheduler::CpuScheduler;
 use crate::{buffers, devices, lifecycle, listing, proc_fd, random, root, sockets};
 
 /// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
 /// Error detail for a compilation that was cancelled because of memory pressure.
-const STOPPED: &str = "the node is low on memory; compilation will be retried in a few minutes";
+const COMPILE_CANCELLED: &str = "the node is low on memory; compilation will be retried in a few minutes";
 /// Delay before a module is compiled again after a compiler failure.
-const TRY_AGAIN: Duration = Duration::from_secs(300);
+const RETRY_DELAY: Duration = Duration::from_secs(300);
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
@@ -134,15 +134,15 @@ pub(crate) struct Inner {
     cache: Option<Arc<Cache>>,
     compiler: Option<(Compiler, CodeConfig)>,
     /// Cancels the running compiler processes. Each compilation subscribes to it.
-    compiling: watch::Sender<()>,
+    cancel_compilation: watch::Sender<()>,
     /// Modules that could not be compiled.
     failures: Mutex<HashMap<[u8; 32], Failure>>,
     compilers: Arc<Semaphore>,
     compiled: AtomicU64,
     programs: Mutex<HashMap<[u8; 32], Slot>>,
     scratch: Scratch,
-    turns: Turns,
-    pub(crate) handles: Arc<Handles>,
+    scheduler: CpuScheduler,
+    pub(crate) handles: Arc<HandlePool>,
     memory: Arc<Account>,
     threads: Threads,
     owners: Owners,
@@ -199,7 +199,7 @@ impl Engine {
             Metering::Fuel => None,
             Metering::Epochs => Some(Ticker::start(wasm.clone()).map_err(EngineError::Threads)?),
         };
-        let turns = Turns::new(workers, threads.handle(), ticker);
+        let scheduler = CpuScheduler::new(workers, threads.handle(), ticker);
         Ok(Self(Arc::new(Inner {
             wasm,
             metering: config.metering,
@@ -209,15 +209,15 @@ impl Engine {
             linkers,
             cache,
             compiler: config.compiler.map(|compiler| (compiler, code)),
-            compiling: watch::Sender::new(()),
+            cancel_compilation: watch::Sender::new(()),
             failures: Mutex::default(),
             compilers: Arc::new(Semaphore::new(config.compilers.max(1))),
             compiled: AtomicU64::new(0),
             programs: Mutex::default(),
             scratch,
-            turns,
-            handles: Arc::new(Handles::new(config.bounds.handles, open_files)),
-            memory: Arc::new(Account::of_node(None)),
+            scheduler,
+            handles: Arc::new(HandlePool::new(config.bounds.handles, open_files)),
+            memory: Arc::new(Account::for_node(None)),
             threads,
             owners: Owners::default(),
         })))
@@ -263,8 +263,8 @@ impl Engine {
 
     /// Kills the running compiler processes; their modules are retried later. Returns `false` if none was running.
     pub fn stop_compiling(&self) -> bool {
-        let is_compiling = self.0.compiling.receiver_count() > 0;
-        self.0.compiling.send_replace(());
+        let is_compiling = self.0.cancel_compilation.receiver_count() > 0;
+        self.0.cancel_compilation.send_replace(());
         is_compiling
     }
 
@@ -305,8 +305,8 @@ impl Engine {
     }
 
     /// Returns the CPU scheduler for the guest threads.
-    pub(crate) fn turns(&self) -> &Turns {
-        &self.0.turns
+    pub(crate) fn scheduler(&self) -> &CpuScheduler {
+        &self.0.scheduler
     }
 
     /// Returns the registry of identities under which guests access files.
@@ -331,16 +331,16 @@ impl Engine {
             return Err(error);
         }
         // The permit is held until compilation ends, even if the caller is cancelled. The semaphore is never closed.
-        let turn = self.0.compilers.clone().acquire_owned().await.ok();
+        let permit = self.0.compilers.clone().acquire_owned().await.ok();
         self.0.compiled.fetch_add(1, Ordering::Relaxed);
         let code = match &self.0.compiler {
             Some((compiler, config)) => {
                 let file = module.clone();
                 let bytes = self.blocking(move || file.read()).await?;
-                let mut stop = self.0.compiling.subscribe();
+                let mut stop = self.0.cancel_compilation.subscribe();
                 let compiled = tokio::select! {
                     compiled = compiler.compile(config, module, bytes) => compiled,
-                    _ = stop.changed() => Err(ImageError::Compiler { path: module.path.clone(), detail: STOPPED.into() }),
+                    _ = stop.changed() => Err(ImageError::Compiler { path: module.path.clone(), detail: COMPILE_CANCELLED.into() }),
                 };
                 Some(compiled.inspect_err(|error| self.remember_failure(module, error))?)
             }
@@ -348,10 +348,10 @@ impl Engine {
         };
         let (inner, module) = (self.0.clone(), module.clone());
         self.blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             let Inner { wasm, linkers, cache, .. } = &*inner;
             match code {
-                Some(code) => Program::of_file(wasm, linkers, cache.as_deref(), code, &module),
+                Some(code) => Program::from_file(wasm, linkers, cache.as_deref(), code, &module),
                 #[cfg(feature = "compile")]
                 None => Program::compile(wasm, linkers, cache.as_deref(), &module),
                 #[cfg(not(feature = "compile"))]
@@ -367,7 +367,7 @@ impl Engine {
         let path = module.path.clone();
         match self.failures().get(&module.digest)? {
             Failure::TooCostly(most) => Some(ImageError::TooCostly { path, most: most.clone() }),
-            Failure::Compiler(detail, since) if since.elapsed() < TRY_AGAIN => {
+            Failure::Compiler(detail, since) if since.elapsed() < RETRY_DELAY => {
                 Some(ImageError::Compiler { path, detail: detail.clone() })
             }
             Failure::Compiler(..) => None,

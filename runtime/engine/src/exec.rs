@@ -10,7 +10,7 @@ use crate::container::StartError;
 use crate::context::{ExecContext, GuestParts};
 use crate::outcome::Ended;
 use crate::signal::{self, Control};
-use crate::stdio::{Channel, Nowhere, Sink, Stdio};
+use crate::stdio::{Channel, NullSink, Sink, Stdio};
 use crate::terminal;
 
 /// Maximum number of bytes of output captured. The rest is discarded.
@@ -46,7 +46,7 @@ impl Process {
         command: &[String],
         streams: Streams,
     ) -> Result<Self, StartError> {
-        let place = context.execs.clone().try_acquire_owned().map_err(|_| StartError {
+        let permit = context.execs.clone().try_acquire_owned().map_err(|_| StartError {
             reason: "ExecError",
             message: format!(
                 "exec: this container has reached the limit of {} sessions (husk.guestExecs); close one of them",
@@ -60,7 +60,7 @@ impl Process {
         let sink = |channel: &Option<Arc<Channel>>| -> Arc<dyn Sink> {
             match channel {
                 Some(channel) => channel.clone(),
-                None => Arc::new(Nowhere),
+                None => Arc::new(NullSink),
             }
         };
         let (stdin, keys, lines) = match stdin {
@@ -72,7 +72,7 @@ impl Process {
         };
         let stdio = Stdio { stdin, stdout: sink(&stdout), stderr: sink(&stderr), is_terminal: tty };
         let threads = context.engine.threads().clone();
-        let process = Self::start_with(context, command, stdio, [stdout.clone(), stderr], Some(place)).await?;
+        let process = Self::start_with(context, command, stdio, [stdout.clone(), stderr], Some(permit)).await?;
         if let Some((keys, lines)) = keys.zip(lines) {
             threads.spawn(terminal::edit(keys, lines, stdout, process.control.clone()));
         }
@@ -85,7 +85,7 @@ impl Process {
         command: &[String],
         stdio: Stdio,
         channels: [Option<Arc<Channel>>; 2],
-        place: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Self, StartError> {
         if command.is_empty() {
             return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
@@ -100,22 +100,22 @@ impl Process {
             ready: watch::Sender::new(None),
         })?;
         let (ended, receiver) = watch::channel(None);
-        let (stopped, at_once) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());
+        let (stopped, started) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());
         let engine = context.engine.clone();
         engine.threads().spawn(async move {
             let mut container = context.ended.subscribe();
-            let mut given_up = stopped.clone();
+            let mut cancelled = stopped.clone();
             let outcome = tokio::select! {
                 biased;
                 // Exec processes are killed when their container exits.
-                _ = signal::said(&mut container) => Ended::signal(signal::KILL),
-                outcome = context.run(program, guest, at_once, stopped) => outcome,
+                _ = signal::wait_for_value(&mut container) => Ended::signal(signal::KILL),
+                outcome = context.run(program, guest, started, stopped) => outcome,
             };
-            drop(place);
+            drop(permit);
             ended.send_replace(Some(outcome));
             tokio::select! {
                 // The process handle was dropped or killed, so there is no reader to flush to.
-                _ = signal::said(&mut given_up) => {}
+                _ = signal::wait_for_value(&mut cancelled) => {}
                 () = async { for channel in channels.iter().flatten() { channel.flush().await } } => {}
             }
         });
@@ -130,7 +130,7 @@ impl Process {
     /// Waits for the process to exit, and returns its outcome and the trap details, if any. Output may still be
     /// buffered in its channels. This method is cancel safe.
     pub async fn wait(&mut self) -> (Outcome, Option<String>) {
-        let Ended { outcome, detail } = signal::said(&mut self.ended).await.unwrap_or_else(Ended::lost);
+        let Ended { outcome, detail } = signal::wait_for_value(&mut self.ended).await.unwrap_or_else(Ended::lost);
         (outcome, detail)
     }
 }
@@ -176,17 +176,17 @@ impl Exec {
     /// Waits for the instance to exit. This method is cancel safe.
     pub async fn wait(&mut self) -> ExecOutput {
         let (outcome, detail) = self.process.wait().await;
-        let kept = self.output.0.lock().unwrap_or_else(PoisonError::into_inner);
-        ExecOutput { outcome, output: kept.bytes.clone(), truncated: kept.truncated, detail }
+        let captured = self.output.0.lock().unwrap_or_else(PoisonError::into_inner);
+        ExecOutput { outcome, output: captured.bytes.clone(), truncated: captured.truncated, detail }
     }
 }
 
 /// A sink that captures the beginning of the output.
 #[derive(Debug, Default)]
-struct Capture(Mutex<Kept>);
+struct Capture(Mutex<Captured>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Captured {
     bytes: Vec<u8>,
     truncated: bool,
 }
@@ -197,9 +197,9 @@ impl Sink for Capture {
     }
 
     fn write(&self, bytes: Bytes) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let room = MAX_OUTPUT - kept.bytes.len();
-        kept.truncated |= bytes.len() > room;
-        kept.bytes.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        let mut captured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = MAX_OUTPUT - captured.bytes.len();
+        captured.truncated |= bytes.len() > room;
+        captured.bytes.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 }

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use crate::container::ContainerConfig;
 use crate::mount::Mount;
 use crate::remove::Scratch;
-use crate::root::{self, inside, place};
+use crate::root::{self, relative_path, find_mount};
 
 /// Maximum size of a file that is mounted by copying, in bytes.
 const MAX_COPY: u64 = 64 << 20;
@@ -33,12 +33,12 @@ pub(crate) enum FileError {
 
 /// Removes the single-file mounts from a container's mounts and returns them. Missing paths stay, and fail when they
 /// are opened.
-pub(crate) fn take(config: &mut ContainerConfig) -> Result<Vec<Mount>, FileError> {
+pub(crate) fn take_file_mounts(config: &mut ContainerConfig) -> Result<Vec<Mount>, FileError> {
     let mut files = Vec::new();
     for mount in std::mem::take(&mut config.mounts) {
         match fs::metadata(&mount.host) {
-            Ok(about) if about.is_file() => files.push(mount),
-            Ok(about) if !about.is_dir() => {
+            Ok(metadata) if metadata.is_file() => files.push(mount),
+            Ok(metadata) if !metadata.is_dir() => {
                 return Err(FileError::Special { host: mount.host, guest: mount.guest });
             }
             _ => config.mounts.push(mount),
@@ -48,7 +48,7 @@ pub(crate) fn take(config: &mut ContainerConfig) -> Result<Vec<Mount>, FileError
 }
 
 /// Places files at their guest paths. Directories created for this are added to `own`.
-pub(crate) fn put(
+pub(crate) fn mount_files(
     files: Vec<Mount>,
     config: &mut ContainerConfig,
     scratch: &Path,
@@ -56,21 +56,21 @@ pub(crate) fn put(
 ) -> Result<(), FileError> {
     let mut into_image: BTreeMap<PathBuf, Vec<Mount>> = BTreeMap::new();
     for file in files {
-        let Some((rest, mount)) = place(&file.guest, &config.mounts) else { continue };
+        let Some((rest, mount)) = find_mount(&file.guest, &config.mounts) else { continue };
         if own.iter().any(|own| own.path() == mount.host) && rest.file_name().is_some() {
-            let folder = rest.parent().unwrap_or(Path::new(""));
-            root::make(&mount.host, folder).map_err(|source| failed(&file, source))?;
-            put_one(&file, &mount.host.join(&rest), !mount.read_only).map_err(|source| failed(&file, source))?;
+            let dir = rest.parent().unwrap_or(Path::new(""));
+            root::create_dir_all_nofollow(&mount.host, dir).map_err(|source| failed(&file, source))?;
+            link_or_copy(&file, &mount.host.join(&rest), !mount.read_only).map_err(|source| failed(&file, source))?;
         } else if config.image.root() == Some(&*mount.host) && rest.file_name().is_some() {
-            let folder = inside(&file.guest).parent().map(Path::to_path_buf).unwrap_or_default();
-            into_image.entry(folder).or_default().push(file);
+            let dir = relative_path(&file.guest).parent().map(Path::to_path_buf).unwrap_or_default();
+            into_image.entry(dir).or_default().push(file);
         } else {
             return Err(FileError::InVolume { place: mount.guest.clone(), guest: file.guest });
         }
     }
-    for (folder, files) in into_image {
+    for (dir, files) in into_image {
         let first = files[0].clone();
-        let made = cover(config, &folder, &files, scratch).map_err(|source| failed(&first, source))?;
+        let made = overlay(config, &dir, &files, scratch).map_err(|source| failed(&first, source))?;
         own.push(made);
     }
     Ok(())
@@ -81,12 +81,12 @@ fn failed(file: &Mount, source: io::Error) -> FileError {
 }
 
 /// Overlays a directory of the image with a new one that contains both its entries and `files`.
-fn cover(config: &mut ContainerConfig, folder: &Path, files: &[Mount], scratch: &Path) -> io::Result<Scratch> {
+fn overlay(config: &mut ContainerConfig, dir: &Path, files: &[Mount], scratch: &Path) -> io::Result<Scratch> {
     let made = Scratch::new("files-", scratch)?;
-    let guest = |rest: &Path| Path::new("/").join(folder).join(rest).display().to_string();
+    let guest = |rest: &Path| Path::new("/").join(dir).join(rest).display().to_string();
     let writable = !config.read_only_root && files.iter().any(|file| !file.read_only);
-    let names: Vec<_> = files.iter().filter_map(|file| inside(&file.guest).file_name().map(PathBuf::from)).collect();
-    for (name, target) in in_image(config, folder) {
+    let names: Vec<_> = files.iter().filter_map(|file| relative_path(&file.guest).file_name().map(PathBuf::from)).collect();
+    for (name, target) in in_image(config, dir) {
         let place = made.path().join(&name);
         if names.contains(&name) {
             continue;
@@ -94,39 +94,39 @@ fn cover(config: &mut ContainerConfig, folder: &Path, files: &[Mount], scratch: 
         if target.is_dir() {
             fs::create_dir(&place)?;
             let at = guest(&name);
-            if !config.mounts.iter().any(|mount| inside(&mount.guest) == inside(&at)) {
+            if !config.mounts.iter().any(|mount| relative_path(&mount.guest) == relative_path(&at)) {
                 config.mounts.push(Mount::new(target, at, true));
             }
         } else {
-            put_one(&Mount::new(target, guest(&name), true), &place, writable)?;
+            link_or_copy(&Mount::new(target, guest(&name), true), &place, writable)?;
         }
     }
     for (file, name) in files.iter().zip(&names) {
-        put_one(file, &made.path().join(name), writable)?;
+        link_or_copy(file, &made.path().join(name), writable)?;
     }
     // Create mount points so that nested mounts appear in listings.
     for rest in
-        config.mounts.iter().filter_map(|mount| inside(&mount.guest).strip_prefix(folder).ok().map(PathBuf::from))
+        config.mounts.iter().filter_map(|mount| relative_path(&mount.guest).strip_prefix(dir).ok().map(PathBuf::from))
     {
         fs::create_dir_all(made.path().join(rest))?;
     }
-    config.mounts.retain(|mount| inside(&mount.guest) != folder);
+    config.mounts.retain(|mount| relative_path(&mount.guest) != dir);
     config.mounts.push(Mount::new(made.path(), guest(Path::new("")), !writable));
     Ok(made)
 }
 
 /// Returns the name and resolved path of each entry in a directory of the image. Entries that resolve to outside the
 /// image are skipped.
-fn in_image(config: &ContainerConfig, folder: &Path) -> Vec<(PathBuf, PathBuf)> {
+fn in_image(config: &ContainerConfig, dir: &Path) -> Vec<(PathBuf, PathBuf)> {
     let Some(root) = config.image.root() else { return Vec::new() };
-    let Ok(there) = root.join(folder).canonicalize() else { return Vec::new() };
+    let Ok(there) = root.join(dir).canonicalize() else { return Vec::new() };
     let entries = fs::read_dir(there).into_iter().flatten().flatten();
     let inside = |path: &PathBuf| path.starts_with(root) && (path.is_dir() || path.is_file());
     entries.filter_map(|e| Some((e.file_name().into(), e.path().canonicalize().ok().filter(inside)?))).collect()
 }
 
 /// Hard-links a file to `target`, or copies it if the guest's writes must not reach the original.
-fn put_one(file: &Mount, target: &Path, is_writable: bool) -> io::Result<()> {
+fn link_or_copy(file: &Mount, target: &Path, is_writable: bool) -> io::Result<()> {
     if file.read_only && is_writable {
         return copy(file, target);
     }
@@ -147,17 +147,17 @@ fn put_one(file: &Mount, target: &Path, is_writable: bool) -> io::Result<()> {
 
 fn copy(file: &Mount, target: &Path) -> io::Result<()> {
     let mut from = File::open(&file.host)?;
-    let about = from.metadata()?;
-    if about.len() > MAX_COPY {
+    let metadata = from.metadata()?;
+    if metadata.len() > MAX_COPY {
         return Err(io::Error::other(format!("exceeds the copy limit of {MAX_COPY} bytes; mount its directory")));
     }
     let mut to = File::create_new(target)?;
     io::copy(&mut io::Read::take(&mut from, MAX_COPY), &mut to)?;
     // The copy keeps the original's owner and read permissions, and is not writable. Without root, changing the owner
     // may be denied.
-    match fchown(&to, Some(about.uid()), Some(about.gid())) {
+    match fchown(&to, Some(metadata.uid()), Some(metadata.gid())) {
         Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
         _ => {}
     }
-    to.set_permissions(Permissions::from_mode(about.mode() & 0o555))
+    to.set_permissions(Permissions::from_mode(metadata.mode() & 0o555))
 }

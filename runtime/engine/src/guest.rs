@@ -10,7 +10,7 @@ use wasmtime_wasi::{WasiCtxView, WasiView};
 use crate::buffers::Buffers;
 use crate::devices::Claims;
 use crate::handles::Lease;
-use crate::limits::Meter;
+use crate::limits::MemoryLimiter;
 use crate::net::PodNet;
 use crate::proc_fd::ProcFds;
 use crate::signal::Pending;
@@ -20,7 +20,7 @@ pub(crate) struct Guest {
     /// WASI context. The preview 1 context wraps the preview 2 one, so it serves both modules and components.
     pub(crate) wasi: WasiP1Ctx,
     /// Charge for the instance's linear memories and tables.
-    pub(crate) meter: Meter,
+    pub(crate) meter: MemoryLimiter,
     /// Charges for host buffers, on the same memory account.
     pub(crate) buffers: Buffers,
     /// The instance's handle quota.

@@ -11,48 +11,48 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use wasmtime::component::{ResourceTable, ResourceTableError};
 
 /// Number of handles guaranteed to each instance. Further handles come from the shared pool, first come, first served.
-const ASSURED: usize = 64;
+const GUARANTEED: usize = 64;
 /// Minimum spare quota leased after a count. A quarter of the open handles is leased if that is more.
-const ROOM: usize = 64;
+const MIN_HEADROOM: usize = 64;
 /// Assumed number of handles that one host call adds. A call that adds more, such as a poll on many pollables, is
 /// counted late.
 const PER_CALL: usize = 8;
 
 /// The node-wide pool of handles beyond those guaranteed to each instance.
 #[derive(Debug)]
-pub(crate) struct Handles {
+pub(crate) struct HandlePool {
     /// Maximum number of handles per instance.
-    most: usize,
-    left: AtomicUsize,
+    limit: usize,
+    available: AtomicUsize,
 }
 
-impl Handles {
+impl HandlePool {
     /// Creates a pool of half of `open_files`, with the given per-instance limit. The other half is for the agent and
     /// the guaranteed handles.
-    pub(crate) fn new(most: usize, open_files: u64) -> Self {
+    pub(crate) fn new(limit: usize, open_files: u64) -> Self {
         let together = usize::try_from(open_files / 2).unwrap_or(usize::MAX);
-        Self { most, left: AtomicUsize::new(together) }
+        Self { limit, available: AtomicUsize::new(together) }
     }
 
     /// Takes up to `wanted` handles from the pool and returns how many were taken.
     fn take(&self, wanted: usize) -> usize {
         let mut got = 0;
-        let _ = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
-            got = wanted.min(left);
-            Some(left - got)
+        let _ = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |available| {
+            got = wanted.min(available);
+            Some(available - got)
         });
         got
     }
 
-    fn give_back(&self, handles: usize) {
-        self.left.fetch_add(handles, Ordering::Relaxed);
+    fn release(&self, handles: usize) {
+        self.available.fetch_add(handles, Ordering::Relaxed);
     }
 }
 
 /// An instance's current handle quota.
 #[derive(Debug)]
 pub(crate) struct Lease {
-    of: Arc<Handles>,
+    pool: Arc<HandlePool>,
     /// Number of handles leased from the shared pool.
     shared: usize,
     /// Number of handles that can be added before the table is counted again.
@@ -60,8 +60,8 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    pub(crate) fn new(of: Arc<Handles>) -> Self {
-        Self { of, shared: 0, uncounted: 0 }
+    pub(crate) fn new(pool: Arc<HandlePool>) -> Self {
+        Self { pool, shared: 0, uncounted: 0 }
     }
 
     /// Checks the quota before a host call, which may add entries to the table. Returns `true` if the table was
@@ -69,32 +69,32 @@ impl Lease {
     ///
     /// # Errors
     /// Fails if the instance holds more handles than it is allowed.
-    pub(crate) fn look(&mut self, table: &mut ResourceTable) -> Result<bool, ResourceTableError> {
-        if let Some(left) = self.uncounted.checked_sub(PER_CALL) {
-            self.uncounted = left;
+    pub(crate) fn check(&mut self, table: &mut ResourceTable) -> Result<bool, ResourceTableError> {
+        if let Some(available) = self.uncounted.checked_sub(PER_CALL) {
+            self.uncounted = available;
             return Ok(false);
         }
-        table.set_max_capacity(self.of.most);
+        table.set_max_capacity(self.pool.limit);
         let held = table.iter_mut().count();
-        let beyond = (held + ROOM.max(held / 4)).min(self.of.most).saturating_sub(ASSURED);
+        let beyond = (held + MIN_HEADROOM.max(held / 4)).min(self.pool.limit).saturating_sub(GUARANTEED);
         match beyond.checked_sub(self.shared) {
-            Some(more) => self.shared += self.of.take(more),
-            None => self.give_back(self.shared - beyond),
+            Some(more) => self.shared += self.pool.take(more),
+            None => self.release(self.shared - beyond),
         }
-        let allowed = self.of.most.min(ASSURED + self.shared);
+        let allowed = self.pool.limit.min(GUARANTEED + self.shared);
         self.uncounted = allowed.checked_sub(held).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
         Ok(true)
     }
 
-    fn give_back(&mut self, handles: usize) {
+    fn release(&mut self, handles: usize) {
         self.shared -= handles;
-        self.of.give_back(handles);
+        self.pool.release(handles);
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.give_back(self.shared);
+        self.release(self.shared);
     }
 }
 
@@ -111,12 +111,12 @@ mod tests {
     }
 
     impl Hog {
-        fn new(of: &Arc<Handles>) -> Self {
-            Self { lease: Lease::new(of.clone()), table: ResourceTable::new(), held: Vec::new() }
+        fn new(pool: &Arc<HandlePool>) -> Self {
+            Self { lease: Lease::new(pool.clone()), table: ResourceTable::new(), held: Vec::new() }
         }
 
         fn opens(&mut self) -> bool {
-            let opened = self.lease.look(&mut self.table).and_then(|_| self.table.push(()));
+            let opened = self.lease.check(&mut self.table).and_then(|_| self.table.push(()));
             let is_open = opened.is_ok();
             self.held.extend(opened);
             is_open
@@ -124,7 +124,7 @@ mod tests {
 
         fn closes(&mut self) {
             for handle in self.held.drain(..) {
-                self.lease.look(&mut self.table).expect("closing stays within the quota");
+                self.lease.check(&mut self.table).expect("closing stays within the quota");
                 self.table.delete(handle).expect("handle exists");
             }
         }
@@ -137,49 +137,49 @@ mod tests {
     }
 
     /// Returns whether `held` is at the limit or one above it, because the limit may be enforced one call late.
-    fn is_about(held: usize, most: usize) -> bool {
-        (most..=most + 1).contains(&held)
+    fn is_about(held: usize, limit: usize) -> bool {
+        (limit..=limit + 1).contains(&held)
     }
 
     // spec: RES-06
     #[test]
     fn per_instance_and_shared_limits_apply() {
-        let handles = Arc::new(Handles::new(1000, 4000));
+        let handles = Arc::new(HandlePool::new(1000, 4000));
         let [mut first, mut second, mut third, mut late] = [(); 4].map(|()| Hog::new(&handles));
         assert_eq!(first.opens_all(), 1000);
         assert_eq!(second.opens_all(), 1000);
         // The pool has 2,000 handles, and each of the first two instances holds 936 of them.
         let held = third.opens_all();
-        assert!(is_about(held, ASSURED + 128), "{held}");
+        assert!(is_about(held, GUARANTEED + 128), "{held}");
         let held = late.opens_all();
-        assert!(is_about(held, ASSURED), "{held}");
+        assert!(is_about(held, GUARANTEED), "{held}");
         drop((first, second, third, late));
-        assert_eq!(handles.left.load(Ordering::Relaxed), 2000, "the pool is full again");
+        assert_eq!(handles.available.load(Ordering::Relaxed), 2000, "the pool is full again");
     }
 
     // spec: RES-06
     #[test]
     fn closed_handles_return_to_the_pool() {
-        let handles = Arc::new(Handles::new(1000, 1000));
+        let handles = Arc::new(HandlePool::new(1000, 1000));
         let [mut first, mut second] = [(); 2].map(|()| Hog::new(&handles));
-        for _ in 0..ASSURED + 500 {
+        for _ in 0..GUARANTEED + 500 {
             assert!(first.opens());
         }
         first.closes();
-        for _ in 0..ASSURED + 400 {
+        for _ in 0..GUARANTEED + 400 {
             assert!(second.opens(), "the first instance returned its unused quota: {handles:?}");
         }
         // The first instance's table still has its old capacity.
         let held = first.opens_all();
-        assert!(held <= ASSURED + 101, "{held}");
+        assert!(held <= GUARANTEED + 101, "{held}");
     }
 
     #[test]
     fn guaranteed_handles_can_be_reopened_indefinitely() {
-        let handles = Arc::new(Handles::new(1000, 0));
+        let handles = Arc::new(HandlePool::new(1000, 0));
         let mut modest = Hog::new(&handles);
         for _ in 0..1000 {
-            for _ in 0..ASSURED {
+            for _ in 0..GUARANTEED {
                 assert!(modest.opens());
             }
             modest.closes();

@@ -202,7 +202,7 @@ impl ImageError {
     }
 
     /// Returns whether the error concerns compiling the image on this node, rather than a defect in the image.
-    pub fn is_of_compiler(&self) -> bool {
+    pub fn is_compile_error(&self) -> bool {
         use ImageError::{Compiler, NoCode, OtherCode, TooCostly};
         matches!(self, TooCostly { .. } | Compiler { .. } | NoCode { .. } | OtherCode { .. })
     }
@@ -319,7 +319,7 @@ impl Image {
         let entry = match configured_entry(path, &config, &modules)? {
             Some(entry) => entry,
             None => {
-                let (module, default_args) = entry_of(path, &root, &modules)?;
+                let (module, default_args) = default_entry(path, &root, &modules)?;
                 let default_args = if config.cmd.is_empty() { default_args } else { config.cmd };
                 Entry { module, args: Vec::new(), default_args }
             }
@@ -413,7 +413,7 @@ fn find<'a>(modules: &'a BTreeMap<String, ModuleFile>, name: &str, path: &str) -
     if name.contains('/') {
         return at(format!("/{}", name.trim_start_matches("./").trim_start_matches('/')));
     }
-    path.split(':').chain(["/"]).find_map(|folder| at(format!("{folder}/{name}")))
+    path.split(':').chain(["/"]).find_map(|dir| at(format!("{dir}/{name}")))
 }
 
 impl ModuleFile {
@@ -437,14 +437,14 @@ impl ModuleFile {
 /// Finds the modules of a directory image. Symlinks are followed if they stay inside the image.
 fn collect(
     root: &Path,
-    folder: &Path,
+    dir: &Path,
     depth: usize,
     code: &[PrecompiledCode],
     modules: &mut BTreeMap<String, ModuleFile>,
 ) -> Result<(), ImageError> {
-    let entries = fs::read_dir(folder).map_err(|error| unreadable(folder, error))?;
+    let entries = fs::read_dir(dir).map_err(|error| unreadable(dir, error))?;
     for entry in entries {
-        let path = entry.map_err(|error| unreadable(folder, error))?.path();
+        let path = entry.map_err(|error| unreadable(dir, error))?.path();
         let Ok(target) = path.canonicalize() else { continue };
         if !target.starts_with(root) {
             continue;
@@ -487,7 +487,7 @@ fn configured_entry(
     }
 }
 
-fn entry_of(
+fn default_entry(
     path: &Path,
     root: &Path,
     modules: &BTreeMap<String, ModuleFile>,

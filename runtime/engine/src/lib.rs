@@ -25,7 +25,7 @@
 //! ```
 
 mod account;
-mod asked;
+mod call_hook;
 mod attach;
 mod bounds;
 mod buffers;
@@ -40,7 +40,7 @@ mod files;
 mod guest;
 mod handles;
 mod image;
-mod last_words;
+mod termination_message;
 mod lifecycle;
 mod limits;
 mod listing;
@@ -67,7 +67,7 @@ pub mod task;
 mod terminal;
 mod threads;
 mod ticker;
-mod turns;
+mod scheduler;
 mod wasi;
 
 pub use account::{InUse, MemoryUse};
@@ -76,7 +76,7 @@ pub use bounds::Bounds;
 pub use compiler::Compiler;
 pub use container::{Container, ContainerConfig, StartError};
 pub use devices::{
-    Adc, Change, ClaimError, Device, EdgeError, Edges, Hardware, Kind as DeviceKind, Output as OutputWiring, Sample,
+    Adc, Change, ClaimError, Peripheral, EdgeError, Edges, Hardware, Kind as DeviceKind, Output as OutputWiring, Sample,
 };
 pub use engine::{Engine, EngineConfig, EngineError, Metering};
 pub use exec::{Exec, ExecOutput, Process, Streams};
@@ -86,7 +86,7 @@ pub use mount::Mount;
 pub use owner::Owner;
 pub use pod::Pod;
 #[cfg(feature = "compile")]
-pub use precompile::compile_as_told;
+pub use precompile::run_compile_worker;
 #[cfg(feature = "cross")]
 pub use precompile::compile_for;
 pub use remove::{remove_tree, remove_tree_in};

@@ -68,15 +68,15 @@ pub(crate) fn module_handles_signals(module: &Module) -> bool {
 
 impl signals::Host for Guest {
     fn next(&mut self) -> wasmtime::Result<Option<signals::Signal>> {
-        Ok(self.signals.take().map(named))
+        Ok(self.signals.take().map(to_wit_signal))
     }
 
     async fn wait(&mut self) -> wasmtime::Result<signals::Signal> {
-        Ok(named(self.signals.wait().await))
+        Ok(to_wit_signal(self.signals.wait().await))
     }
 
     fn subscribe(&mut self) -> wasmtime::Result<Resource<DynPollable>> {
-        let arrival = Arrival(self.signals.clone());
+        let arrival = SignalPollable(self.signals.clone());
         let WasiCtxView { table, .. } = self.ctx();
         let arrival = table.push(arrival)?;
         subscribe(table, arrival)
@@ -91,17 +91,17 @@ impl health::Host for Guest {
 }
 
 /// A pollable that is ready while a signal is pending.
-struct Arrival(Arc<Pending>);
+struct SignalPollable(Arc<Pending>);
 
 #[async_trait::async_trait]
-impl Pollable for Arrival {
+impl Pollable for SignalPollable {
     async fn ready(&mut self) {
         self.0.ready().await;
     }
 }
 
 /// Converts a signal number to the interface's enum. Signals without a variant are delivered as SIGTERM.
-fn named(signal: i32) -> signals::Signal {
+fn to_wit_signal(signal: i32) -> signals::Signal {
     match signal {
         1 => signals::Signal::Hup,
         2 => signals::Signal::Int,

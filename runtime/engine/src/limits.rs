@@ -28,12 +28,12 @@ const MAX_PARTS: usize = 256;
 
 /// Charges one instance's memories and tables to its container's account, and releases them on drop.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct MemoryLimiter {
     account: Arc<Account>,
     held: u64,
 }
 
-impl Meter {
+impl MemoryLimiter {
     pub(crate) fn new(account: Arc<Account>) -> Self {
         Self { account, held: 0 }
     }
@@ -48,9 +48,9 @@ impl Meter {
     async fn grow(&mut self, bytes: u64) -> wasmtime::Result<bool> {
         // An error kills the guest, whereas `Ok(false)` would make `memory.grow` return -1. This matches Linux, where
         // exceeding the limit causes an OOM kill rather than a failed `malloc`.
-        self.account.take(bytes).map_err(wasmtime::Error::from)?;
+        self.account.charge(bytes).map_err(wasmtime::Error::from)?;
         self.held += bytes;
-        let delay = self.account.delay_of(bytes);
+        let delay = self.account.throttle_delay(bytes);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -59,7 +59,7 @@ impl Meter {
 }
 
 #[async_trait]
-impl ResourceLimiterAsync for Meter {
+impl ResourceLimiterAsync for MemoryLimiter {
     async fn memory_growing(
         &mut self,
         current: usize,
@@ -69,15 +69,15 @@ impl ResourceLimiterAsync for Meter {
         if maximum.is_some_and(|maximum| desired > maximum) {
             return Ok(false);
         }
-        let asked = desired.saturating_sub(current) as u64;
-        if desired as u64 > MAX_MEMORY && self.account.has_room(asked) {
+        let requested = desired.saturating_sub(current) as u64;
+        if desired as u64 > MAX_MEMORY && self.account.has_room(requested) {
             return Ok(false);
         }
         // 32-bit hosts lack the address space for reservations, so a memory grows by copying and briefly exists twice.
         if cfg!(target_pointer_width = "32") {
-            self.account.node_lends(desired as u64).map_err(wasmtime::Error::from)?;
+            self.account.check_node_headroom(desired as u64).map_err(wasmtime::Error::from)?;
         }
-        self.grow(asked).await
+        self.grow(requested).await
     }
 
     async fn table_growing(
@@ -105,9 +105,9 @@ impl ResourceLimiterAsync for Meter {
     }
 }
 
-impl Drop for Meter {
+impl Drop for MemoryLimiter {
     fn drop(&mut self) {
-        self.account.give_back(self.held);
+        self.account.release(self.held);
     }
 }
 
@@ -121,14 +121,14 @@ mod tests {
     use crate::account::{InUse, Level, MemoryUse};
 
     fn limited(limit: Option<u64>) -> Account {
-        Account::of(Level::Container, None, limit)
+        Account::new(Level::Container, None, limit)
     }
 
     #[tokio::test]
     async fn instances_share_account_and_release_on_drop() {
         let account = Arc::new(limited(Some(100)));
-        let mut first = Meter::new(account.clone());
-        let mut second = Meter::new(account.clone());
+        let mut first = MemoryLimiter::new(account.clone());
+        let mut second = MemoryLimiter::new(account.clone());
         assert!(first.memory_growing(0, 60, None).await.is_ok());
         assert!(second.memory_growing(0, 41, None).await.is_err());
         assert!(second.memory_growing(0, 40, None).await.is_ok());
@@ -140,11 +140,11 @@ mod tests {
     // spec: RES-12
     #[tokio::test]
     async fn container_usage_counts_against_pod_and_node() {
-        let node = Arc::new(Account::of_node(Some(200)));
-        let pod = Arc::new(Account::of_pod(node.clone(), Some(100)));
-        let [first, second] = [Some(80), None].map(|limit| Arc::new(Account::of_container(pod.clone(), limit)));
-        let other = Arc::new(Account::of_container(Arc::new(Account::of_pod(node.clone(), None)), None));
-        let (mut a, mut b, mut c) = (Meter::new(first.clone()), Meter::new(second.clone()), Meter::new(other.clone()));
+        let node = Arc::new(Account::for_node(Some(200)));
+        let pod = Arc::new(Account::for_pod(node.clone(), Some(100)));
+        let [first, second] = [Some(80), None].map(|limit| Arc::new(Account::for_container(pod.clone(), limit)));
+        let other = Arc::new(Account::for_container(Arc::new(Account::for_pod(node.clone(), None)), None));
+        let (mut a, mut b, mut c) = (MemoryLimiter::new(first.clone()), MemoryLimiter::new(second.clone()), MemoryLimiter::new(other.clone()));
         assert!(a.memory_growing(0, 70, None).await.is_ok());
         let refused = b.memory_growing(0, 31, None).await.expect_err("the pod has 30 left").to_string();
         assert_eq!(refused, "memory limit of the pod (100 bytes) exceeded: 70 bytes in use, 31 more requested");
@@ -166,7 +166,7 @@ mod tests {
     #[tokio::test]
     async fn limit_changes_in_place_but_not_below_usage() {
         let account = Arc::new(limited(Some(100)));
-        let mut meter = Meter::new(account.clone());
+        let mut meter = MemoryLimiter::new(account.clone());
         assert!(meter.memory_growing(0, 80, None).await.is_ok());
         assert_eq!(account.change_limit(Some(79)), Err(InUse { limit: 79, used: 80 }));
         assert!(meter.memory_growing(80, 100, None).await.is_ok(), "the limit is unchanged");
@@ -183,21 +183,21 @@ mod tests {
     async fn throttle_delays_growth_below_limit() {
         let account = Arc::new(limited(Some(100 << 20)));
         account.set_throttle(Some(Throttle { above: 60 << 20, limit: 100 << 20 }));
-        let mut meter = Meter::new(account);
-        let begun = tokio::time::Instant::now();
+        let mut meter = MemoryLimiter::new(account);
+        let started = tokio::time::Instant::now();
         assert!(meter.memory_growing(0, 60 << 20, None).await.is_ok());
-        assert_eq!(begun.elapsed(), Duration::ZERO);
+        assert_eq!(started.elapsed(), Duration::ZERO);
         assert!(meter.memory_growing(60 << 20, 80 << 20, None).await.is_ok());
-        assert_eq!(begun.elapsed(), Duration::from_millis(500));
+        assert_eq!(started.elapsed(), Duration::from_millis(500));
         assert!(meter.memory_growing(80 << 20, 100 << 20, None).await.is_ok());
-        assert_eq!(begun.elapsed(), Duration::from_millis(2500));
+        assert_eq!(started.elapsed(), Duration::from_millis(2500));
         assert!(meter.memory_growing(100 << 20, 101 << 20, None).await.is_err());
     }
 
     #[tokio::test]
     async fn reported_grow_failure_releases_nothing() {
         let account = Arc::new(limited(Some(100)));
-        let mut meter = Meter::new(account.clone());
+        let mut meter = MemoryLimiter::new(account.clone());
         assert!(meter.memory_growing(0, 60, None).await.expect("within the limit"));
         meter.table_grow_failed(wasmtime::Error::msg("overflow")).expect("no trap");
         meter.memory_grow_failed(wasmtime::Error::msg("overflow")).expect("no trap");
@@ -209,18 +209,18 @@ mod tests {
     async fn oversized_memory_is_denied_or_exceeds_limit() {
         let account = Arc::new(limited(None));
         for bytes in [usize::MAX, MAX_MEMORY as usize + 1] {
-            assert!(!Meter::new(account.clone()).memory_growing(0, bytes, None).await.expect("refused, not an error"));
+            assert!(!MemoryLimiter::new(account.clone()).memory_growing(0, bytes, None).await.expect("refused, not an error"));
         }
-        assert!(Meter::new(account.clone()).memory_growing(0, MAX_MEMORY as usize, None).await.expect("no error"));
+        assert!(MemoryLimiter::new(account.clone()).memory_growing(0, MAX_MEMORY as usize, None).await.expect("no error"));
         assert_eq!(account.usage().used, 0);
-        let mut meter = Meter::new(Arc::new(limited(Some(100))));
+        let mut meter = MemoryLimiter::new(Arc::new(limited(Some(100))));
         assert!(meter.memory_growing(0, usize::MAX, None).await.is_err());
     }
 
     #[tokio::test]
     async fn table_size_is_limited() {
         let account = Arc::new(limited(None));
-        let mut meter = Meter::new(account.clone());
+        let mut meter = MemoryLimiter::new(account.clone());
         assert!(meter.table_growing(0, MAX_ELEMENTS, None).await.expect("no error"));
         assert!(!meter.table_growing(MAX_ELEMENTS, MAX_ELEMENTS + 1, None).await.expect("refused, not an error"));
         assert!(!meter.table_growing(0, MAX_ELEMENTS + 1, Some(usize::MAX)).await.expect("refused, not an error"));
@@ -230,7 +230,7 @@ mod tests {
     #[tokio::test]
     async fn growth_beyond_declared_maximum_is_not_oom() {
         let account = Arc::new(limited(Some(100)));
-        let mut meter = Meter::new(account.clone());
+        let mut meter = MemoryLimiter::new(account.clone());
         assert!(!meter.memory_growing(0, 200, Some(150)).await.expect("refused, not an error"));
         assert_eq!(account.usage().used, 0);
     }

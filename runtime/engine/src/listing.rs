@@ -18,14 +18,14 @@ const PER_BYTE: u64 = 4;
 pub(crate) fn add_to_components(linker: &mut wasmtime::component::Linker<Guest>) -> wasmtime::Result<()> {
     linker.instance(&crate::wasi::interface("filesystem/types"))?.func_wrap_async(
         "[method]descriptor.read-directory",
-        |mut store: StoreContextMut<'_, Guest>, (folder,): (Resource<Descriptor>,)| {
+        |mut store: StoreContextMut<'_, Guest>, (dir,): (Resource<Descriptor>,)| {
             Box::new(async move {
                 let Guest { wasi, buffers, .. } = store.data_mut();
-                let size = wasi.filesystem().stat(Resource::new_borrow(folder.rep())).await.map_or(0, |stat| stat.size);
-                let charge = buffers.take(size.saturating_mul(PER_BYTE))?;
-                Ok((match wasi.filesystem().read_directory(folder).await {
+                let size = wasi.filesystem().stat(Resource::new_borrow(dir.rep())).await.map_or(0, |stat| stat.size);
+                let charge = buffers.reserve(size.saturating_mul(PER_BYTE))?;
+                Ok((match wasi.filesystem().read_directory(dir).await {
                     Ok(listing) => {
-                        buffers.keep(listing.rep(), charge);
+                        buffers.hold_listing_charge(listing.rep(), charge);
                         Ok(listing)
                     }
                     Err(error) => Err(error.downcast()?),
@@ -47,8 +47,8 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
                 let mut memory = GuestMemory::Unshared(memory);
                 wasi.set_hostcall_fuel(fuel);
                 let stat = wasi.fd_filestat_get(&mut memory, fd.into()).await.ok();
-                let folder = stat.filter(|stat| stat.filetype == wasmtime_wasi::p1::types::Filetype::Directory);
-                let _charge = buffers.take(folder.map_or(0, |stat| stat.size).saturating_mul(PER_BYTE))?;
+                let dir = stat.filter(|stat| stat.filetype == wasmtime_wasi::p1::types::Filetype::Directory);
+                let _charge = buffers.reserve(dir.map_or(0, |stat| stat.size).saturating_mul(PER_BYTE))?;
                 p1::fd_readdir(wasi, &mut memory, fd, buffer, length, cookie, used).await
             })
         },

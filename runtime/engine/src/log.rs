@@ -83,13 +83,13 @@ struct Ring {
     /// Time by which all output so far would have been written at the configured rate.
     caught_up: Option<Instant>,
     next: u64,
-    open: [Open; 2],
+    open: [PendingLine; 2],
     closed: bool,
 }
 
 /// An unterminated line.
 #[derive(Debug, Default)]
-struct Open {
+struct PendingLine {
     bytes: Vec<u8>,
     since: Option<SystemTime>,
 }
@@ -111,9 +111,9 @@ impl Log {
     pub fn write(&self, stream: Stream, bytes: &[u8]) {
         let now = SystemTime::now();
         let mut ring = self.ring();
-        let takes =
+        let cost =
             Duration::from_nanos((bytes.len() as u64).saturating_mul(1_000_000_000) / self.0.config.rate.max(1));
-        ring.caught_up = ring.caught_up.max(Some(Instant::now())).map(|from| from + takes);
+        ring.caught_up = ring.caught_up.max(Some(Instant::now())).map(|from| from + cost);
         let before = ring.next;
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, ended) = piece.strip_suffix(b"\n").map_or((piece, false), |text| (text, true));

@@ -28,7 +28,7 @@ impl Mount {
     }
 
     /// Creates a mount from an open file descriptor. Renaming or replacing the original path does not affect it.
-    pub fn of(open: OwnedFd, guest: impl Into<String>, read_only: bool) -> Self {
+    pub fn from_fd(open: OwnedFd, guest: impl Into<String>, read_only: bool) -> Self {
         let host = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
         Self { host, guest: guest.into(), read_only, held: Some(Arc::new(open)) }
     }

@@ -90,9 +90,9 @@ impl Drop for OpenPort {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
     /// The address does not belong to the pod.
-    NotOurs,
+    NotPodAddress,
     /// No guest listens on the address.
-    NobodyThere,
+    NoListener,
     /// The egress policy denies the address.
     Denied,
 }
@@ -115,7 +115,7 @@ impl PodAddress {
                 Ok(self.at(wanted.port()))
             }
             IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => Ok(self.at(wanted.port())),
-            _ => Err(Refused::NotOurs),
+            _ => Err(Refused::NotPodAddress),
         }
     }
 
@@ -130,7 +130,7 @@ impl PodAddress {
         };
         let address = SocketAddrV4::new(ip, wanted.port());
         match (ip.is_loopback(), self.egress) {
-            (true, _) => self.ports.locate(protocol, address).map(SocketAddr::from).ok_or(Refused::NobodyThere),
+            (true, _) => self.ports.locate(protocol, address).map(SocketAddr::from).ok_or(Refused::NoListener),
             (false, Egress::Allow) => Ok(address.into()),
             (false, Egress::Deny) => Err(Refused::Denied),
         }
@@ -159,7 +159,7 @@ pub(crate) struct PodNet {
     /// Ports that the guest has opened.
     pub(crate) open: HashMap<u32, OpenPort>,
     /// The port that the guest requested, for sockets that are bound to a substitute.
-    pub(crate) stands_for: HashMap<u32, u16>,
+    pub(crate) requested_ports: HashMap<u32, u16>,
     peers: VecDeque<SocketAddr>,
 }
 
@@ -169,21 +169,21 @@ impl PodNet {
             address,
             as_v6: HashSet::new(),
             open: HashMap::new(),
-            stands_for: HashMap::new(),
+            requested_ports: HashMap::new(),
             peers: VecDeque::new(),
         }
     }
 
     /// Returns a socket's local address as the guest sees it.
-    pub(crate) fn shown_local(&self, handle: u32, mut address: SocketAddr) -> SocketAddr {
-        if let Some(port) = self.stands_for.get(&handle) {
+    pub(crate) fn guest_local_address(&self, handle: u32, mut address: SocketAddr) -> SocketAddr {
+        if let Some(port) = self.requested_ports.get(&handle) {
             address.set_port(*port);
         }
-        self.shown(handle, address)
+        self.guest_address(handle, address)
     }
 
     /// Returns an address as the guest sees it on this socket: IPv4-mapped if the socket is IPv6.
-    pub(crate) fn shown(&self, handle: u32, address: SocketAddr) -> SocketAddr {
+    pub(crate) fn guest_address(&self, handle: u32, address: SocketAddr) -> SocketAddr {
         match address.ip() {
             IpAddr::V4(ip) if self.as_v6.contains(&handle) => {
                 SocketAddr::new(ip.to_ipv6_mapped().into(), address.port())
@@ -194,7 +194,7 @@ impl PodNet {
 
     /// Records the sender of a datagram so that the guest can reply. A client on the host is otherwise unreachable for
     /// guests.
-    pub(crate) fn heard_from(&mut self, peer: SocketAddr) {
+    pub(crate) fn record_peer(&mut self, peer: SocketAddr) {
         if !self.peers.contains(&peer) {
             self.peers.truncate(MAX_PEERS - 1);
             self.peers.push_front(peer);
@@ -219,7 +219,7 @@ impl PodNet {
     pub(crate) fn forget(&mut self, handle: u32) {
         self.as_v6.remove(&handle);
         self.open.remove(&handle);
-        self.stands_for.remove(&handle);
+        self.requested_ports.remove(&handle);
     }
 }
 
@@ -255,20 +255,20 @@ mod tests {
             assert_eq!(pod().bind(address(wanted)), Ok(address("127.9.0.1:80")), "{wanted}");
         }
         for wanted in ["127.9.0.2:80", "10.0.0.1:80", "[fe80::1]:80"] {
-            assert_eq!(pod().bind(address(wanted)), Err(Refused::NotOurs), "{wanted}");
+            assert_eq!(pod().bind(address(wanted)), Err(Refused::NotPodAddress), "{wanted}");
         }
     }
 
     #[test]
     fn only_open_ports_are_reachable() {
         let pod = pod();
-        assert_eq!(pod.remote(Protocol::Tcp, address("127.0.0.1:22")), Err(Refused::NobodyThere));
+        assert_eq!(pod.remote(Protocol::Tcp, address("127.0.0.1:22")), Err(Refused::NoListener));
         let here = "127.9.0.2:80".parse().expect("address");
         let port = pod.ports.open(Protocol::Tcp, here, here);
         assert_eq!(pod.remote(Protocol::Tcp, address("127.9.0.2:80")), Ok(address("127.9.0.2:80")));
-        assert_eq!(pod.remote(Protocol::Udp, address("127.9.0.2:80")), Err(Refused::NobodyThere));
+        assert_eq!(pod.remote(Protocol::Udp, address("127.9.0.2:80")), Err(Refused::NoListener));
         drop(port);
-        assert_eq!(pod.remote(Protocol::Tcp, address("127.9.0.2:80")), Err(Refused::NobodyThere));
+        assert_eq!(pod.remote(Protocol::Tcp, address("127.9.0.2:80")), Err(Refused::NoListener));
         assert_eq!(pod.remote(Protocol::Tcp, address("10.1.2.3:80")), Err(Refused::Denied));
     }
 

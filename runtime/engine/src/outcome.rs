@@ -45,21 +45,21 @@ impl Ended {
         } else {
             error.downcast_ref().copied().map_or(Trap::Unreachable, trap)
         };
-        Self { outcome: Outcome::Trap(trap), detail: Some(in_words(error)) }
+        Self { outcome: Outcome::Trap(trap), detail: Some(describe(error)) }
     }
 }
 
 /// Formats an error with the cause on the first line, followed by the backtrace.
-fn in_words(error: &wasmtime::Error) -> String {
-    let place = error.downcast_ref::<wasmtime::WasmBacktrace>().map(ToString::to_string);
-    let mut words: Vec<String> = error.chain().map(ToString::to_string).collect();
-    words.retain(|part| place.as_ref() != Some(part));
-    words.reverse();
+fn describe(error: &wasmtime::Error) -> String {
+    let backtrace = error.downcast_ref::<wasmtime::WasmBacktrace>().map(ToString::to_string);
+    let mut causes: Vec<String> = error.chain().map(ToString::to_string).collect();
+    causes.retain(|part| backtrace.as_ref() != Some(part));
+    causes.reverse();
     if matches!(error.downcast_ref(), Some(ResourceTableError::Full)) {
-        words = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
+        causes = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
     }
-    let reason = words.join(": ");
-    place.map_or(reason.clone(), |place| format!("{reason}\n{place}"))
+    let reason = causes.join(": ");
+    backtrace.map_or(reason.clone(), |backtrace| format!("{reason}\n{backtrace}"))
 }
 
 fn trap(trap: wasmtime::Trap) -> Trap {

@@ -42,7 +42,7 @@ pub(crate) struct OwnerError {
 impl Owner {
     /// Sets the calling thread's effective UID and groups. The real UID stays root, so that the user cannot signal the
     /// thread.
-    fn become_this(&self) -> io::Result<()> {
+    fn apply_to_thread(&self) -> io::Result<()> {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         set_thread_groups(&groups)?;
         set_thread_res_gid(None, Gid::from_raw(self.group), None)?;
@@ -53,7 +53,7 @@ impl Owner {
     /// Checks on a temporary thread that the credentials can be set.
     fn check(&self) -> io::Result<()> {
         let owner = self.clone();
-        let tried = std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.become_this())?;
+        let tried = std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.apply_to_thread())?;
         tried.join().unwrap_or_else(|_| Err(io::Error::other("the credential check panicked")))
     }
 }
@@ -64,24 +64,24 @@ pub(crate) struct Owners(Mutex<HashMap<Owner, Weak<Threads>>>);
 
 /// Handle to an owner's thread pool, which stops when the last handle is dropped.
 #[derive(Clone, Debug)]
-pub(crate) struct ActsAs(Arc<Threads>);
+pub(crate) struct OwnerThreads(Arc<Threads>);
 
 impl Owners {
     /// Returns the thread pool for an owner, starting it if needed.
-    pub(crate) fn of(&self, owner: &Owner) -> Result<ActsAs, OwnerError> {
+    pub(crate) fn threads_for(&self, owner: &Owner) -> Result<OwnerThreads, OwnerError> {
         let failed = |source| OwnerError { owner: owner.clone(), source };
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(threads) = known.get(owner).and_then(Weak::upgrade) {
-            return Ok(ActsAs(threads));
+            return Ok(OwnerThreads(threads));
         }
         owner.check().map_err(failed)?;
         known.retain(|_, threads| threads.strong_count() > 0);
-        let acts = owner.clone();
+        let credentials = owner.clone();
         let threads = Threads::start(1, move || {
-            if let Err(error) = acts.become_this() {
+            if let Err(error) = credentials.apply_to_thread() {
                 // Unexpected, because the check just succeeded. Park forever: a thread that is still root must never
                 // work for this owner.
-                tracing::error!("cannot switch thread to user {}: {error}", acts.user);
+                tracing::error!("cannot switch thread to user {}: {error}", credentials.user);
                 loop {
                     std::thread::park();
                 }
@@ -89,11 +89,11 @@ impl Owners {
         });
         let threads = Arc::new(threads.map_err(failed)?);
         known.insert(owner.clone(), Arc::downgrade(&threads));
-        Ok(ActsAs(threads))
+        Ok(OwnerThreads(threads))
     }
 }
 
-impl ActsAs {
+impl OwnerThreads {
     /// Runs a guest so that its blocking operations use the owner's threads.
     pub(crate) async fn run<T>(&self, guest: impl Future<Output = T>) -> T {
         let mut guest = pin!(guest);

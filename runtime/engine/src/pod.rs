@@ -7,7 +7,7 @@ use husk_core::memory::Reservation;
 
 use crate::account::{Account, InUse, MemoryUse};
 use crate::engine::Engine;
-use crate::turns::{PodShare, Seat};
+use crate::scheduler::{PodShare, SchedEntity};
 
 /// The CPU share and memory account of a pod. Clones refer to the same pod, which exists until all clones and all its
 /// containers are dropped.
@@ -19,20 +19,20 @@ pub struct Pod {
 
 impl Pod {
     pub(crate) fn new(engine: &Engine, cpu: CpuShare, memory_limit: Option<u64>) -> Self {
-        let memory = Arc::new(Account::of_pod(engine.memory().clone(), memory_limit));
-        Self { share: engine.turns().pod(cpu), memory }
+        let memory = Arc::new(Account::for_pod(engine.memory().clone(), memory_limit));
+        Self { share: engine.scheduler().pod(cpu), memory }
     }
 
     /// Creates the scheduler entity and memory account for a container that is its own pod. Changes to the container
     /// also apply to that pod.
-    pub(crate) fn of_one(engine: &Engine, cpu: CpuShare, memory_limit: Option<u64>) -> (Seat, Account) {
-        let pod = Arc::new(Account::of_pod(engine.memory().clone(), None));
-        (engine.turns().seat(cpu), Account::of_container(pod, memory_limit))
+    pub(crate) fn standalone(engine: &Engine, cpu: CpuShare, memory_limit: Option<u64>) -> (SchedEntity, Account) {
+        let pod = Arc::new(Account::for_pod(engine.memory().clone(), None));
+        (engine.scheduler().entity(cpu), Account::for_container(pod, memory_limit))
     }
 
     /// Creates the scheduler entity and memory account for a container in this pod.
-    pub(crate) fn container(&self, cpu: CpuShare, memory_limit: Option<u64>) -> (Seat, Account) {
-        (self.share.seat(cpu), Account::of_container(self.memory.clone(), memory_limit))
+    pub(crate) fn container(&self, cpu: CpuShare, memory_limit: Option<u64>) -> (SchedEntity, Account) {
+        (self.share.entity(cpu), Account::for_container(self.memory.clone(), memory_limit))
     }
 
     /// Changes the pod's CPU weight and limit in place (RES-11).
@@ -49,8 +49,8 @@ impl Pod {
     }
 
     /// Reserves memory for the pod. Other pods cannot use it, even while it is unused (RES-10).
-    pub fn keep_memory(&self, kept: Reservation) {
-        self.memory.keep(kept);
+    pub fn reserve_memory(&self, reservation: Reservation) {
+        self.memory.set_reservation(reservation);
     }
 
     /// Returns the CPU usage of the pod's containers, including those that have exited.

@@ -20,8 +20,8 @@ use crate::threads::NICE;
 /// Entry point of a [`Compiler`](crate::Compiler) worker process. Compiles the module on stdin with the settings and
 /// limits encoded in the argument.
 #[must_use = "this is the exit code of the process"]
-pub fn compile_as_told(word: &str) -> ExitCode {
-    let (code, words) = match Job::of_word(word) {
+pub fn run_compile_worker(job_arg: &str) -> ExitCode {
+    let (code, message) = match Job::from_arg(job_arg) {
         None => (
             FAILED,
             "this is an internal command that the agent runs to compile a module; use `husk run` or `husk check`"
@@ -29,16 +29,16 @@ pub fn compile_as_told(word: &str) -> ExitCode {
         ),
         Some(job) => match compile(&job) {
             Ok(()) => return ExitCode::SUCCESS,
-            Err((code, words)) => (code, words),
+            Err((code, message)) => (code, message),
         },
     };
-    let _ = io::stderr().write_all(words.as_bytes());
+    let _ = io::stderr().write_all(message.as_bytes());
     ExitCode::from(code)
 }
 
 fn compile(job: &Job) -> Result<(), (u8, String)> {
     let failed = |error: io::Error| (FAILED, error.to_string());
-    bound_this_process(job).map_err(failed)?;
+    limit_this_process(job).map_err(failed)?;
     let mut module = Vec::new();
     io::stdin().lock().read_to_end(&mut module).map_err(|error| match error.kind() {
         io::ErrorKind::OutOfMemory => (NO_MEMORY, error.to_string()),
@@ -56,16 +56,16 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
 
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
-    let of = |binary: &[u8]| match split::is_component(binary) {
+    let precompile = |binary: &[u8]| match split::is_component(binary) {
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),
     };
     // Report errors against the original binary, not the rewritten one.
-    let or_its_own = |error| of(binary).err().unwrap_or(error);
+    let prefer_original_error = |error| precompile(binary).err().unwrap_or(error);
     match split::split(binary, target) {
-        Ok(None) => of(binary),
-        Ok(Some(pieces)) => of(&pieces).map_err(or_its_own),
-        Err(error) => Err(or_its_own(error.into())),
+        Ok(None) => precompile(binary),
+        Ok(Some(rewritten)) => precompile(&rewritten).map_err(prefer_original_error),
+        Err(error) => Err(prefer_original_error(error.into())),
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn compatibility(engine: &wasmtime::Engine) -> String {
 }
 
 /// Applies the job's resource limits to this process, lowers its priority, and makes it die with its parent.
-fn bound_this_process(job: &Job) -> io::Result<()> {
+fn limit_this_process(job: &Job) -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     // Use the same niceness as guests, which the compiler would otherwise starve.
     let _ = rustix::process::nice(NICE);

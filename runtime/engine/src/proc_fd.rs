@@ -19,13 +19,13 @@ use wasmtime_wasi::{FsPerms, OpenMode};
 
 pub(crate) use self::components::add_to_components;
 pub(crate) use self::modules::add_to_modules;
-use crate::attach::OwnOutput;
+use crate::attach::ContainerOutput;
 use crate::log::Stream;
 use crate::stdio::Output;
 
 /// The state of the two paths in one instance. Arrays are indexed by [`Stream`].
 pub(crate) struct ProcFds {
-    outputs: [Arc<OwnOutput>; 2],
+    outputs: [Arc<ContainerOutput>; 2],
     /// Each is created when its path is first opened.
     placeholders: [Option<File>; 2],
     /// The inode numbers that preview 1 reports for the placeholders.
@@ -34,7 +34,7 @@ pub(crate) struct ProcFds {
 
 impl ProcFds {
     /// Creates the state for an instance in a container whose main process has this stdout and stderr.
-    pub(crate) fn new(outputs: [Arc<OwnOutput>; 2]) -> Self {
+    pub(crate) fn new(outputs: [Arc<ContainerOutput>; 2]) -> Self {
         Self { outputs, placeholders: [None, None], inodes: [None; 2] }
     }
 

@@ -49,7 +49,7 @@ impl Program {
     ) -> Option<Result<Arc<Self>, ImageError>> {
         let code = match cache.and_then(|cache| Code::load(engine, cache, file)) {
             Some(code) => Ok(code),
-            None => Code::of_image(engine, file)?,
+            None => Code::from_image(engine, file)?,
         };
         Some(code.and_then(|code| code.link(engine, linkers, file)).map(Arc::new))
     }
@@ -64,13 +64,13 @@ impl Program {
     ) -> Result<Arc<Self>, ImageError> {
         let code = precompiled(engine, crate::Target::here(), &file.read()?)
             .map_err(|error| ImageError::Invalid { path: file.path.clone(), detail: error.root_cause().to_string() });
-        let program = code.and_then(|code| Self::of_code(engine, linkers, cache, &code, file));
-        give_back_memory();
+        let program = code.and_then(|code| Self::from_code(engine, linkers, cache, &code, file));
+        trim_heap();
         program
     }
 
     /// Caches and links code that a compiler process wrote to a file.
-    pub(crate) fn of_file(
+    pub(crate) fn from_file(
         engine: &wasmtime::Engine,
         linkers: &Linkers,
         cache: Option<&Cache>,
@@ -80,10 +80,10 @@ impl Program {
         let mut bytes = Vec::new();
         let read = code.rewind().and_then(|()| code.read_to_end(&mut bytes));
         read.map_err(|error| ImageError::compiler(file, &error))?;
-        Self::of_code(engine, linkers, cache, &bytes, file)
+        Self::from_code(engine, linkers, cache, &bytes, file)
     }
 
-    fn of_code(
+    fn from_code(
         engine: &wasmtime::Engine,
         linkers: &Linkers,
         cache: Option<&Cache>,
@@ -92,8 +92,8 @@ impl Program {
     ) -> Result<Arc<Self>, ImageError> {
         // Map the cached file so that the code can be paged out. Fall back to the bytes in memory, because a concurrent
         // store may have evicted the file.
-        let kept = cache.and_then(|cache| keep(cache, file, code)).and_then(|kept| Code::open(engine, &kept).ok());
-        let code = kept.map_or_else(|| Code::read(engine, code), Ok);
+        let cached = cache.and_then(|cache| store_in_cache(cache, file, code)).and_then(|cached| Code::open(engine, &cached).ok());
+        let code = cached.map_or_else(|| Code::read(engine, code), Ok);
         let code =
             code.map_err(|error| ImageError::Compiler { path: file.path.clone(), detail: format!("{error:#}") })?;
         code.link(engine, linkers, file).map(Arc::new)
@@ -126,15 +126,15 @@ impl Program {
 
 /// Stores code in the cache and returns its path. A failure is only logged, and the module is compiled again when next
 /// needed.
-fn keep(cache: &Cache, file: &ModuleFile, code: &[u8]) -> Option<PathBuf> {
-    let kept = cache.store(&file.digest, code);
-    kept.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
+fn store_in_cache(cache: &Cache, file: &ModuleFile, code: &[u8]) -> Option<PathBuf> {
+    let cached = cache.store(&file.digest, code);
+    cached.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
 }
 
 /// Returns the memory used for compilation to the OS. Otherwise glibc retains it for the compiling threads (about 100
 /// MB for a large module), which may not compile again for months.
 #[cfg(feature = "compile")]
-fn give_back_memory() {
+fn trim_heap() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: `malloc_trim` takes no pointers and may be called from any thread at any time.
     unsafe {
@@ -149,8 +149,8 @@ enum Code {
 
 impl Code {
     fn load(engine: &wasmtime::Engine, cache: &Cache, file: &ModuleFile) -> Option<Self> {
-        let kept = cache.load(&file.digest)?;
-        let code = Self::open(engine, &kept);
+        let cached = cache.load(&file.digest)?;
+        let code = Self::open(engine, &cached);
         code.inspect_err(|error| {
             tracing::warn!("{}: cached code is unusable ({error:#}); recompiling", file.path.display());
             cache.remove(&file.digest);
@@ -160,7 +160,7 @@ impl Code {
 
     /// Loads the image's precompiled code. Returns `None` if there is no usable code and this build can compile the
     /// module.
-    fn of_image(engine: &wasmtime::Engine, file: &ModuleFile) -> Option<Result<Self, ImageError>> {
+    fn from_image(engine: &wasmtime::Engine, file: &ModuleFile) -> Option<Result<Self, ImageError>> {
         let path = file.path.clone();
         let Some(code) = &file.code else {
             return if cfg!(feature = "compile") { None } else { Some(Err(ImageError::NoCode { path })) };
@@ -178,15 +178,15 @@ impl Code {
     }
 
     /// Maps code that was produced by this node's compiler or by a trusted one.
-    fn open(engine: &wasmtime::Engine, kept: &Path) -> wasmtime::Result<Self> {
-        let kind = wasmtime::Engine::detect_precompiled_file(kept)?;
+    fn open(engine: &wasmtime::Engine, cached: &Path) -> wasmtime::Result<Self> {
+        let kind = wasmtime::Engine::detect_precompiled_file(cached)?;
         // SAFETY: the file was written by this node's compiler, or came with an image whose signature is trusted. Its
         // digest has just been verified or computed, only the agent's user can write to the directory, and the agent
         // replaces files there but never modifies them.
         unsafe {
             match kind {
-                Some(Precompiled::Module) => Module::deserialize_file(engine, kept).map(Self::Core),
-                Some(Precompiled::Component) => Component::deserialize_file(engine, kept).map(Self::Component),
+                Some(Precompiled::Module) => Module::deserialize_file(engine, cached).map(Self::Core),
+                Some(Precompiled::Component) => Component::deserialize_file(engine, cached).map(Self::Component),
                 None => Err(wasmtime::Error::msg("not compiled code")),
             }
         }
@@ -248,13 +248,13 @@ fn core_import_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
 /// Converts a link error. wasmtime names the import only in its message, so the message is searched for the component's
 /// import names.
 fn component_import_error(error: &wasmtime::Error, names: &[String], file: &ModuleFile) -> ImageError {
-    let words = error.to_string();
+    let message = error.to_string();
     let path = file.path.clone();
     let import = names
         .iter()
-        .find(|name| words.contains(&format!("`{name}`")))
+        .find(|name| message.contains(&format!("`{name}`")))
         .cloned()
-        .or_else(|| quoted(&words))
+        .or_else(|| quoted(&message))
         .unwrap_or_else(|| "something".into());
     let detail = format!("{:#}", error);
     if !is_provided(&import) {

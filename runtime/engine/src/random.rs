@@ -5,12 +5,12 @@ use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::p2::bindings::random::random::Host as _;
 
 use crate::guest::{Guest, memory_of};
-use crate::turns;
+use crate::scheduler;
 
 /// Maximum number of bytes that a component may request in one call. A larger request traps.
-pub(crate) const MOST: u64 = 1 << 20;
+pub(crate) const MAX_REQUEST: u64 = 1 << 20;
 /// Chunk size for core modules, whose requests may have any size.
-const PIECE: usize = 16 << 10;
+const CHUNK: usize = 16 << 10;
 
 /// Overrides wasmtime-wasi's `random_get` (TERM-04).
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
@@ -22,9 +22,9 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
                 let (memory, guest) = memory_of(&mut caller)?.data_and_store_mut(&mut caller);
                 let wanted = memory.get_mut(at as usize..).and_then(|rest| rest.get_mut(..length as usize));
                 let wanted = wanted.ok_or_else(|| wasmtime::Error::msg("random_get: buffer is out of bounds"))?;
-                for piece in wanted.chunks_mut(PIECE) {
-                    piece.copy_from_slice(&guest.ctx().ctx.random().get_random_bytes(piece.len() as u64)?);
-                    turns::pause_if_long().await;
+                for chunk in wanted.chunks_mut(CHUNK) {
+                    chunk.copy_from_slice(&guest.ctx().ctx.random().get_random_bytes(chunk.len() as u64)?);
+                    scheduler::yield_if_quantum_expired().await;
                 }
                 Ok(0_i32)
             })

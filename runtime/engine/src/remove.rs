@@ -10,23 +10,23 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags};
 use rustix::io::Errno;
 
 /// Maximum recursion depth. Deeper directories are first moved to the top.
-const DEEP: usize = 32;
+const MAX_DEPTH: usize = 32;
 /// Maximum number of passes over a tree in which another process is still creating files.
-const MOST_ROUNDS: u32 = 8;
+const MAX_ROUNDS: u32 = 8;
 
 /// Flags that open a directory, but not a symlink that a guest put in its place.
-const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Removes a directory tree of any depth. Symlinks are removed, not followed. Removal continues after a failure, and
 /// the first error is returned.
-pub fn remove_tree(folder: &Path) -> io::Result<()> {
-    remove_tree_in(CWD, folder)
+pub fn remove_tree(dir: &Path) -> io::Result<()> {
+    remove_tree_in(CWD, dir)
 }
 
 /// Like `remove_tree`, with a path relative to an open directory.
-pub fn remove_tree_in(place: impl AsFd, folder: &Path) -> io::Result<()> {
-    let top = open(&place, folder)?;
-    remove(top.as_fd(), || rustix::fs::unlinkat(&place, folder, AtFlags::REMOVEDIR))
+pub fn remove_tree_in(parent: impl AsFd, dir: &Path) -> io::Result<()> {
+    let top = open(&parent, dir)?;
+    remove(top.as_fd(), || rustix::fs::unlinkat(&parent, dir, AtFlags::REMOVEDIR))
 }
 
 /// Empties a directory, then removes it by calling `unlink`.
@@ -42,7 +42,7 @@ fn remove(top: BorrowedFd<'_>, mut unlink: impl FnMut() -> Result<(), Errno>) ->
         match unlink() {
             Ok(()) => return Ok(()),
             // Directories that were moved up remain, or another process is still creating files.
-            Err(Errno::NOTEMPTY | Errno::EXIST) if removal.removed > 0 && rounds < MOST_ROUNDS => {}
+            Err(Errno::NOTEMPTY | Errno::EXIST) if removal.removed > 0 && rounds < MAX_ROUNDS => {}
             Err(error) => return Err(removal.error.unwrap_or(error).into()),
         }
     }
@@ -54,8 +54,8 @@ pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
     /// Creates a scratch directory whose name starts with `prefix`.
-    pub(crate) fn new(prefix: &str, place: &Path) -> io::Result<Self> {
-        Ok(Self(tempfile::Builder::new().prefix(prefix).tempdir_in(place)?.keep()))
+    pub(crate) fn new(prefix: &str, parent: &Path) -> io::Result<Self> {
+        Ok(Self(tempfile::Builder::new().prefix(prefix).tempdir_in(parent)?.keep()))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -85,15 +85,15 @@ struct Removal<'a> {
 
 impl Removal<'_> {
     /// Removes the contents of a directory.
-    fn clear(&mut self, folder: BorrowedFd<'_>, depth: usize) {
-        let entries = match Dir::read_from(folder) {
+    fn clear(&mut self, dir: BorrowedFd<'_>, depth: usize) {
+        let entries = match Dir::read_from(dir) {
             Ok(entries) => entries,
             Err(error) => return self.failed(error),
         };
         for entry in entries {
             let done = entry.and_then(|entry| match entry.file_name() {
                 name if [c".", c".."].contains(&name) => Ok(()),
-                name => self.remove(folder, name, depth),
+                name => self.remove(dir, name, depth),
             });
             if let Err(error) = done {
                 self.failed(error);
@@ -101,20 +101,20 @@ impl Removal<'_> {
         }
     }
 
-    fn remove(&mut self, folder: BorrowedFd<'_>, name: &CStr, depth: usize) -> Result<(), Errno> {
-        match rustix::fs::unlinkat(folder, name, AtFlags::empty()) {
+    fn remove(&mut self, dir: BorrowedFd<'_>, name: &CStr, depth: usize) -> Result<(), Errno> {
+        match rustix::fs::unlinkat(dir, name, AtFlags::empty()) {
             Err(Errno::ISDIR | Errno::PERM) => {}
             Err(Errno::NOENT) => return Ok(()),
             done => return done.map(|()| self.removed += 1),
         }
-        if depth == DEEP {
+        if depth == MAX_DEPTH {
             self.moved += 1;
-            rustix::fs::renameat(folder, name, self.top, format!("deep-{}", self.moved))?;
+            rustix::fs::renameat(dir, name, self.top, format!("deep-{}", self.moved))?;
         } else {
-            let below = open(folder, name)?;
+            let below = open(dir, name)?;
             self.clear(below.as_fd(), depth + 1);
             drop(below);
-            rustix::fs::unlinkat(folder, name, AtFlags::REMOVEDIR)?;
+            rustix::fs::unlinkat(dir, name, AtFlags::REMOVEDIR)?;
         }
         self.removed += 1;
         Ok(())
@@ -125,8 +125,8 @@ impl Removal<'_> {
     }
 }
 
-fn open(folder: impl AsFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
-    rustix::fs::openat(folder, name, FOLDER, Mode::empty())
+fn open(dir: impl AsFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+    rustix::fs::openat(dir, name, DIR_FLAGS, Mode::empty())
 }
 
 #[cfg(test)]
@@ -138,20 +138,20 @@ mod tests {
 
     #[test]
     fn removes_deep_tree_without_following_symlinks() {
-        let place = tempfile::tempdir().expect("temp dir");
-        let (tree, outside) = (place.path().join("tree"), place.path().join("outside"));
+        let parent = tempfile::tempdir().expect("temp dir");
+        let (tree, outside) = (parent.path().join("tree"), parent.path().join("outside"));
         fs::create_dir_all(tree.join("deep-1/x")).expect("made");
         fs::create_dir(&outside).expect("made");
         fs::write(outside.join("kept"), "k").expect("written");
         symlink("../outside", tree.join("link")).expect("linked");
-        let mut folder = open(CWD, &tree).expect("open");
+        let mut dir = open(CWD, &tree).expect("open");
         // Deep enough that a recursive removal would run out of file descriptors.
         for _ in 0..5000 {
             for name in [c"deeper", c"empty"] {
-                rustix::fs::mkdirat(&folder, name, Mode::RWXU).expect("made");
+                rustix::fs::mkdirat(&dir, name, Mode::RWXU).expect("made");
             }
-            rustix::fs::symlinkat(c"/", &folder, c"up").expect("linked");
-            folder = open(&folder, c"deeper").expect("open");
+            rustix::fs::symlinkat(c"/", &dir, c"up").expect("linked");
+            dir = open(&dir, c"deeper").expect("open");
         }
         remove_tree(&tree).expect("removed");
         assert!(!tree.exists());
@@ -160,20 +160,20 @@ mod tests {
     }
     #[test]
     fn gives_up_when_files_keep_appearing() {
-        let place = tempfile::tempdir().expect("temp dir");
-        let top = open(CWD, place.path()).expect("open");
+        let parent = tempfile::tempdir().expect("temp dir");
+        let top = open(CWD, parent.path()).expect("open");
         let mut made = 0;
         let mut unlink = || {
             made += 1;
             assert!(made < 100, "removal does not terminate");
-            fs::write(place.path().join("new"), "").expect("written");
-            rustix::fs::unlinkat(CWD, place.path(), AtFlags::REMOVEDIR)
+            fs::write(parent.path().join("new"), "").expect("written");
+            rustix::fs::unlinkat(CWD, parent.path(), AtFlags::REMOVEDIR)
         };
         assert_eq!(
             remove(top.as_fd(), &mut unlink).expect_err("it is not empty").kind(),
             io::ErrorKind::DirectoryNotEmpty
         );
         // Removal succeeds once files are not being created.
-        remove_tree(place.path()).expect("removed");
+        remove_tree(parent.path()).expect("removed");
     }
 }

@@ -25,7 +25,7 @@ use crate::remove::{Scratch, remove_tree};
 /// Name prefix of an engine's scratch directory. The PID and boot ID follow.
 const PREFIX: &str = "husk-";
 
-const FOLDER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Error returned when a container's root or working directory cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -33,11 +33,11 @@ pub(crate) enum RootError {
     #[error(transparent)]
     File(#[from] FileError),
     #[error("{}: root directory of the container: {source}", folder.display())]
-    Root { folder: PathBuf, source: io::Error },
+    Root { dir: PathBuf, source: io::Error },
     #[error("{}: cannot change owner to user {}: {source}", path.display(), owner.user)]
     Owner { path: PathBuf, owner: Owner, source: io::Error },
     #[error("termination message file {path}: cannot be created: {source}")]
-    LastWords { path: String, source: io::Error },
+    TerminationMessage { path: String, source: io::Error },
     #[error("workingDir {path}: cannot be created: {source}")]
     WorkingDir { path: String, source: io::Error },
     #[error(
@@ -47,7 +47,7 @@ pub(crate) enum RootError {
 }
 
 /// Maximum number of abandoned scratch directories for which removal is delayed.
-const MOST_LEFT: usize = 4;
+const MAX_ABANDONED: usize = 4;
 
 /// Creates this engine's scratch directory in `place`, or in the system's temporary directory.
 ///
@@ -62,7 +62,7 @@ pub(crate) fn scratch(place: Option<&Path>, removed_after: Duration) -> io::Resu
     let abandoned: Vec<PathBuf> =
         entries.map(|entry| entry.path()).filter(|path| path.is_dir() && !path.is_symlink()).collect();
     if !abandoned.is_empty() {
-        let wait = if abandoned.len() > MOST_LEFT { Duration::ZERO } else { removed_after };
+        let wait = if abandoned.len() > MAX_ABANDONED { Duration::ZERO } else { removed_after };
         thread::Builder::new().name("husk-leftovers".into()).spawn(move || {
             thread::sleep(wait);
             for path in abandoned {
@@ -70,36 +70,36 @@ pub(crate) fn scratch(place: Option<&Path>, removed_after: Duration) -> io::Resu
             }
         })?;
     }
-    Scratch::new(&format!("{PREFIX}{}-{}-", std::process::id(), boot()), place)
+    Scratch::new(&format!("{PREFIX}{}-{}-", std::process::id(), boot_id()), place)
 }
 
 /// Returns whether `name` is the scratch directory of an engine whose process has exited.
 fn is_abandoned(name: &str) -> bool {
     let parts: Vec<&str> = name.strip_prefix(PREFIX).unwrap_or_default().split('-').collect();
     // PIDs repeat from one boot to the next, so the boot ID is checked too.
-    let is_of_another_boot = matches!(parts[..], [_, its, _] if its != boot());
-    parts[0].parse::<u32>().is_ok() && (is_of_another_boot || !Path::new("/proc").join(parts[0]).exists())
+    let is_from_another_boot = matches!(parts[..], [_, id, _] if id != boot_id());
+    parts[0].parse::<u32>().is_ok() && (is_from_another_boot || !Path::new("/proc").join(parts[0]).exists())
 }
 
 /// Returns a prefix of the kernel's boot ID.
-fn boot() -> String {
+fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().chars().take(8).collect()
 }
 
 /// Adds a root directory to a container's mounts unless one is mounted at `/`, and creates the working directory.
 /// Returns the container's scratch directories, which are removed on drop.
-pub(crate) fn add(config: &mut ContainerConfig, folder: &Path) -> Result<Vec<Scratch>, RootError> {
-    let files = files::take(config)?;
-    let root = add_root(config, folder).map_err(|source| RootError::Root { folder: folder.to_path_buf(), source })?;
+pub(crate) fn add(config: &mut ContainerConfig, dir: &Path) -> Result<Vec<Scratch>, RootError> {
+    let files = files::take_file_mounts(config)?;
+    let root = add_root(config, dir).map_err(|source| RootError::Root { dir: dir.to_path_buf(), source })?;
     let mut own: Vec<_> = root.into_iter().collect();
-    files::put(files, config, folder, &mut own)?;
+    files::mount_files(files, config, dir, &mut own)?;
     if let Some(path) = &config.working_dir {
         add_working_dir(path, &config.mounts, &own)?;
     }
     Ok(own)
 }
 
-fn add_root(config: &mut ContainerConfig, folder: &Path) -> io::Result<Option<Scratch>> {
+fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Option<Scratch>> {
     let has = |config: &ContainerConfig, guest: &str| config.mounts.iter().any(|mount| mount.guest == guest);
     if has(config, "/") {
         return Ok(None);
@@ -109,21 +109,21 @@ fn add_root(config: &mut ContainerConfig, folder: &Path) -> io::Result<Option<Sc
         if config.read_only_root || has(config, "/tmp") {
             return Ok(None);
         }
-        return writable(config, folder, "/tmp").map(Some);
+        return writable(config, dir, "/tmp").map(Some);
     }
-    let own = writable(config, folder, "/")?;
+    let own = writable(config, dir, "/")?;
     // Create mount points so that they appear in a listing of the root.
     for guest in config.mounts.iter().map(|mount| mount.guest.as_str()).chain(["/tmp"]) {
-        fs::create_dir_all(own.path().join(inside(guest)))?;
+        fs::create_dir_all(own.path().join(relative_path(guest)))?;
     }
     Ok(Some(own))
 }
 
 fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), RootError> {
-    let Some((rest, mount)) = place(path, mounts) else { return Ok(()) };
+    let Some((rest, mount)) = find_mount(path, mounts) else { return Ok(()) };
     // In the container's own scratch directory it can be created even if the guest's mount is read-only.
     if !mount.read_only || own.iter().any(|own| own.path() == mount.host) {
-        return make(&mount.host, &rest).map_err(|source| RootError::WorkingDir { path: path.into(), source });
+        return create_dir_all_nofollow(&mount.host, &rest).map_err(|source| RootError::WorkingDir { path: path.into(), source });
     }
     match mount.host.join(rest).is_dir() {
         true => Ok(()),
@@ -132,22 +132,22 @@ fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), 
 }
 
 /// Returns the innermost mount that contains `path`, and the path relative to that mount.
-pub(crate) fn place<'a>(path: &str, mounts: &'a [Mount]) -> Option<(PathBuf, &'a Mount)> {
-    let wanted = inside(path);
-    let below = |mount: &Mount| wanted.strip_prefix(inside(&mount.guest)).map(Path::to_path_buf).ok();
+pub(crate) fn find_mount<'a>(path: &str, mounts: &'a [Mount]) -> Option<(PathBuf, &'a Mount)> {
+    let wanted = relative_path(path);
+    let below = |mount: &Mount| wanted.strip_prefix(relative_path(&mount.guest)).map(Path::to_path_buf).ok();
     let nearest = mounts.iter().filter_map(|mount| below(mount).map(|rest| (rest, mount)));
     nearest.min_by_key(|(rest, _)| rest.components().count())
 }
 
 /// Creates a directory and its parents. Guests control symlinks, so none is followed: creation stops at the first one.
-pub(crate) fn make(base: &Path, rest: &Path) -> io::Result<()> {
-    let mut folder = rustix::fs::open(base, FOLDER, Mode::empty())?;
+pub(crate) fn create_dir_all_nofollow(base: &Path, rest: &Path) -> io::Result<()> {
+    let mut dir = rustix::fs::open(base, DIR_FLAGS, Mode::empty())?;
     for part in rest {
-        match rustix::fs::mkdirat(&folder, part, Mode::from_raw_mode(0o755)) {
+        match rustix::fs::mkdirat(&dir, part, Mode::from_raw_mode(0o755)) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
         }
-        folder = match rustix::fs::openat(&folder, part, FOLDER | OFlags::NOFOLLOW, Mode::empty()) {
+        dir = match rustix::fs::openat(&dir, part, DIR_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
             Ok(next) => next,
             Err(Errno::NOTDIR | Errno::LOOP) => return Ok(()),
             Err(error) => return Err(error.into()),
@@ -157,39 +157,39 @@ pub(crate) fn make(base: &Path, rest: &Path) -> io::Result<()> {
 }
 
 /// Opens a directory below `base` without following symlinks.
-pub(crate) fn walk(base: &Path, rest: &Path) -> io::Result<OwnedFd> {
-    let mut folder = rustix::fs::open(base, FOLDER, Mode::empty())?;
+pub(crate) fn open_dir_nofollow(base: &Path, rest: &Path) -> io::Result<OwnedFd> {
+    let mut dir = rustix::fs::open(base, DIR_FLAGS, Mode::empty())?;
     for part in rest {
-        folder = rustix::fs::openat(&folder, part, FOLDER | OFlags::NOFOLLOW, Mode::empty())?;
+        dir = rustix::fs::openat(&dir, part, DIR_FLAGS | OFlags::NOFOLLOW, Mode::empty())?;
     }
-    Ok(folder)
+    Ok(dir)
 }
 
 /// Changes the owner of a container's scratch directories. Files in them are mounted from elsewhere and keep their
 /// owners.
-pub(crate) fn hand_over(own: &[Scratch], owner: &Owner) -> Result<(), RootError> {
-    own.iter().try_for_each(|own| hand_over_one(own.path(), owner))
+pub(crate) fn chown_all(own: &[Scratch], owner: &Owner) -> Result<(), RootError> {
+    own.iter().try_for_each(|own| chown_tree(own.path(), owner))
 }
 
-fn hand_over_one(path: &Path, owner: &Owner) -> Result<(), RootError> {
+fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
     let failed = |source| RootError::Owner { path: path.to_path_buf(), owner: owner.clone(), source };
     for entry in fs::read_dir(path).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         if entry.file_type().map_err(failed)?.is_dir() {
-            hand_over_one(&entry.path(), owner)?;
+            chown_tree(&entry.path(), owner)?;
         }
     }
     lchown(path, Some(owner.user), Some(owner.group)).map_err(failed)
 }
 
-fn writable(config: &mut ContainerConfig, folder: &Path, guest: &str) -> io::Result<Scratch> {
-    let own = Scratch::new("container-", folder)?;
+fn writable(config: &mut ContainerConfig, dir: &Path, guest: &str) -> io::Result<Scratch> {
+    let own = Scratch::new("container-", dir)?;
     config.mounts.push(Mount::new(own.path(), guest, config.read_only_root));
     Ok(own)
 }
 
 /// Converts a path to a relative one by dropping the root and all `.` and `..` components.
-pub(crate) fn inside(path: &str) -> PathBuf {
+pub(crate) fn relative_path(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).collect()
 }
 
@@ -201,7 +201,7 @@ mod tests {
     fn directory_from_earlier_boot_is_abandoned() {
         let name = |boot: &str| format!("{PREFIX}{}-{boot}-AbCdEf", std::process::id());
         assert!(is_abandoned(&name("earlier")));
-        assert!(!is_abandoned(&name(&boot())));
+        assert!(!is_abandoned(&name(&boot_id())));
         assert!(!is_abandoned("husk-of-somebody-else") && !is_abandoned("other"));
     }
 }

@@ -56,8 +56,8 @@ fn sockets(guest: &mut Guest) -> Sockets<'_> {
 impl From<Refused> for SocketError {
     fn from(refused: Refused) -> Self {
         match refused {
-            Refused::NotOurs => ErrorCode::AddressNotBindable,
-            Refused::NobodyThere => ErrorCode::ConnectionRefused,
+            Refused::NotPodAddress => ErrorCode::AddressNotBindable,
+            Refused::NoListener => ErrorCode::ConnectionRefused,
             Refused::Denied => ErrorCode::AccessDenied,
         }
         .into()
@@ -67,7 +67,7 @@ impl From<Refused> for SocketError {
 impl Sockets<'_> {
     /// Binds a socket that is about to connect, so that the peer sees the pod's address as the source. Otherwise the
     /// kernel would choose 127.0.0.1.
-    fn bind_caller(&mut self, socket: u32, network: u32, remote: SocketAddr) -> SocketResult<()> {
+    fn bind_source(&mut self, socket: u32, network: u32, remote: SocketAddr) -> SocketResult<()> {
         let handle = || Resource::<TcpSocket>::new_borrow(socket);
         let is_bound = tcp::HostTcpSocket::local_address(&mut self.inner, handle()).is_ok();
         if is_bound || !remote.ip().is_loopback() {
@@ -89,17 +89,17 @@ impl Sockets<'_> {
         if self.net.as_v6.contains(&socket) { IpAddressFamily::Ipv6 } else { IpAddressFamily::Ipv4 }
     }
 
-    fn shown(&self, socket: u32, address: IpSocketAddress) -> IpSocketAddress {
-        self.net.shown(socket, address.into()).into()
+    fn guest_address(&self, socket: u32, address: IpSocketAddress) -> IpSocketAddress {
+        self.net.guest_address(socket, address.into()).into()
     }
 
-    fn shown_local(&self, socket: u32, address: IpSocketAddress) -> IpSocketAddress {
-        self.net.shown_local(socket, address.into()).into()
+    fn guest_local_address(&self, socket: u32, address: IpSocketAddress) -> IpSocketAddress {
+        self.net.guest_local_address(socket, address.into()).into()
     }
 
     /// Returns a substitute address after the kernel denied a bind to a privileged port. Other errors are passed
     /// through.
-    fn instead(
+    fn substitute_address(
         &mut self,
         socket: u32,
         protocol: Protocol,
@@ -115,11 +115,11 @@ impl Sockets<'_> {
         if self.net.address.ports.locate(protocol, wanted).is_some() {
             return Err(ErrorCode::AddressInUse.into());
         }
-        self.net.stands_for.insert(socket, wanted.port());
+        self.net.requested_ports.insert(socket, wanted.port());
         Ok(SocketAddr::new((*wanted.ip()).into(), 0))
     }
 
-    fn made(&mut self, socket: u32, family: IpAddressFamily) {
+    fn record_family(&mut self, socket: u32, family: IpAddressFamily) {
         if matches!(family, IpAddressFamily::Ipv6) {
             self.net.as_v6.insert(socket);
         }
@@ -128,7 +128,7 @@ impl Sockets<'_> {
     /// Makes a socket's local address reachable for other guests.
     fn open(&mut self, socket: u32, protocol: Protocol, local: IpSocketAddress) {
         let SocketAddr::V4(at) = local.into() else { return };
-        let port = self.net.stands_for.get(&socket).copied().unwrap_or(at.port());
+        let port = self.net.requested_ports.get(&socket).copied().unwrap_or(at.port());
         let port = self.net.address.ports.open(protocol, SocketAddrV4::new(*at.ip(), port), at);
         self.net.open.insert(socket, port);
     }
@@ -157,7 +157,7 @@ impl tcp_create_socket::Host for Sockets<'_> {
         // Accepted connections inherit the listener's buffer sizes.
         tcp::HostTcpSocket::set_receive_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         tcp::HostTcpSocket::set_send_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
-        self.made(socket.rep(), family);
+        self.record_family(socket.rep(), family);
         Ok(socket)
     }
 }
@@ -167,7 +167,7 @@ impl udp_create_socket::Host for Sockets<'_> {
         let socket = udp_create_socket::Host::create_udp_socket(&mut self.inner, IpAddressFamily::Ipv4).await?;
         udp::HostUdpSocket::set_receive_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
         udp::HostUdpSocket::set_send_buffer_size(self, Resource::new_borrow(socket.rep()), u64::MAX)?;
-        self.made(socket.rep(), family);
+        self.record_family(socket.rep(), family);
         Ok(socket)
     }
 }
@@ -242,7 +242,7 @@ impl tcp::HostTcpSocket for Sockets<'_> {
         let first =
             tcp::HostTcpSocket::start_bind(&mut self.inner, this, Resource::new_borrow(network), local.into()).await;
         let Err(error) = first else { return Ok(()) };
-        let local = self.instead(socket, Protocol::Tcp, local, error)?.into();
+        let local = self.substitute_address(socket, Protocol::Tcp, local, error)?.into();
         let (this, network) = (Resource::new_borrow(socket), Resource::new_borrow(network));
         tcp::HostTcpSocket::start_bind(&mut self.inner, this, network, local).await
     }
@@ -254,7 +254,7 @@ impl tcp::HostTcpSocket for Sockets<'_> {
         remote: IpSocketAddress,
     ) -> SocketResult<()> {
         let remote = self.net.address.remote(Protocol::Tcp, remote.into())?;
-        self.bind_caller(this.rep(), network.rep(), remote)?;
+        self.bind_source(this.rep(), network.rep(), remote)?;
         tcp::HostTcpSocket::start_connect(&mut self.inner, this, network, remote.into())
     }
 
@@ -279,9 +279,9 @@ impl tcp::HostTcpSocket for Sockets<'_> {
             self.inner.table.delete(socket)?;
             return Err(ErrorCode::ConnectionAborted.into());
         }
-        self.made(accepted.0.rep(), family);
-        if let Some(port) = self.net.stands_for.get(&listener).copied() {
-            self.net.stands_for.insert(accepted.0.rep(), port);
+        self.record_family(accepted.0.rep(), family);
+        if let Some(port) = self.net.requested_ports.get(&listener).copied() {
+            self.net.requested_ports.insert(accepted.0.rep(), port);
         }
         Ok(accepted)
     }
@@ -289,13 +289,13 @@ impl tcp::HostTcpSocket for Sockets<'_> {
     fn local_address(&mut self, this: Resource<TcpSocket>) -> SocketResult<IpSocketAddress> {
         let socket = this.rep();
         let address = tcp::HostTcpSocket::local_address(&mut self.inner, this)?;
-        Ok(self.shown_local(socket, address))
+        Ok(self.guest_local_address(socket, address))
     }
 
     fn remote_address(&mut self, this: Resource<TcpSocket>) -> SocketResult<IpSocketAddress> {
         let socket = this.rep();
         let address = tcp::HostTcpSocket::remote_address(&mut self.inner, this)?;
-        Ok(self.shown(socket, address))
+        Ok(self.guest_address(socket, address))
     }
 
     fn address_family(&mut self, this: Resource<TcpSocket>) -> wasmtime::Result<IpAddressFamily> {
@@ -307,8 +307,8 @@ impl tcp::HostTcpSocket for Sockets<'_> {
         tcp::HostTcpSocket::drop(&mut self.inner, this)
     }
 
-    fn set_listen_backlog_size(&mut self, this: Resource<TcpSocket>, calls: u64) -> SocketResult<()> {
-        tcp::HostTcpSocket::set_listen_backlog_size(&mut self.inner, this, calls.min(BACKLOG))
+    fn set_listen_backlog_size(&mut self, this: Resource<TcpSocket>, backlog: u64) -> SocketResult<()> {
+        tcp::HostTcpSocket::set_listen_backlog_size(&mut self.inner, this, backlog.min(BACKLOG))
     }
 
     bounded! { tcp::HostTcpSocket, TcpSocket: set_receive_buffer_size, set_send_buffer_size }
@@ -349,7 +349,7 @@ impl udp::HostUdpSocket for Sockets<'_> {
         let first =
             udp::HostUdpSocket::start_bind(&mut self.inner, this, Resource::new_borrow(network), local.into()).await;
         let Err(error) = first else { return Ok(()) };
-        let local = self.instead(socket, Protocol::Udp, local, error)?.into();
+        let local = self.substitute_address(socket, Protocol::Udp, local, error)?.into();
         let (this, network) = (Resource::new_borrow(socket), Resource::new_borrow(network));
         udp::HostUdpSocket::start_bind(&mut self.inner, this, network, local).await
     }
@@ -370,20 +370,20 @@ impl udp::HostUdpSocket for Sockets<'_> {
         let family = self.family_of(this.rep());
         let remote = remote.map(|remote| self.net.destination(remote.into())).transpose()?.map(IpSocketAddress::from);
         let streams = udp::HostUdpSocket::stream(&mut self.inner, this, remote).await?;
-        self.made(streams.0.rep(), family);
+        self.record_family(streams.0.rep(), family);
         Ok(streams)
     }
 
     fn local_address(&mut self, this: Resource<UdpSocket>) -> SocketResult<IpSocketAddress> {
         let socket = this.rep();
         let address = udp::HostUdpSocket::local_address(&mut self.inner, this)?;
-        Ok(self.shown_local(socket, address))
+        Ok(self.guest_local_address(socket, address))
     }
 
     fn remote_address(&mut self, this: Resource<UdpSocket>) -> SocketResult<IpSocketAddress> {
         let socket = this.rep();
         let address = udp::HostUdpSocket::remote_address(&mut self.inner, this)?;
-        Ok(self.shown(socket, address))
+        Ok(self.guest_address(socket, address))
     }
 
     fn address_family(&mut self, this: Resource<UdpSocket>) -> wasmtime::Result<IpAddressFamily> {
@@ -412,8 +412,8 @@ impl udp::HostIncomingDatagramStream for Sockets<'_> {
         let mut datagrams = udp::HostIncomingDatagramStream::receive(&mut self.inner, this, max)?;
         for datagram in &mut datagrams {
             let from = SocketAddr::from(datagram.remote_address);
-            self.net.heard_from(from);
-            datagram.remote_address = self.net.shown(stream, from).into();
+            self.net.record_peer(from);
+            datagram.remote_address = self.net.guest_address(stream, from).into();
         }
         Ok(datagrams)
     }

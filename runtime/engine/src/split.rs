@@ -2,7 +2,7 @@
 //!
 //! A guest is preempted only at loops, calls and function entries. `memory.fill` and similar are single instructions
 //! regardless of length, and can take seconds for gigabytes. Modules are therefore rewritten before compilation: an
-//! instruction that may move more than [`PIECE`] becomes a call to an added function that loops over chunks.
+//! instruction that may move more than [`CHUNK`] becomes a call to an added function that loops over chunks.
 //!
 //! Semantics are preserved. An out-of-bounds range traps before anything is written, and overlapping ranges are copied
 //! correctly.
@@ -20,30 +20,30 @@ use wasm_encoder::{Encode, RawSection, ValType};
 use wasmparser::{BinaryReader, CodeSectionReader, Operator, Validator, WasmFeatures};
 
 use self::bulk::Bulk;
-use self::mover::Mover;
-use self::spaces::Spaces;
+use self::mover::HelperGenerator;
+use self::spaces::IndexSpaces;
 use crate::target::Target;
 
 /// Chunk size in bytes or table elements: small enough to add no latency, and large enough that the loop overhead is
 /// negligible.
-const PIECE: u32 = 64 * 1024;
+const CHUNK: u32 = 64 * 1024;
 
 /// Maximum nesting depth of components, far above what toolchains emit.
-const DEEPEST: usize = 100;
+const MAX_NESTING: usize = 100;
 
 /// Maximum number of sections in a module or component, far above what toolchains emit.
-const MOST_SECTIONS: usize = 1 << 20;
+const MAX_SECTIONS: usize = 1 << 20;
 
 /// Version of the rewrite, which is part of the cache key. Increment it whenever the output changes.
 pub(crate) const VERSION: u32 = 1;
 
 /// Parameters of the rewrite.
 #[derive(Clone, Copy)]
-struct Cut {
+struct SplitConfig {
     /// Chunk size.
-    piece: u32,
+    chunk: u32,
     /// Instructions whose length is known not to exceed this are left unchanged.
-    little: u32,
+    threshold: u32,
 }
 
 /// Error returned when a binary cannot be rewritten.
@@ -52,8 +52,8 @@ pub(crate) enum SplitError {
     #[error(transparent)]
     Unreadable(#[from] wasmparser::BinaryReaderError),
     #[error("too many sections, types or functions")]
-    TooMuch,
-    #[error("components are nested more than {DEEPEST} deep")]
+    TooLarge,
+    #[error("components are nested more than {MAX_NESTING} deep")]
     TooDeep,
 }
 
@@ -63,14 +63,14 @@ type Result<T, E = SplitError> = std::result::Result<T, E>;
 pub(crate) fn split(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>> {
     // wasmtime 48 uses vector instructions for copies with a known length of 16 to 128 bytes, and Cranelift panics on
     // them for RV64GC, which has none. In the added functions the length is never known.
-    let little = if target == Target::Riscv64 { 0 } else { PIECE };
-    let pieces = split_by(binary, Cut { piece: PIECE, little }, 0)?;
-    if pieces.is_some() {
+    let threshold = if target == Target::Riscv64 { 0 } else { CHUNK };
+    let rewritten = split_by(binary, SplitConfig { chunk: CHUNK, threshold }, 0)?;
+    if rewritten.is_some() {
         // Validate the original, because an invalid module could refer to the added functions and become valid. The
         // compiler decides which features are allowed.
         Validator::new_with_features(WasmFeatures::all()).validate_all(binary)?;
     }
-    Ok(pieces)
+    Ok(rewritten)
 }
 
 /// Returns whether the header is that of a component. The version and layer field is 1 for a core module and 0x1_000d
@@ -79,8 +79,8 @@ pub(crate) fn is_component(binary: &[u8]) -> bool {
     binary.get(6) == Some(&1)
 }
 
-fn split_by(binary: &[u8], cut: Cut, depth: usize) -> Result<Option<Vec<u8>>> {
-    if depth > DEEPEST {
+fn split_by(binary: &[u8], config: SplitConfig, depth: usize) -> Result<Option<Vec<u8>>> {
+    if depth > MAX_NESTING {
         return Err(SplitError::TooDeep);
     }
     let mut reader = BinaryReader::new(binary, 0);
@@ -90,13 +90,13 @@ fn split_by(binary: &[u8], cut: Cut, depth: usize) -> Result<Option<Vec<u8>>> {
         let id = reader.read_u8()?;
         let content = reader.read_reader()?.range();
         sections.push(Section { id, content: &binary[content], new: None });
-        if sections.len() > MOST_SECTIONS {
-            return Err(SplitError::TooMuch);
+        if sections.len() > MAX_SECTIONS {
+            return Err(SplitError::TooLarge);
         }
     }
     match is_component(header) {
-        true => split_component(&mut sections, cut, depth)?,
-        false => split_module(&mut sections, cut)?,
+        true => split_component(&mut sections, config, depth)?,
+        false => split_module(&mut sections, config)?,
     }
     if sections.iter().all(|section| section.new.is_none()) {
         return Ok(None);
@@ -133,23 +133,23 @@ impl Section<'_> {
     const DATA: u8 = 11;
 }
 
-fn split_component(sections: &mut [Section<'_>], cut: Cut, depth: usize) -> Result<()> {
+fn split_component(sections: &mut [Section<'_>], config: SplitConfig, depth: usize) -> Result<()> {
     for section in sections {
         if matches!(section.id, Section::CORE_MODULE | Section::COMPONENT) {
-            section.new = split_by(section.content, cut, depth + 1)?;
+            section.new = split_by(section.content, config, depth + 1)?;
         }
     }
     Ok(())
 }
 
-fn split_module(sections: &mut [Section<'_>], cut: Cut) -> Result<()> {
-    let mut spaces = Spaces::default();
+fn split_module(sections: &mut [Section<'_>], config: SplitConfig) -> Result<()> {
+    let mut spaces = IndexSpaces::default();
     for section in sections.iter() {
         spaces.read(section.id, section.content)?;
     }
     let mut added = Added::default();
     for section in sections.iter_mut().filter(|section| section.id == Section::CODE) {
-        section.new = split_code(section.content, &spaces, &mut added, cut)?;
+        section.new = split_code(section.content, &spaces, &mut added, config)?;
     }
     if added.all.is_empty() {
         return Ok(());
@@ -213,7 +213,7 @@ fn named(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> 
 
 /// Returns the code section with bulk instructions replaced by calls and the helper functions appended, or `None` if
 /// nothing was replaced.
-fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> Result<Option<Vec<u8>>> {
+fn split_code(content: &[u8], spaces: &IndexSpaces, added: &mut Added, config: SplitConfig) -> Result<Option<Vec<u8>>> {
     let reader = CodeSectionReader::new(BinaryReader::new(content, 0))?;
     let (count, mut at) = (reader.count(), reader.original_position());
     let mut bodies = Vec::new();
@@ -221,10 +221,10 @@ fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> R
     let mut copied = at;
     for function in reader {
         let function = function?;
-        let begins = at;
+        let start = at;
         at = function.range().end;
-        if let Some(body) = split_body(content, &function, spaces, added, cut)? {
-            bodies.extend(&content[copied..begins]);
+        if let Some(body) = split_body(content, &function, spaces, added, config)? {
+            bodies.extend(&content[copied..start]);
             body.as_slice().encode(&mut bodies);
             copied = at;
         }
@@ -234,7 +234,7 @@ fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> R
     }
     bodies.extend(&content[copied..]);
     for (bulk, params) in &added.all {
-        Mover { bulk: *bulk, params: *params, piece: cut.piece }.function().encode(&mut bodies);
+        HelperGenerator { bulk: *bulk, params: *params, chunk: config.chunk }.function().encode(&mut bodies);
     }
     let mut out = Vec::with_capacity(bodies.len() + 5);
     sum(count, added.all.len())?.encode(&mut out);
@@ -246,30 +246,30 @@ fn split_code(content: &[u8], spaces: &Spaces, added: &mut Added, cut: Cut) -> R
 fn split_body(
     content: &[u8],
     function: &wasmparser::FunctionBody<'_>,
-    spaces: &Spaces,
+    spaces: &IndexSpaces,
     added: &mut Added,
-    cut: Cut,
+    config: SplitConfig,
 ) -> Result<Option<Vec<u8>>> {
     let Range { start, end } = function.range();
     let (mut out, mut copied) = (Vec::new(), start);
     let mut operators = function.get_operators_reader()?;
     // A known length is a constant directly before the instruction. A branch target would put another operator in
     // between.
-    let mut is_little = false;
+    let mut is_small = false;
     while !operators.eof() {
         let (operator, at) = operators.read_with_offset()?;
-        if !is_little
-            && let Some(bulk) = Bulk::of(&operator)
-            && let Some(params) = spaces.params(bulk, cut.little)
+        if !is_small
+            && let Some(bulk) = Bulk::from_operator(&operator)
+            && let Some(params) = spaces.params(bulk, config.threshold)
         {
             out.extend(&content[copied..at]);
             out.push(CALL);
             sum(spaces.functions, added.number(bulk, params))?.encode(&mut out);
             copied = operators.original_position();
         }
-        is_little = match operator {
-            Operator::I32Const { value } => value.cast_unsigned() <= cut.little,
-            Operator::I64Const { value } => value.cast_unsigned() <= u64::from(cut.little),
+        is_small = match operator {
+            Operator::I32Const { value } => value.cast_unsigned() <= config.threshold,
+            Operator::I64Const { value } => value.cast_unsigned() <= u64::from(config.threshold),
             _ => false,
         };
     }
@@ -281,7 +281,7 @@ fn split_body(
 }
 
 fn sum(count: u32, more: usize) -> Result<u32> {
-    u32::try_from(more).ok().and_then(|more| count.checked_add(more)).ok_or(SplitError::TooMuch)
+    u32::try_from(more).ok().and_then(|more| count.checked_add(more)).ok_or(SplitError::TooLarge)
 }
 
 const CALL: u8 = 0x10;

@@ -38,8 +38,8 @@ pub(crate) trait Sink: Send + Sync + 'static {
     fn held(&self) -> usize;
 
     /// Returns whether the sink can accept more output.
-    fn room(&self) -> Room {
-        Room::Free
+    fn state(&self) -> SinkState {
+        SinkState::Free
     }
 
     /// Waits until the sink has capacity or is closed.
@@ -48,7 +48,7 @@ pub(crate) trait Sink: Send + Sync + 'static {
 
 /// Whether a sink can accept more output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum SinkState {
     /// The sink has capacity.
     Free,
     /// The sink is temporarily full.
@@ -58,9 +58,9 @@ pub(crate) enum Room {
 }
 
 /// A sink that discards all output.
-pub(crate) struct Nowhere;
+pub(crate) struct NullSink;
 
-impl Sink for Nowhere {
+impl Sink for NullSink {
     fn write(&self, _: Bytes) {}
 
     fn held(&self) -> usize {
@@ -118,21 +118,21 @@ impl Channel {
 #[async_trait::async_trait]
 impl Sink for Channel {
     fn write(&self, bytes: Bytes) {
-        self.write_raw(if self.is_terminal { terminal::shown(&bytes) } else { bytes });
+        self.write_raw(if self.is_terminal { terminal::to_crlf(&bytes) } else { bytes });
     }
 
     fn held(&self) -> usize {
-        let pieces = self.sender.max_capacity() - self.sender.capacity() + self.waiting().len();
-        self.sizes.lock().unwrap_or_else(PoisonError::into_inner).iter().take(pieces).sum()
+        let chunks = self.sender.max_capacity() - self.sender.capacity() + self.waiting().len();
+        self.sizes.lock().unwrap_or_else(PoisonError::into_inner).iter().take(chunks).sum()
     }
 
-    fn room(&self) -> Room {
+    fn state(&self) -> SinkState {
         if self.sender.is_closed() {
-            Room::Closed
+            SinkState::Closed
         } else if self.waiting().is_empty() && self.sender.capacity() > 0 {
-            Room::Free
+            SinkState::Free
         } else {
-            Room::Full
+            SinkState::Full
         }
     }
 
@@ -157,7 +157,7 @@ impl IsTerminal for Output {
 
 impl StdoutStream for Output {
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
-        Box::new(NotHere)
+        Box::new(UnsupportedStream)
     }
 
     fn p2_stream(&self) -> Box<dyn OutputStream> {
@@ -194,13 +194,13 @@ impl OutputStream for OutputWriter {
     }
 
     fn check_write(&mut self) -> StreamResult<usize> {
-        match self.sink.room() {
-            Room::Free => {
+        match self.sink.state() {
+            SinkState::Free => {
                 self.permit = WRITE_PERMIT;
                 Ok(WRITE_PERMIT)
             }
-            Room::Full => Ok(0),
-            Room::Closed => Err(StreamError::Closed),
+            SinkState::Full => Ok(0),
+            SinkState::Closed => Err(StreamError::Closed),
         }
     }
 }
@@ -208,19 +208,19 @@ impl OutputStream for OutputWriter {
 /// A guest's stdin: chunks of bytes until the channel closes. An empty chunk is an end of file after which more data
 /// may follow, as on a terminal.
 pub(crate) struct Input {
-    read: Arc<Mutex<Pieces>>,
+    read: Arc<Mutex<InputChunks>>,
     is_terminal: bool,
 }
 
-struct Pieces {
-    pieces: mpsc::Receiver<Bytes>,
+struct InputChunks {
+    chunks: mpsc::Receiver<Bytes>,
     /// Data that has been received but not yet read.
     rest: Option<Bytes>,
 }
 
 impl Input {
-    pub(crate) fn new(pieces: mpsc::Receiver<Bytes>, is_terminal: bool) -> Self {
-        Self { read: Arc::new(Mutex::new(Pieces { pieces, rest: None })), is_terminal }
+    pub(crate) fn new(chunks: mpsc::Receiver<Bytes>, is_terminal: bool) -> Self {
+        Self { read: Arc::new(Mutex::new(InputChunks { chunks, rest: None })), is_terminal }
     }
 }
 
@@ -232,7 +232,7 @@ impl IsTerminal for Input {
 
 impl StdinStream for Input {
     fn async_stream(&self) -> Box<dyn AsyncRead + Send + Sync> {
-        Box::new(NotHere)
+        Box::new(UnsupportedStream)
     }
 
     fn p2_stream(&self) -> Box<dyn InputStream> {
@@ -240,15 +240,15 @@ impl StdinStream for Input {
     }
 }
 
-struct InputReader(Arc<Mutex<Pieces>>);
+struct InputReader(Arc<Mutex<InputChunks>>);
 
 impl InputReader {
     fn poll_ready(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut read = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if read.rest.is_none() {
-            match read.pieces.poll_recv(context) {
+            match read.chunks.poll_recv(context) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(piece) => read.rest = piece,
+                Poll::Ready(chunk) => read.rest = chunk,
             }
         }
         Poll::Ready(())
@@ -266,40 +266,40 @@ impl Pollable for InputReader {
 impl InputStream for InputReader {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
         let mut read = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let piece = match read.rest.take() {
-            Some(piece) => piece,
-            None => match read.pieces.try_recv() {
-                Ok(piece) => piece,
+        let chunk = match read.rest.take() {
+            Some(chunk) => chunk,
+            None => match read.chunks.try_recv() {
+                Ok(chunk) => chunk,
                 Err(mpsc::error::TryRecvError::Empty) => return Ok(Bytes::new()),
                 Err(mpsc::error::TryRecvError::Disconnected) => return Err(StreamError::Closed),
             },
         };
-        if piece.is_empty() {
+        if chunk.is_empty() {
             return Err(StreamError::Closed);
         }
-        let mut piece = piece;
-        let taken = piece.split_to(size.min(piece.len()));
-        read.rest = Some(piece).filter(|rest| !rest.is_empty());
+        let mut chunk = chunk;
+        let taken = chunk.split_to(size.min(chunk.len()));
+        read.rest = Some(chunk).filter(|rest| !rest.is_empty());
         Ok(taken)
     }
 }
 
 /// Placeholder for WASI 0.3 streams, which the linkers do not provide.
-struct NotHere;
+struct UnsupportedStream;
 
-impl NotHere {
+impl UnsupportedStream {
     fn error() -> Poll<io::Result<usize>> {
         Poll::Ready(Err(io::ErrorKind::Unsupported.into()))
     }
 }
 
-impl AsyncRead for NotHere {
+impl AsyncRead for UnsupportedStream {
     fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut tokio::io::ReadBuf<'_>) -> Poll<io::Result<()>> {
         Self::error().map_ok(|_| ())
     }
 }
 
-impl AsyncWrite for NotHere {
+impl AsyncWrite for UnsupportedStream {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
         Self::error()
     }

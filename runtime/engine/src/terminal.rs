@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::mpsc;
 
 use crate::signal::Control;
-use crate::stdio::{Channel, Room, Sink};
+use crate::stdio::{Channel, SinkState, Sink};
 
 /// Maximum line length in bytes, as on Linux. Further input is rejected with a bell.
 const MAX_LINE: usize = 4095;
@@ -24,7 +24,7 @@ const INT: i32 = 2;
 const QUIT: i32 = 3;
 
 /// Translates LF to CRLF for display, like `ONLCR`.
-pub(crate) fn shown(bytes: &Bytes) -> Bytes {
+pub(crate) fn to_crlf(bytes: &Bytes) -> Bytes {
     if !bytes.contains(&b'\n') {
         return bytes.clone();
     }
@@ -57,7 +57,7 @@ pub(crate) async fn edit(
                     let signals: Vec<i32> = pressed.iter().filter_map(|key| editor.key(*key)).collect();
                     let echo = std::mem::take(&mut editor.echo).freeze();
                     // Drop the echo rather than block if the client is not reading its output.
-                    if let Some(screen) = screen.as_ref().filter(|screen| screen.room() == Room::Free) {
+                    if let Some(screen) = screen.as_ref().filter(|screen| screen.state() == SinkState::Free) {
                         screen.write_raw(echo);
                     }
                     for signal in signals {
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn output_newlines_become_crlf() {
-        assert_eq!(shown(&Bytes::from_static(b"a\nb\n\nc")), "a\r\nb\r\n\r\nc");
-        assert_eq!(shown(&Bytes::from_static(b"abc")), "abc");
+        assert_eq!(to_crlf(&Bytes::from_static(b"a\nb\n\nc")), "a\r\nb\r\n\r\nc");
+        assert_eq!(to_crlf(&Bytes::from_static(b"abc")), "abc");
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Threads(Option<Runtime>);
 impl Threads {
     /// Starts a runtime with `workers` worker threads and on-demand blocking threads. Every thread runs the given hook
     /// when it starts.
-    pub(crate) fn start(workers: usize, begin: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
+    pub(crate) fn start(workers: usize, on_start: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
         Builder::new_multi_thread()
             .worker_threads(workers)
             .thread_name("guest")
@@ -30,7 +30,7 @@ impl Threads {
                 if let Err(error) = rustix::process::setpriority_process(None, NICE) {
                     tracing::debug!("guest thread keeps its priority: {error}");
                 }
-                begin();
+                on_start();
             })
             .build()
             .map(|runtime| Self(Some(runtime)))

@@ -16,18 +16,18 @@ pub(crate) struct Ticker {
 
 #[derive(Debug, Default)]
 struct State {
-    computing: AtomicUsize,
-    is_over: AtomicBool,
+    running: AtomicUsize,
+    is_stopped: AtomicBool,
 }
 
 impl Ticker {
     /// Starts the timer on a dedicated thread, because guest threads may all be busy.
     pub(crate) fn start(engine: wasmtime::Engine) -> io::Result<Self> {
         let state = Arc::<State>::default();
-        let seen = state.clone();
+        let shared = state.clone();
         let ticking = Builder::new().name("ticker".into()).spawn(move || {
-            while !seen.is_over.load(Ordering::Acquire) {
-                if seen.computing.load(Ordering::Acquire) == 0 {
+            while !shared.is_stopped.load(Ordering::Acquire) {
+                if shared.running.load(Ordering::Acquire) == 0 {
                     // An earlier `unpark` makes this return immediately, so no wake-up is lost.
                     thread::park();
                 } else {
@@ -41,20 +41,20 @@ impl Ticker {
 
     /// Records that a guest has started running.
     pub(crate) fn enter(&self) {
-        if self.state.computing.fetch_add(1, Ordering::AcqRel) == 0 {
+        if self.state.running.fetch_add(1, Ordering::AcqRel) == 0 {
             self.thread.unpark();
         }
     }
 
     /// Records that a guest has stopped running.
     pub(crate) fn leave(&self) {
-        self.state.computing.fetch_sub(1, Ordering::AcqRel);
+        self.state.running.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
 impl Drop for Ticker {
     fn drop(&mut self) {
-        self.state.is_over.store(true, Ordering::Release);
+        self.state.is_stopped.store(true, Ordering::Release);
         self.thread.unpark();
     }
 }

@@ -12,7 +12,7 @@ use crate::net::{Egress, PodAddress};
 use crate::stdio::{Input, Output, Stdio};
 
 /// Settings for an instance's WASI context.
-pub(crate) struct Setting<'a> {
+pub(crate) struct WasiConfig<'a> {
     pub(crate) argv: &'a [String],
     pub(crate) env: &'a [(String, String)],
     pub(crate) working_dir: Option<&'a str>,
@@ -32,13 +32,13 @@ pub(crate) struct MountError {
 }
 
 /// Builds the WASI context of an instance, for both modules and components.
-pub(crate) fn context(setting: Setting<'_>) -> Result<WasiP1Ctx, MountError> {
+pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     let mut builder = WasiCtxBuilder::new();
-    builder.args(setting.argv).envs(setting.env).max_random_size(crate::random::MOST);
-    if let Some(directory) = setting.working_dir {
+    builder.args(config.argv).envs(config.env).max_random_size(crate::random::MAX_REQUEST);
+    if let Some(directory) = config.working_dir {
         builder.initial_cwd(directory);
     }
-    for mount in setting.mounts {
+    for mount in config.mounts {
         let permissions = if mount.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
         builder.preopened_dir(&mount.host, &mount.guest, permissions).map_err(|source| MountError {
             guest: mount.guest.clone(),
@@ -46,19 +46,19 @@ pub(crate) fn context(setting: Setting<'_>) -> Result<WasiP1Ctx, MountError> {
             source,
         })?;
     }
-    let Stdio { stdin, stdout, stderr, is_terminal } = setting.stdio;
+    let Stdio { stdin, stdout, stderr, is_terminal } = config.stdio;
     if let Some(stdin) = stdin {
         builder.stdin(Input::new(stdin, is_terminal));
     }
     builder.stdout(Output { sink: stdout, is_terminal }).stderr(Output { sink: stderr, is_terminal });
-    let network = setting.address.map(|address| (address.ip, address.egress));
+    let network = config.address.map(|address| (address.ip, address.egress));
     builder.socket_addr_check(move |address, purpose| {
         let allowed = network.is_some_and(|(ip, egress)| is_allowed(ip, egress, address, purpose));
         Box::pin(async move { allowed })
     });
     // IP literals also go through name lookup. `sockets` decides which names resolve.
-    let may = network.is_some();
-    builder.allow_tcp(may).allow_udp(may).allow_ip_name_lookup(may);
+    let has_network = network.is_some();
+    builder.allow_tcp(has_network).allow_udp(has_network).allow_ip_name_lookup(has_network);
     Ok(builder.build_p1())
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct CodeLayer {
 
 /// A code layer that this node accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeptCode {
+pub(crate) struct AcceptedCode {
     pub(crate) module: Digest,
     pub(crate) blob: Digest,
     pub(crate) metering: String,
@@ -63,8 +63,8 @@ impl CodeLayer {
     /// Returns the annotations for the layer's descriptor.
     pub(crate) fn annotations(&self) -> BTreeMap<String, String> {
         let module = self.module.to_string();
-        let said = [(MODULE, &module), (TARGET, &self.target), (METERING, &self.metering), (ENGINE, &self.engine)];
-        said.map(|(name, value)| (name.to_owned(), value.clone())).into()
+        let pairs = [(MODULE, &module), (TARGET, &self.target), (METERING, &self.metering), (ENGINE, &self.engine)];
+        pairs.map(|(name, value)| (name.to_owned(), value.clone())).into()
     }
 
     /// Returns whether this node can run the code.
@@ -88,46 +88,46 @@ pub(crate) fn metering_name(metering: Metering) -> &'static str {
 }
 
 /// The code layers of an image, split into accepted and ignored ones.
-pub(crate) struct Choice {
-    pub(crate) kept: Vec<KeptCode>,
-    left_out: Vec<CodeLayer>,
+pub(crate) struct CodeSelection {
+    pub(crate) accepted: Vec<AcceptedCode>,
+    ignored: Vec<CodeLayer>,
     is_signed: bool,
 }
 
-impl Choice {
+impl CodeSelection {
     /// Selects the code layers to accept. `is_signed` states whether a trusted signature covers the image.
-    pub(crate) fn of(manifest: &Manifest, is_signed: bool) -> Result<Self, String> {
-        let mut choice = Self { kept: Vec::new(), left_out: Vec::new(), is_signed };
+    pub(crate) fn new(manifest: &Manifest, is_signed: bool) -> Result<Self, String> {
+        let mut selection = Self { accepted: Vec::new(), ignored: Vec::new(), is_signed };
         for layer in manifest.code() {
             let code = CodeLayer::of(layer)?;
             match is_signed && code.is_for_this_node() {
                 true => {
                     let CodeLayer { module, metering, .. } = code;
-                    choice.kept.push(KeptCode { module, blob: layer.digest, metering });
+                    selection.accepted.push(AcceptedCode { module, blob: layer.digest, metering });
                 }
-                false => choice.left_out.push(code),
+                false => selection.ignored.push(code),
             }
         }
-        Ok(choice)
+        Ok(selection)
     }
 
     pub(crate) fn keeps(&self, blob: Digest) -> bool {
-        self.kept.iter().any(|code| code.blob == blob)
+        self.accepted.iter().any(|code| code.blob == blob)
     }
 
     /// Returns warnings about ignored code and about modules that cannot run.
     pub(crate) fn notes(&self, image: &Image) -> Vec<String> {
-        let has_code = |module: [u8; 32]| self.kept.iter().any(|code| code.module == Digest::from(module));
+        let has_code = |module: [u8; 32]| self.accepted.iter().any(|code| code.module == Digest::from(module));
         let without = image.module_files().filter(|(_, module)| !has_code(*module)).count();
-        self.notes_of(if HAS_COMPILER { 0 } else { without })
+        self.build_notes(if HAS_COMPILER { 0 } else { without })
     }
 
     /// Builds the warnings, given the number of modules that cannot run for lack of code.
-    fn notes_of(&self, stuck: usize) -> Vec<String> {
+    fn build_notes(&self, stuck: usize) -> Vec<String> {
         let here = Target::here();
-        let kinds: BTreeSet<String> = self.left_out.iter().map(CodeLayer::to_string).collect();
+        let kinds: BTreeSet<String> = self.ignored.iter().map(CodeLayer::to_string).collect();
         let kinds = kinds.into_iter().collect::<Vec<_>>().join(", ");
-        let left_out = match (self.left_out.is_empty(), self.is_signed) {
+        let ignored = match (self.ignored.is_empty(), self.is_signed) {
             (true, _) => None,
             (false, true) => Some(format!("code for {kinds} is ignored: this is {here} with engine {ENGINE_VERSION}")),
             (false, false) => Some(format!(
@@ -140,7 +140,7 @@ impl Choice {
                  they will not start; build a bundle with `--target {here}` and sign it"
             )
         });
-        left_out.into_iter().chain(stuck).collect()
+        ignored.into_iter().chain(stuck).collect()
     }
 }
 
@@ -178,13 +178,13 @@ mod tests {
             metering: "fuel".into(),
             engine: ENGINE_VERSION.into(),
         };
-        let choice = |left_out: &[&str], is_signed| Choice {
-            kept: Vec::new(),
-            left_out: left_out.iter().map(|target| code(target)).collect(),
+        let selection = |ignored: &[&str], is_signed| CodeSelection {
+            accepted: Vec::new(),
+            ignored: ignored.iter().map(|target| code(target)).collect(),
             is_signed,
         };
-        assert_eq!(choice(&[], true).notes_of(0), [""; 0]);
-        let other = choice(&["sparc", "sparc", "mips"], true).notes_of(2);
+        assert_eq!(selection(&[], true).build_notes(0), [""; 0]);
+        let other = selection(&["sparc", "sparc", "mips"], true).build_notes(2);
         let kinds =
             format!("code for mips (engine {ENGINE_VERSION}, fuel), sparc (engine {ENGINE_VERSION}, fuel) is ignored");
         assert!(other[0].starts_with(&kinds) && other[0].contains("this is "), "{other:?}");
@@ -193,7 +193,7 @@ mod tests {
             other[1].contains("no compiler, and 2 of the image's modules") && other[1].contains(&target),
             "{other:?}"
         );
-        let unsigned = choice(&["sparc"], false).notes_of(0);
+        let unsigned = selection(&["sparc"], false).build_notes(0);
         assert!(unsigned[0].contains("signed by a trusted key") && unsigned.len() == 1, "{unsigned:?}");
     }
 }

@@ -102,13 +102,13 @@ impl<T> Hashing<T> {
 
     /// Replaces the inner reader or writer, keeping the hash state and the byte count.
     #[cfg(feature = "pull")]
-    pub(crate) fn onto<U>(self, inner: U) -> Hashing<U> {
+    pub(crate) fn with_inner<U>(self, inner: U) -> Hashing<U> {
         Hashing { inner, hash: self.hash, bytes: self.bytes }
     }
 
     /// Returns the number of bytes processed so far.
     #[cfg(feature = "pull")]
-    pub(crate) fn passed(&self) -> u64 {
+    pub(crate) fn byte_count(&self) -> u64 {
         self.bytes
     }
 
@@ -129,7 +129,7 @@ impl<T> Hashing<T> {
         (Digest(self.hash.finalize().into()), self.bytes)
     }
 
-    fn pass(&mut self, bytes: &[u8]) {
+    fn update(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.bytes += bytes.len() as u64;
     }
@@ -138,7 +138,7 @@ impl<T> Hashing<T> {
 impl<T: Read> Read for Hashing<T> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
-        self.pass(&buffer[..read]);
+        self.update(&buffer[..read]);
         Ok(read)
     }
 }
@@ -146,7 +146,7 @@ impl<T: Read> Read for Hashing<T> {
 impl<T: Write> Write for Hashing<T> {
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(buffer)?;
-        self.pass(&buffer[..written]);
+        self.update(&buffer[..written]);
         Ok(written)
     }
 

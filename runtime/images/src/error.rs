@@ -71,7 +71,7 @@ impl StoreError {
 }
 
 /// Returns a closure that attaches `path` to an I/O error.
-pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+pub(crate) fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }
 }
 

@@ -45,20 +45,20 @@ pub(crate) fn create(path: &Path) -> io::Result<File> {
 }
 
 /// Creates a directory and its missing parents, accessible only to their owner, and syncs them to disk.
-pub fn make_folder(path: &Path) -> io::Result<()> {
+pub fn make_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    make_folder(parent)?;
+    make_dir(parent)?;
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        _ => sync_folder(parent),
+        _ => sync_dir(parent),
     }
 }
 
 /// Syncs a directory, which makes the renames and removals in it durable.
-pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
@@ -76,10 +76,10 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the total size in bytes of the files in a directory tree.
-pub(crate) fn bytes_below(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+pub(crate) fn dir_size(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let size = |entry: fs::DirEntry| match entry.file_type() {
-        Ok(kind) if kind.is_dir() => bytes_below(&entry.path()),
+        Ok(kind) if kind.is_dir() => dir_size(&entry.path()),
         _ => entry.metadata().map_or(0, |metadata| metadata.len()),
     };
     entries.map(size).sum()

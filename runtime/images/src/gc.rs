@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::config::ImagesConfig;
 use crate::digest::Digest;
-use crate::error::{StoreError, at, is_full};
+use crate::error::{StoreError, io_error_at, is_full};
 use crate::partials;
 use crate::reference::Reference;
 use crate::store::{ImageStore, StoredImage};
@@ -37,7 +37,7 @@ impl ImageStore {
         if !self.folder().exists() {
             return Ok(Collected::default());
         }
-        let disk = Disk::of(self.folder()).map_err(at(self.folder()))?;
+        let disk = Disk::from_path(self.folder()).map_err(io_error_at(self.folder()))?;
         self.collect_on(disk, config, wanted)
     }
 
@@ -50,7 +50,7 @@ impl ImageStore {
 
     /// Removes all unused images if `error` was caused by a full disk. Returns whether space was freed, so that a retry
     /// is worthwhile.
-    pub(crate) fn makes_room_after(&self, error: &StoreError) -> bool {
+    pub(crate) fn prune_if_disk_full(&self, error: &StoreError) -> bool {
         matches!(error, StoreError::Io { source, .. } if is_full(source))
             && self.prune().is_ok_and(|collected| collected.freed > 0)
     }
@@ -119,7 +119,7 @@ impl ImageStore {
 }
 
 impl Disk {
-    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+    pub(crate) fn from_path(path: &Path) -> io::Result<Self> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(Self {
             capacity: stat.f_blocks.saturating_mul(stat.f_frsize),

@@ -11,9 +11,9 @@ use husk_engine::{Image, Metering};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::code::{Choice, KeptCode, metering_name};
+use crate::code::{CodeSelection, AcceptedCode, metering_name};
 use crate::digest::Digest;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_at};
 use crate::files;
 use crate::layout::{Layout, MAX_DOCUMENT, is_layout, is_tar, wrong_digest};
 use crate::oci::{CONFIG, Descriptor, Index, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
@@ -45,7 +45,7 @@ pub(crate) struct Staged {
     /// Digests of the image's modules.
     modules: Vec<Digest>,
     /// Accepted precompiled code.
-    pub(crate) code: Vec<KeptCode>,
+    pub(crate) code: Vec<AcceptedCode>,
     pub(crate) signed_by: Option<Digest>,
     notes: Vec<String>,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Staged {
 pub(crate) enum Origin<'a> {
     Layout(&'a Layout, Descriptor),
     Module(&'a Path),
-    Folder(&'a Path),
+    Directory(&'a Path),
 }
 
 impl ImageStore {
@@ -65,15 +65,15 @@ impl ImageStore {
     /// retried.
     pub fn import(&self, path: &Path, name: Option<&str>) -> Result<Vec<Imported>, StoreError> {
         match self.import_once(path, name) {
-            Err(error) if self.makes_room_after(&error) => self.import_once(path, name),
+            Err(error) if self.prune_if_disk_full(&error) => self.import_once(path, name),
             imported => imported,
         }
     }
 
     fn import_once(&self, path: &Path, name: Option<&str>) -> Result<Vec<Imported>, StoreError> {
         let wanted: Option<Reference> = name.map(str::parse).transpose()?;
-        let folder = fs::metadata(path).map_err(at(path))?.is_dir();
-        let layout = if folder { is_layout(path) } else { is_tar(path).map_err(at(path))? };
+        let folder = fs::metadata(path).map_err(io_error_at(path))?.is_dir();
+        let layout = if folder { is_layout(path) } else { is_tar(path).map_err(io_error_at(path))? };
         if layout {
             return self.import_layout(&Layout::open(path)?, wanted);
         }
@@ -82,13 +82,13 @@ impl ImageStore {
             None => named_after(path)
                 .ok_or_else(|| StoreError::refused(path, "the file name is not a valid image name; specify a name"))?,
         };
-        let origin = if folder { Origin::Folder(path) } else { Origin::Module(path) };
-        Ok(vec![self.bring(&origin, &[reference.tagged()])?])
+        let origin = if folder { Origin::Directory(path) } else { Origin::Module(path) };
+        Ok(vec![self.stage_and_commit(&origin, &[reference.tagged()])?])
     }
 
     fn import_layout(&self, layout: &Layout, wanted: Option<Reference>) -> Result<Vec<Imported>, StoreError> {
         let images = layout.images();
-        let named: Vec<_> = images.iter().filter(|(name, image)| is(&wanted, name.as_ref(), image)).collect();
+        let named: Vec<_> = images.iter().filter(|(name, image)| matches_reference(&wanted, name.as_ref(), image)).collect();
         let chosen: Vec<(Option<Reference>, Descriptor)> = match (&wanted, named.is_empty(), images.as_slice()) {
             (_, false, _) => named.into_iter().cloned().collect(),
             // A layout's only image gets the requested name.
@@ -102,12 +102,12 @@ impl ImageStore {
         };
         let import = |(name, descriptor): (Option<Reference>, Descriptor)| {
             let names: Vec<String> = name.iter().map(Reference::tagged).collect();
-            self.bring(&Origin::Layout(layout, descriptor), &names)
+            self.stage_and_commit(&Origin::Layout(layout, descriptor), &names)
         };
         chosen.into_iter().map(import).collect()
     }
 
-    fn bring(&self, origin: &Origin<'_>, names: &[String]) -> Result<Imported, StoreError> {
+    fn stage_and_commit(&self, origin: &Origin<'_>, names: &[String]) -> Result<Imported, StoreError> {
         let staged = self.stage(origin, names, None)?;
         let imported = staged.imported();
         self.commit(vec![staged], |_| Ok(()), || Ok(()))?;
@@ -115,8 +115,8 @@ impl ImageStore {
     }
 
     /// Imports one image under the given names.
-    pub(crate) fn take(&self, origin: &Origin<'_>, names: &[String]) -> Result<Digest, StoreError> {
-        self.bring(origin, names).map(|imported| imported.digest)
+    pub(crate) fn import_as(&self, origin: &Origin<'_>, names: &[String]) -> Result<Digest, StoreError> {
+        self.stage_and_commit(origin, names).map(|imported| imported.digest)
     }
 
     /// Stages and validates an image without committing it. `signed_by` is the trusted key that signed it, if any.
@@ -126,20 +126,20 @@ impl ImageStore {
         names: &[String],
         signed_by: Option<Digest>,
     ) -> Result<Staged, StoreError> {
-        self.allows(origin.path(), signed_by)?;
+        self.check_signed(origin.path(), signed_by)?;
         let staging = Staging::begin(self)?;
         let digest = match origin {
             Origin::Layout(layout, descriptor) => {
                 self.stage_layout(&staging, layout, descriptor, signed_by.is_some())?
             }
             Origin::Module(path) => stage_module(&staging, path)?,
-            Origin::Folder(path) => stage_folder(&staging, path)?,
+            Origin::Directory(path) => stage_dir(&staging, path)?,
         };
-        self.look_at(staging, digest, origin.path(), names, signed_by)
+        self.validate(staging, digest, origin.path(), names, signed_by)
     }
 
     /// Validates that the staged blobs form a runnable image. `from` is the source path, for error messages.
-    pub(crate) fn look_at(
+    pub(crate) fn validate(
         &self,
         staging: Staging,
         digest: Digest,
@@ -147,14 +147,14 @@ impl ImageStore {
         names: &[String],
         signed_by: Option<Digest>,
     ) -> Result<Staged, StoreError> {
-        self.allows(from, signed_by)?;
+        self.check_signed(from, signed_by)?;
         let find = |blob: Digest| {
             let staged = staging.blob(blob);
             if staged.exists() { staged } else { self.blob(blob) }
         };
         let document = |blob: Digest| {
             let path = find(blob);
-            files::read(&path, MAX_DOCUMENT).map_err(at(&path))
+            files::read(&path, MAX_DOCUMENT).map_err(io_error_at(&path))
         };
         let manifest = document(digest)?;
         let manifest = Manifest::parse(&manifest).map_err(|detail| StoreError::refused(from, detail))?;
@@ -165,18 +165,18 @@ impl ImageStore {
             None => {
                 let working_dir = config.working_dir.clone();
                 let files = staging.unpack(&manifest, working_dir.as_deref(), |layer| Ok(find(layer.digest)));
-                (staging.root(), Some(files.map_err(|error| named(error, from))?))
+                (staging.root(), Some(files.map_err(|error| with_source_path(error, from))?))
             }
         };
-        let image = Image::open_with(place, config).map_err(|error| refused_image(from, &staging, &error))?;
-        let code = Choice::of(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
+        let image = Image::open_with(place, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
+        let code = CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
         let notes = code.notes(&image);
         let modules = image.module_files().map(|(_, module)| module.into()).collect();
-        Ok(Staged { staging, digest, files, names: names.to_vec(), modules, code: code.kept, signed_by, notes })
+        Ok(Staged { staging, digest, files, names: names.to_vec(), modules, code: code.accepted, signed_by, notes })
     }
 
     /// Rejects an unsigned image if the store requires signatures.
-    pub(crate) fn allows(&self, from: &Path, signed_by: Option<Digest>) -> Result<(), StoreError> {
+    pub(crate) fn check_signed(&self, from: &Path, signed_by: Option<Digest>) -> Result<(), StoreError> {
         match signed_by.is_none() && self.is_signed_only() {
             true => Err(StoreError::NotSigned { path: from.to_path_buf() }),
             false => Ok(()),
@@ -191,11 +191,11 @@ impl ImageStore {
         top: &Descriptor,
         is_signed: bool,
     ) -> Result<Digest, StoreError> {
-        let (digest, text) = manifest_of(layout, top)?;
+        let (digest, text) = resolve_manifest(layout, top)?;
         staging.put(MANIFEST, &text)?;
         let manifest = Manifest::parse(&text).map_err(|detail| StoreError::refused(layout.path(), detail))?;
         let refused = |detail: String| StoreError::refused(layout.path(), detail);
-        let code = Choice::of(&manifest, is_signed).map_err(refused)?;
+        let code = CodeSelection::new(&manifest, is_signed).map_err(refused)?;
         let code = manifest.code().filter(|layer| code.keeps(layer.digest));
         for (n, blob) in manifest.blobs().chain(code).enumerate() {
             let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(refused)? };
@@ -240,21 +240,21 @@ impl Origin<'_> {
     fn path(&self) -> &Path {
         match self {
             Self::Layout(layout, _) => layout.path(),
-            Self::Module(path) | Self::Folder(path) => path,
+            Self::Module(path) | Self::Directory(path) => path,
         }
     }
 
     /// Returns the manifest digest that the import would produce, if it is known without reading all content.
     pub(crate) fn digest(&self) -> Result<Option<Digest>, StoreError> {
         match self {
-            Self::Layout(layout, descriptor) => Ok(Some(manifest_of(layout, descriptor)?.0)),
-            Self::Module(_) | Self::Folder(_) => Ok(None),
+            Self::Layout(layout, descriptor) => Ok(Some(resolve_manifest(layout, descriptor)?.0)),
+            Self::Module(_) | Self::Directory(_) => Ok(None),
         }
     }
 }
 
 /// Returns whether an image of a layout matches `wanted`. Every image matches `None`.
-pub(crate) fn is(wanted: &Option<Reference>, name: Option<&Reference>, image: &Descriptor) -> bool {
+pub(crate) fn matches_reference(wanted: &Option<Reference>, name: Option<&Reference>, image: &Descriptor) -> bool {
     let Some(wanted) = wanted else { return true };
     match wanted.digest() {
         Some(digest) => image.digest == digest,
@@ -265,15 +265,15 @@ pub(crate) fn is(wanted: &Option<Reference>, name: Option<&Reference>, image: &D
 /// Derives an image name from a file name: `web.wasm` and `web` both become `docker.io/library/web:latest`.
 pub(crate) fn named_after(path: &Path) -> Option<Reference> {
     let name = path.file_name()?.to_str()?;
-    let name = [".wasm", ".wat"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name);
+    let name = [".wasm", ".wat"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
     name.to_lowercase().parse().ok()
 }
 
 /// Resolves a descriptor, through any multi-platform indexes, to the manifest for this node.
-fn manifest_of(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), StoreError> {
+fn resolve_manifest(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), StoreError> {
     let mut descriptor = top.clone();
     for _ in 0..MAX_NESTING {
-        let text = layout.checked(descriptor.digest)?;
+        let text = layout.verified_document(descriptor.digest)?;
         if !descriptor.is_index() {
             return Ok((descriptor.digest, text));
         }
@@ -284,7 +284,7 @@ fn manifest_of(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), S
 }
 
 fn stage_module(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
-    let (digest, size) = staging.copy(files::open(path).map_err(at(path))?, Image::MAX_MODULE, path)?;
+    let (digest, size) = staging.copy(files::open(path).map_err(io_error_at(path))?, Image::MAX_MODULE, path)?;
     let mut layer = Descriptor::new(WASM_LAYER, digest, size);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     layer.annotations.insert(TITLE.into(), name.into_owned());
@@ -293,12 +293,12 @@ fn stage_module(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
     stage_manifest(staging, config, layer)
 }
 
-fn stage_folder(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
+fn stage_dir(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
     let tar = staging.scratch();
-    let file = files::create(&tar).map_err(at(&tar))?;
-    write_tar(path, file).map_err(at(path))?;
-    let (digest, size) = staging.copy(files::open(&tar).map_err(at(&tar))?, u64::MAX, path)?;
-    files::remove(&tar).map_err(at(&tar))?;
+    let file = files::create(&tar).map_err(io_error_at(&tar))?;
+    write_tar(path, file).map_err(io_error_at(path))?;
+    let (digest, size) = staging.copy(files::open(&tar).map_err(io_error_at(&tar))?, u64::MAX, path)?;
+    files::remove(&tar).map_err(io_error_at(&tar))?;
     let rootfs = json!({ "type": "layers", "diff_ids": [digest] });
     let config = json!({ "architecture": "wasm", "os": "wasip2", "config": {}, "rootfs": rootfs });
     let config = staging.put(CONFIG, config.to_string().as_bytes())?;
@@ -320,18 +320,18 @@ fn write_tar(folder: &Path, to: fs::File) -> io::Result<()> {
     // The position of holes depends on the file system and on how the file was copied.
     tar.sparse(false);
     tar.mode(tar::HeaderMode::Deterministic);
-    add_folder(&mut tar, folder, Path::new(""))?;
+    append_dir_tree(&mut tar, folder, Path::new(""))?;
     tar.into_inner()?.flush()
 }
 
-fn add_folder(tar: &mut tar::Builder<impl io::Write>, folder: &Path, inside: &Path) -> io::Result<()> {
-    let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+fn append_dir_tree(tar: &mut tar::Builder<impl io::Write>, dir: &Path, inside: &Path) -> io::Result<()> {
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let (path, name, kind) = (entry.path(), inside.join(entry.file_name()), entry.file_type()?);
         if kind.is_dir() {
             tar.append_dir(&name, &path)?;
-            add_folder(tar, &path, &name)?;
+            append_dir_tree(tar, &path, &name)?;
         } else if kind.is_file() {
             tar.append_file(&name, &mut files::open(&path)?)?;
         } else if kind.is_symlink() {
@@ -343,14 +343,14 @@ fn add_folder(tar: &mut tar::Builder<impl io::Write>, folder: &Path, inside: &Pa
 
 /// Replaces the path in a rejection with the source path, because a layer's path in the store means nothing to the
 /// user.
-fn named(error: StoreError, from: &Path) -> StoreError {
+fn with_source_path(error: StoreError, from: &Path) -> StoreError {
     match error {
         StoreError::Refused { detail, .. } => StoreError::refused(from, detail),
         error => error,
     }
 }
 
-fn refused_image(from: &Path, staging: &Staging, error: &husk_engine::ImageError) -> StoreError {
+fn invalid_image_error(from: &Path, staging: &Staging, error: &husk_engine::ImageError) -> StoreError {
     let text = error.to_string();
     // Strip the staging directory from the message, because it means nothing to the user.
     let place: PathBuf = staging.path().to_path_buf();

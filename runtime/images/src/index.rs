@@ -6,9 +6,9 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use crate::code::KeptCode;
+use crate::code::AcceptedCode;
 use crate::digest::Digest;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_at};
 use crate::files;
 use crate::reference::Reference;
 
@@ -71,28 +71,28 @@ pub(crate) struct Record {
     pub(crate) signed_by: Option<Digest>,
     /// Precompiled code among the image's blobs. Always empty without a trusted signature.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) code: Vec<KeptCode>,
+    pub(crate) code: Vec<AcceptedCode>,
 }
 
 impl Index {
     /// Loads the index from a directory, or returns an empty one if there is none. Falls back to the previous version
     /// if the file is corrupt.
-    pub(crate) fn load(folder: &Path) -> Result<Self, StoreError> {
-        let damaged = match read(&current(folder)) {
+    pub(crate) fn load(dir: &Path) -> Result<Self, StoreError> {
+        let damaged = match read(&current(dir)) {
             Ok(index) => return Ok(index),
-            Err(Trouble::Missing) if !previous(folder).exists() => return Ok(Self::default()),
-            Err(Trouble::Newer(version)) => return Err(newer(&current(folder), version)),
-            Err(Trouble::Unreadable(error)) => return Err(at(&current(folder))(error)),
-            Err(Trouble::Missing) => "the file is missing".to_owned(),
-            Err(Trouble::Damaged(detail)) => detail,
+            Err(ReadError::Missing) if !previous(dir).exists() => return Ok(Self::default()),
+            Err(ReadError::Newer(version)) => return Err(newer_version_error(&current(dir), version)),
+            Err(ReadError::Unreadable(error)) => return Err(io_error_at(&current(dir))(error)),
+            Err(ReadError::Missing) => "the file is missing".to_owned(),
+            Err(ReadError::Damaged(detail)) => detail,
         };
-        let path = current(folder);
-        match read(&previous(folder)) {
+        let path = current(dir);
+        match read(&previous(dir)) {
             Ok(index) => {
                 tracing::warn!("{}: {damaged}; using the previous index", path.display());
                 Ok(index)
             }
-            Err(Trouble::Newer(version)) => Err(newer(&previous(folder), version)),
+            Err(ReadError::Newer(version)) => Err(newer_version_error(&previous(dir), version)),
             Err(_) => {
                 tracing::warn!("{}: {damaged}; images have to be imported again", path.display());
                 Ok(Self::default())
@@ -101,18 +101,18 @@ impl Index {
     }
 
     /// Atomically replaces the index in a directory and syncs it to disk.
-    pub(crate) fn save(&mut self, folder: &Path) -> Result<(), StoreError> {
+    pub(crate) fn save(&mut self, dir: &Path) -> Result<(), StoreError> {
         self.version = VERSION;
-        let (path, new) = (current(folder), folder.join("index.json.new"));
-        let text = serde_json::to_vec_pretty(self).map_err(|error| at(&path)(error.into()))?;
-        files::remove(&new).and_then(|()| files::write(&new, &text)).map_err(at(&new))?;
-        keep_previous(folder).map_err(at(&previous(folder)))?;
-        fs::rename(&new, &path).and_then(|()| files::sync_folder(folder)).map_err(at(&path))
+        let (path, new) = (current(dir), dir.join("index.json.new"));
+        let text = serde_json::to_vec_pretty(self).map_err(|error| io_error_at(&path)(error.into()))?;
+        files::remove(&new).and_then(|()| files::write(&new, &text)).map_err(io_error_at(&new))?;
+        keep_previous(dir).map_err(io_error_at(&previous(dir)))?;
+        fs::rename(&new, &path).and_then(|()| files::sync_dir(dir)).map_err(io_error_at(&path))
     }
 
     /// Resolves a name to a manifest digest. A digest in the name may be that of an image index that was pulled by
     /// digest.
-    pub(crate) fn meant_by(&self, name: &Reference) -> Option<Digest> {
+    pub(crate) fn resolve(&self, name: &Reference) -> Option<Digest> {
         match name.digest() {
             Some(digest) if self.images.contains_key(&digest) => Some(digest),
             Some(digest) => self.references.get(&name.image_id(digest)).copied(),
@@ -133,37 +133,37 @@ impl Index {
     }
 }
 
-enum Trouble {
+enum ReadError {
     Missing,
     Newer(u32),
     Damaged(String),
     Unreadable(io::Error),
 }
 
-fn read(path: &Path) -> Result<Index, Trouble> {
+fn read(path: &Path) -> Result<Index, ReadError> {
     let bytes = files::read(path, MAX_INDEX).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Trouble::Missing,
-        _ => Trouble::Unreadable(error),
+        io::ErrorKind::NotFound => ReadError::Missing,
+        _ => ReadError::Unreadable(error),
     })?;
     #[derive(Deserialize)]
     struct Versioned {
         version: u32,
     }
-    let damaged = |error: serde_json::Error| Trouble::Damaged(error.to_string());
+    let damaged = |error: serde_json::Error| ReadError::Damaged(error.to_string());
     let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
     if version > VERSION {
-        return Err(Trouble::Newer(version));
+        return Err(ReadError::Newer(version));
     }
     serde_json::from_slice(&bytes).map_err(damaged)
 }
 
-fn newer(path: &Path, version: u32) -> StoreError {
+fn newer_version_error(path: &Path, version: u32) -> StoreError {
     let detail = format!("written by a newer husk (version {version}); use that version, or remove the directory");
     StoreError::refused(path, detail)
 }
 
-fn keep_previous(folder: &Path) -> io::Result<()> {
-    let (path, new) = (current(folder), folder.join("index.json.old.new"));
+fn keep_previous(dir: &Path) -> io::Result<()> {
+    let (path, new) = (current(dir), dir.join("index.json.old.new"));
     // Do not overwrite the previous version with a corrupt one.
     if read(&path).is_err() {
         return Ok(());
@@ -171,13 +171,13 @@ fn keep_previous(folder: &Path) -> io::Result<()> {
     files::remove(&new)?;
     // Fall back to a copy on file systems without hard links.
     fs::hard_link(&path, &new).or_else(|_| fs::copy(&path, &new).map(drop))?;
-    fs::rename(&new, previous(folder))
+    fs::rename(&new, previous(dir))
 }
 
-fn current(folder: &Path) -> PathBuf {
-    folder.join("index.json")
+fn current(dir: &Path) -> PathBuf {
+    dir.join("index.json")
 }
 
-fn previous(folder: &Path) -> PathBuf {
-    folder.join("index.json.old")
+fn previous(dir: &Path) -> PathBuf {
+    dir.join("index.json.old")
 }

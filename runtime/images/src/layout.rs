@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use tar::EntryType;
 
 use crate::digest::Digest;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_at};
 use crate::files;
 use crate::oci::{CONTAINERD_NAME, Descriptor, Index, REF_NAME};
 use crate::reference::Reference;
@@ -20,29 +20,29 @@ pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
 const MAX_MEMBERS: usize = 100_000;
 
 /// Marker file that identifies a directory as a layout.
-const MARK: &str = "oci-layout";
+const MARKER_FILE: &str = "oci-layout";
 const INDEX: &str = "index.json";
 
 /// An open OCI image layout.
 pub(crate) struct Layout {
     path: PathBuf,
-    place: Place,
-    care: Care,
+    storage: Storage,
+    strictness: Strictness,
     text: Vec<u8>,
     index: Index,
 }
 
 /// How to treat unexpected entries in a layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Care {
+pub(crate) enum Strictness {
     /// Ignore entries that are not needed.
     Lenient,
     /// Reject links, devices, paths that escape the layout, and duplicate names. These do not occur by accident.
     Strict,
 }
 
-enum Place {
-    Folder,
+enum Storage {
+    Directory,
     Tar(Members),
 }
 
@@ -50,8 +50,8 @@ enum Place {
 type Members = BTreeMap<String, (u64, u64)>;
 
 /// Returns whether a directory is an OCI layout rather than a plain directory image.
-pub fn is_layout(folder: &Path) -> bool {
-    folder.join(MARK).is_file()
+pub fn is_layout(dir: &Path) -> bool {
+    dir.join(MARKER_FILE).is_file()
 }
 
 /// Returns whether a file is a tar archive.
@@ -63,15 +63,15 @@ pub(crate) fn is_tar(path: &Path) -> io::Result<bool> {
 
 impl Layout {
     pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
-        Self::open_with(path, Care::Lenient)
+        Self::open_with(path, Strictness::Lenient)
     }
 
-    pub(crate) fn open_with(path: &Path, care: Care) -> Result<Self, StoreError> {
-        let place = match path.is_dir() {
-            true => Place::Folder,
-            false => Place::Tar(members(path, care)?),
+    pub(crate) fn open_with(path: &Path, strictness: Strictness) -> Result<Self, StoreError> {
+        let storage = match path.is_dir() {
+            true => Storage::Directory,
+            false => Storage::Tar(members(path, strictness)?),
         };
-        let mut layout = Self { path: path.to_path_buf(), place, care, text: Vec::new(), index: Index::default() };
+        let mut layout = Self { path: path.to_path_buf(), storage, strictness, text: Vec::new(), index: Index::default() };
         layout.text = layout.document(INDEX)?;
         layout.index = Index::parse(&path.join(INDEX), &layout.text)?;
         Ok(layout)
@@ -91,21 +91,21 @@ impl Layout {
     }
 
     /// Returns the names of the files in a subdirectory of the layout.
-    pub(crate) fn names_in(&self, folder: &str) -> Result<BTreeSet<String>, StoreError> {
-        match &self.place {
-            Place::Folder => {
-                let path = self.path.join(folder);
+    pub(crate) fn names_in(&self, dir: &str) -> Result<BTreeSet<String>, StoreError> {
+        match &self.storage {
+            Storage::Directory => {
+                let path = self.path.join(dir);
                 let entries = match fs::read_dir(&path) {
                     Ok(entries) => entries,
                     Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-                    Err(error) => return Err(at(&path)(error)),
+                    Err(error) => return Err(io_error_at(&path)(error)),
                 };
                 let names =
                     entries.take(MAX_MEMBERS).map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-                names.collect::<io::Result<_>>().map_err(at(&path))
+                names.collect::<io::Result<_>>().map_err(io_error_at(&path))
             }
-            Place::Tar(members) => {
-                let inside = members.keys().filter_map(|name| name.strip_prefix(folder)?.strip_prefix('/'));
+            Storage::Tar(members) => {
+                let inside = members.keys().filter_map(|name| name.strip_prefix(dir)?.strip_prefix('/'));
                 Ok(inside.filter(|name| !name.contains('/')).map(str::to_owned).collect())
             }
         }
@@ -122,12 +122,12 @@ impl Layout {
     /// Returns the name of an image. The annotation is either a full name or a tag, which is appended to the layout's
     /// file stem. A sole image without an annotation is named after the file stem.
     fn name(&self, manifest: &Descriptor, alone: bool) -> Option<Reference> {
-        let own = self.path.file_stem()?.to_str()?.to_lowercase();
-        let said = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| manifest.annotations.get(key));
-        match said {
+        let stem = self.path.file_stem()?.to_str()?.to_lowercase();
+        let annotated_name = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| manifest.annotations.get(key));
+        match annotated_name {
             Some(name) if name.contains(['/', ':', '@']) => name.parse().ok(),
-            Some(tag) => format!("{own}:{tag}").parse().ok(),
-            None if alone => own.parse().ok(),
+            Some(tag) => format!("{stem}:{tag}").parse().ok(),
+            None if alone => stem.parse().ok(),
             None => None,
         }
     }
@@ -144,9 +144,9 @@ impl Layout {
     }
 
     /// Reads a document blob and verifies its digest.
-    pub(crate) fn checked(&self, digest: Digest) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn verified_document(&self, digest: Digest) -> Result<Vec<u8>, StoreError> {
         let mut bytes = Vec::new();
-        self.blob(digest)?.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(at(&self.path))?;
+        self.blob(digest)?.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(io_error_at(&self.path))?;
         if bytes.len() as u64 > MAX_DOCUMENT {
             return Err(StoreError::refused(&self.path, format!("{digest} is bigger than {MAX_DOCUMENT} bytes")));
         }
@@ -165,7 +165,7 @@ impl Layout {
             }
             error => error,
         })?;
-        member.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(at(&self.path))?;
+        member.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(io_error_at(&self.path))?;
         match bytes.len() as u64 > MAX_DOCUMENT {
             true => Err(StoreError::refused(&self.path, format!("{name} is bigger than {MAX_DOCUMENT} bytes"))),
             false => Ok(bytes),
@@ -178,21 +178,21 @@ impl Layout {
 
     /// Returns the current size of a file in the layout and a reader for it.
     pub(crate) fn member_with_size(&self, name: &str) -> Result<(u64, Box<dyn Read>), StoreError> {
-        match &self.place {
-            Place::Folder => {
+        match &self.storage {
+            Storage::Directory => {
                 let path = self.path.join(name);
-                if self.care == Care::Strict {
-                    self.no_link(name)?;
+                if self.strictness == Strictness::Strict {
+                    self.reject_symlinks(name)?;
                 }
-                let file = files::open(&path).map_err(at(&path))?;
-                let size = file.metadata().map_err(at(&path))?.len();
+                let file = files::open(&path).map_err(io_error_at(&path))?;
+                let size = file.metadata().map_err(io_error_at(&path))?.len();
                 Ok((size, Box::new(file.take(size))))
             }
-            Place::Tar(members) => {
-                let missing = || at(&self.path)(io::ErrorKind::NotFound.into());
+            Storage::Tar(members) => {
+                let missing = || io_error_at(&self.path)(io::ErrorKind::NotFound.into());
                 let (start, size) = members.get(name).copied().ok_or_else(missing)?;
-                let mut file = files::open(&self.path).map_err(at(&self.path))?;
-                file.seek(SeekFrom::Start(start)).map_err(at(&self.path))?;
+                let mut file = files::open(&self.path).map_err(io_error_at(&self.path))?;
+                file.seek(SeekFrom::Start(start)).map_err(io_error_at(&self.path))?;
                 Ok((size, Box::new(file.take(size))))
             }
         }
@@ -201,11 +201,11 @@ impl Layout {
 
 impl Layout {
     /// Rejects a path if it or one of its parent directories is a symlink.
-    fn no_link(&self, name: &str) -> Result<(), StoreError> {
+    fn reject_symlinks(&self, name: &str) -> Result<(), StoreError> {
         let parts: Vec<&Path> = Path::new(name).ancestors().filter(|part| !part.as_os_str().is_empty()).collect();
         for part in parts {
             let path = self.path.join(part);
-            if fs::symlink_metadata(&path).map_err(at(&path))?.is_symlink() {
+            if fs::symlink_metadata(&path).map_err(io_error_at(&path))?.is_symlink() {
                 return Err(StoreError::refused(&path, "is a symlink; copy the files themselves"));
             }
         }
@@ -223,11 +223,11 @@ pub(crate) fn wrong_digest(path: &Path, wanted: Digest, found: Digest) -> StoreE
 
 /// Lists a tar file without extracting it. Headers are read raw, because a long-name extension is a member of unbounded
 /// size, and no name in a layout needs one.
-fn members(path: &Path, care: Care) -> Result<Members, StoreError> {
+fn members(path: &Path, strictness: Strictness) -> Result<Members, StoreError> {
     let broken = |error: io::Error| StoreError::refused(path, format!("invalid or truncated tar file: {error}"));
     let refused = |detail: String| StoreError::refused(path, detail);
-    let mut archive = tar::Archive::new(files::open(path).map_err(at(path))?);
-    let length = File::open(path).and_then(|file| file.metadata()).map_err(at(path))?.len();
+    let mut archive = tar::Archive::new(files::open(path).map_err(io_error_at(path))?);
+    let length = File::open(path).and_then(|file| file.metadata()).map_err(io_error_at(path))?.len();
     let mut members = BTreeMap::new();
     for (n, entry) in archive.entries_with_seek().map_err(broken)?.raw(true).enumerate() {
         let entry = entry.map_err(broken)?;
@@ -239,17 +239,17 @@ fn members(path: &Path, care: Care) -> Result<Members, StoreError> {
         if start.checked_add(size).is_none_or(|end| end > length) {
             return Err(refused(format!("the tar file is truncated within {name}; copy it again")));
         }
-        let what = what_it_is(entry.header().entry_type());
-        if care == Care::Strict {
-            let leads_out = Path::new(&name).components().any(|part| !matches!(part, Component::Normal(_)));
-            let twice = matches!(what, Member::File) && members.contains_key(&name);
+        let what = member_kind(entry.header().entry_type());
+        if strictness == Strictness::Strict {
+            let escapes = Path::new(&name).components().any(|part| !matches!(part, Component::Normal(_)));
+            let is_duplicate = matches!(what, Member::File) && members.contains_key(&name);
             match what {
                 Member::Other(what) => return Err(refused(format!("`{name}` is {what}: bundles allow only files"))),
-                Member::File | Member::Folder if leads_out && !name.is_empty() => {
+                Member::File | Member::Directory if escapes && !name.is_empty() => {
                     return Err(refused(format!("the path `{name}` leads out of the bundle")));
                 }
-                Member::File if twice => return Err(refused(format!("`{name}` occurs twice"))),
-                Member::File | Member::Folder | Member::About => {}
+                Member::File if is_duplicate => return Err(refused(format!("`{name}` occurs twice"))),
+                Member::File | Member::Directory | Member::ExtendedHeader => {}
             }
         }
         if matches!(what, Member::File) {
@@ -262,17 +262,17 @@ fn members(path: &Path, care: Care) -> Result<Members, StoreError> {
 /// Kind of a tar member.
 enum Member {
     File,
-    Folder,
+    Directory,
     /// An extended header that describes the following members.
-    About,
+    ExtendedHeader,
     Other(&'static str),
 }
 
-fn what_it_is(kind: EntryType) -> Member {
+fn member_kind(kind: EntryType) -> Member {
     match kind {
         EntryType::Regular | EntryType::Continuous => Member::File,
-        EntryType::Directory => Member::Folder,
-        EntryType::XHeader | EntryType::XGlobalHeader => Member::About,
+        EntryType::Directory => Member::Directory,
+        EntryType::XHeader | EntryType::XGlobalHeader => Member::ExtendedHeader,
         EntryType::Link | EntryType::Symlink => Member::Other("a link"),
         EntryType::Char | EntryType::Block => Member::Other("a device"),
         EntryType::Fifo => Member::Other("a pipe"),

@@ -15,8 +15,8 @@ pub(crate) struct Lease(File);
 
 impl Lease {
     /// Acquires a lease. Returns `None` on a read-only file system, where images cannot be removed anyway.
-    pub(crate) fn take(folder: &Path, digest: Digest) -> io::Result<Option<Arc<Self>>> {
-        let path = folder.join(digest.hex());
+    pub(crate) fn acquire(dir: &Path, digest: Digest) -> io::Result<Option<Arc<Self>>> {
+        let path = dir.join(digest.hex());
         let opened = fs::OpenOptions::new().create(true).append(true).open(path);
         let file = match opened {
             Ok(file) => file,
@@ -45,14 +45,14 @@ impl Drop for Lease {
 
 /// Returns whether any process holds a lease on the image. The check briefly locks the lease file itself, so concurrent
 /// checks are serialized by a lock on the directory.
-pub(crate) fn is_held(folder: &Path, digest: Digest) -> bool {
-    let turn = File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
-    let _turn = turn.inspect_err(|error| tracing::debug!("{}: {error}", folder.display()));
-    let file = File::open(folder.join(digest.hex()));
+pub(crate) fn is_held(dir: &Path, digest: Digest) -> bool {
+    let lock = File::open(dir).and_then(|dir| dir.lock().map(|()| dir));
+    let _lock = lock.inspect_err(|error| tracing::debug!("{}: {error}", dir.display()));
+    let file = File::open(dir.join(digest.hex()));
     file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
 /// Returns the time at which a lease was last acquired or released.
-pub(crate) fn last_used(folder: &Path, digest: Digest) -> Option<SystemTime> {
-    fs::metadata(folder.join(digest.hex())).and_then(|metadata| metadata.modified()).ok()
+pub(crate) fn last_used(dir: &Path, digest: Digest) -> Option<SystemTime> {
+    fs::metadata(dir.join(digest.hex())).and_then(|metadata| metadata.modified()).ok()
 }

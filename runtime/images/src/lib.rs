@@ -23,7 +23,7 @@ mod source;
 mod staging;
 mod store;
 mod tree;
-mod turns;
+mod limiter;
 mod unpack;
 
 pub use builtin::BuiltinImage;
@@ -34,10 +34,10 @@ pub use gc::Collected;
 pub use import::Imported;
 pub use layout::is_layout;
 pub use names::ImageTable;
-pub use pull::{Asker, Found, Images, News, NoImage};
+pub use pull::{PullContext, ResolvedImage, Images, PullEvent, ImageUnavailable};
 pub use reference::{InvalidName, Reference};
 pub use registry::{
-    CAN_PULL, Keyring, Progress, Pull, PullFailure, Puller, Registries, RegistryConfig, WhyNot, pull_as_told,
+    CAN_PULL, Keyring, Progress, Pull, PullFailure, Puller, Registries, RegistryConfig, PullErrorKind, run_pull_worker,
 };
 pub use source::ImageSource;
 pub use store::{ImageStore, StoredImage};

@@ -23,22 +23,22 @@ pub struct ImageTable {
     /// User-defined mappings, keyed by the name as written, with or without registry and tag.
     own: BTreeMap<String, PathBuf>,
     /// Directories of guests. The first match wins.
-    folders: Vec<PathBuf>,
+    dirs: Vec<PathBuf>,
     /// Images embedded in the program. A guest of the same name in `folders` takes precedence.
     builtin: &'static [BuiltinImage],
 }
 
 /// Result of resolving a name before the store is consulted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Resolution {
     /// The user mapped the name to this file, or the name is a path.
     File(PathBuf),
     /// As `File`, but the path does not exist. Holds the error message.
-    Nowhere(String),
+    MissingFile(String),
     /// A name to look up in the store, and then with [`ImageTable::guest`].
     Name(Reference),
     /// The name is not a valid image reference, but may be a file name.
-    NoName {
+    InvalidReference {
         /// Why the name is invalid.
         invalid: String,
         /// The file of that name next to the manifest, if it exists.
@@ -49,31 +49,31 @@ pub(crate) enum Place {
 impl ImageTable {
     /// Creates a table from user-defined mappings, which take precedence, and the guests installed on this machine.
     pub fn new(own: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
-        Self { own: own.into_iter().collect(), folders: guest_folders(), builtin: BuiltinImage::all() }
+        Self { own: own.into_iter().collect(), dirs: guest_dirs(), builtin: BuiltinImage::all() }
     }
 
     /// Returns whether an image name has the form of a path.
     pub fn is_path(image: &str) -> bool {
-        let names_module = [".wasm", ".wat"].iter().any(|ending| image.ends_with(ending));
+        let names_module = [".wasm", ".wat"].iter().any(|suffix| image.ends_with(suffix));
         image.starts_with(['.', '/']) || names_module
     }
 
     /// Returns the user-defined mapping for a name.
-    pub(crate) fn own(&self, image: &str) -> Option<&PathBuf> {
+    pub(crate) fn user_mapping(&self, image: &str) -> Option<&PathBuf> {
         [image, without_tag(image), short_name(image)].into_iter().find_map(|key| self.own.get(key))
     }
 
     /// Resolves a name. `base` is the directory of the manifest.
-    pub(crate) fn place(&self, image: &str, base: &Path) -> Place {
-        if let Some(path) = self.own(image) {
+    pub(crate) fn place(&self, image: &str, base: &Path) -> Resolution {
+        if let Some(path) = self.user_mapping(image) {
             return existing(path.clone(), image);
         }
         if Self::is_path(image) {
             return existing(base.join(image), image);
         }
         match image.parse() {
-            Ok(reference) => Place::Name(reference),
-            Err(error) => Place::NoName { invalid: InvalidName::to_string(&error), beside: beside(image, base) },
+            Ok(reference) => Resolution::Name(reference),
+            Err(error) => Resolution::InvalidReference { invalid: InvalidName::to_string(&error), beside: beside(image, base) },
         }
     }
 
@@ -83,16 +83,16 @@ impl ImageTable {
     pub fn file(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
         let missing = |_| format!("no image `{image}`: map it to a file with --image {}=PATH", short_name(image));
         match self.place(image, base) {
-            Place::File(path) => Ok(path),
-            Place::Name(_) => self.guest(image, base).map_err(missing),
-            Place::Nowhere(message) | Place::NoName { invalid: message, .. } => Err(message),
+            Resolution::File(path) => Ok(path),
+            Resolution::Name(_) => self.guest(image, base).map_err(missing),
+            Resolution::MissingFile(message) | Resolution::InvalidReference { invalid: message, .. } => Err(message),
         }
     }
 
     /// Returns the guest or built-in image of that name, or a file beside the manifest, or a message for the user.
     pub(crate) fn guest(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
         // Only a well-known name hides the user's own file: `web` beside the manifest is not the built-in `web`.
-        if alias(image).is_none() && self.in_folders(image).is_none() {
+        if alias(image).is_none() && self.find_in_dirs(image).is_none() {
             return beside(image, base).map_or_else(|| self.guest_of_node(image), Ok);
         }
         self.guest_of_node(image).or_else(|message| beside(image, base).ok_or(message))
@@ -100,10 +100,10 @@ impl ImageTable {
 
     /// Like [`guest`](Self::guest), but ignores files beside the manifest.
     pub(crate) fn guest_of_node(&self, image: &str) -> Result<PathBuf, String> {
-        match (self.in_folders(image), self.builtin(image)) {
+        match (self.find_in_dirs(image), self.builtin(image)) {
             (Some(path), _) => Ok(path),
             (None, Some(builtin)) => builtin.path(),
-            (None, None) => Err(self.explain(image)),
+            (None, None) => Err(self.not_found_message(image)),
         }
     }
 
@@ -116,9 +116,9 @@ impl ImageTable {
         self.builtin.iter().find(|builtin| builtin.name() == name)
     }
 
-    fn in_folders(&self, image: &str) -> Option<PathBuf> {
+    fn find_in_dirs(&self, image: &str) -> Option<PathBuf> {
         let guest = alias(image).unwrap_or_else(|| short_name(image));
-        self.folders.iter().find_map(|folder| guest_in(folder, guest))
+        self.dirs.iter().find_map(|dir| guest_in(dir, guest))
     }
 
     /// Returns the names that need no path: the aliases, then the user-defined ones.
@@ -126,7 +126,7 @@ impl ImageTable {
         ALIASES.iter().map(|(alias, _)| *alias).chain(self.own.keys().map(String::as_str)).collect()
     }
 
-    fn explain(&self, image: &str) -> String {
+    fn not_found_message(&self, image: &str) -> String {
         let known = self.names().join(", ");
         if let Some(guest) = alias(image) {
             return format!(
@@ -147,10 +147,10 @@ fn alias(image: &str) -> Option<&'static str> {
     ALIASES.iter().find(|(alias, _)| *alias == short_name(image)).map(|(_, guest)| *guest)
 }
 
-fn existing(path: PathBuf, image: &str) -> Place {
+fn existing(path: PathBuf, image: &str) -> Resolution {
     match path.exists() {
-        true => Place::File(path),
-        false => Place::Nowhere(format!("no image `{image}`: {} does not exist", path.display())),
+        true => Resolution::File(path),
+        false => Resolution::MissingFile(format!("no image `{image}`: {} does not exist", path.display())),
     }
 }
 
@@ -159,8 +159,8 @@ fn beside(image: &str, base: &Path) -> Option<PathBuf> {
     Some(base.join(image)).filter(|path| clean && path.exists())
 }
 
-fn guest_in(folder: &Path, guest: &str) -> Option<PathBuf> {
-    [format!("{guest}.wasm"), guest.to_owned()].into_iter().map(|name| folder.join(name)).find(|path| path.exists())
+fn guest_in(dir: &Path, guest: &str) -> Option<PathBuf> {
+    [format!("{guest}.wasm"), guest.to_owned()].into_iter().map(|name| dir.join(name)).find(|path| path.exists())
 }
 
 /// `registry.k8s.io/library/busybox:1.28@sha256:…` → `registry.k8s.io/library/busybox`.
@@ -181,33 +181,33 @@ fn short_name(image: &str) -> &str {
 
 /// Returns the directories to search for guests: those in `HUSK_IMAGES`, next to the binary, and in the build directory
 /// that contains the binary.
-fn guest_folders() -> Vec<PathBuf> {
+fn guest_dirs() -> Vec<PathBuf> {
     let said = env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
     let exe = env::current_exe().ok();
     let beside = exe.iter().filter_map(|exe| exe.parent()).flat_map(|bin| {
         [bin.join("guests"), bin.join("../guests"), bin.join("../share/husk/guests"), bin.join("../../guests")]
     });
-    said.chain(beside).filter(|folder| folder.is_dir()).collect()
+    said.chain(beside).filter(|dir| dir.is_dir()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn table(folder: &Path) -> ImageTable {
+    fn table(dir: &Path) -> ImageTable {
         for guest in ["toolbox", "web"] {
-            std::fs::write(folder.join(format!("{guest}.wasm")), b"").expect("written");
+            std::fs::write(dir.join(format!("{guest}.wasm")), b"").expect("written");
         }
-        let own = BTreeMap::from([("redis".to_owned(), folder.join("web.wasm"))]);
-        ImageTable { own, folders: vec![folder.to_owned()], builtin: &[] }
+        let own = BTreeMap::from([("redis".to_owned(), dir.join("web.wasm"))]);
+        ImageTable { own, dirs: vec![dir.to_owned()], builtin: &[] }
     }
 
     /// Returns the content of the file that `image` resolves to, with two built-in images and these guest directories.
-    fn resolve(image: &str, base: &Path, folders: &[&Path]) -> Result<String, String> {
+    fn resolve(image: &str, base: &Path, dirs: &[&Path]) -> Result<String, String> {
         static BUILTIN: &[BuiltinImage] =
             &[BuiltinImage::new("toolbox", b"built-in toolbox"), BuiltinImage::new("web", b"built-in web")];
-        let folders = folders.iter().map(|folder| folder.to_path_buf()).collect();
-        let table = ImageTable { own: BTreeMap::new(), folders, builtin: BUILTIN };
+        let dirs = dirs.iter().map(|dir| dir.to_path_buf()).collect();
+        let table = ImageTable { own: BTreeMap::new(), dirs, builtin: BUILTIN };
         table.file(image, base).map(|path| std::fs::read_to_string(path).expect("readable"))
     }
 
@@ -235,8 +235,8 @@ mod tests {
 
     #[test]
     fn aliases_ignore_registry_and_tag() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let table = table(folder.path());
+        let dir = tempfile::tempdir().expect("temp dir");
+        let table = table(dir.path());
         for (image, guest) in [
             ("busybox", "toolbox"),
             ("busybox:1.28", "toolbox"),
@@ -244,33 +244,33 @@ mod tests {
             ("localhost:5000/library/alpine:latest", "toolbox"),
             ("toolbox", "toolbox"),
         ] {
-            assert!(matches!(table.place(image, folder.path()), Place::Name(_)), "{image}");
-            let found = table.guest(image, folder.path()).expect(image);
-            assert_eq!(found, folder.path().join(format!("{guest}.wasm")), "{image}");
+            assert!(matches!(table.place(image, dir.path()), Resolution::Name(_)), "{image}");
+            let found = table.guest(image, dir.path()).expect(image);
+            assert_eq!(found, dir.path().join(format!("{guest}.wasm")), "{image}");
         }
-        let own = table.place("example.com/redis:7", folder.path());
-        assert_eq!(own, Place::File(folder.path().join("web.wasm")));
+        let own = table.place("example.com/redis:7", dir.path());
+        assert_eq!(own, Resolution::File(dir.path().join("web.wasm")));
     }
 
     #[test]
     fn paths_are_relative_to_the_manifest() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let table = table(folder.path());
-        let place = |image: &str| table.place(image, folder.path());
-        assert!(matches!(place("./web.wasm"), Place::File(_)));
-        assert!(matches!(place("web.wasm"), Place::File(_)));
-        assert!(matches!(place("./gone.wasm"), Place::Nowhere(m) if m.contains("gone.wasm")));
+        let dir = tempfile::tempdir().expect("temp dir");
+        let table = table(dir.path());
+        let place = |image: &str| table.place(image, dir.path());
+        assert!(matches!(place("./web.wasm"), Resolution::File(_)));
+        assert!(matches!(place("web.wasm"), Resolution::File(_)));
+        assert!(matches!(place("./gone.wasm"), Resolution::MissingFile(m) if m.contains("gone.wasm")));
     }
 
     #[test]
     fn missing_image_error_suggests_a_remedy() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let table = table(folder.path());
-        let said = |image: &str| table.guest(image, folder.path()).expect_err(image);
-        assert!(said("mysql:8").contains("--image mysql=PATH"));
-        assert!(said("pause:3.9").contains("cargo xtask guests"));
-        assert!(matches!(table.place("a b", folder.path()), Place::NoName { beside: None, .. }));
-        std::fs::write(folder.path().join("My App"), b"").expect("written");
-        assert!(matches!(table.place("My App", folder.path()), Place::NoName { beside: Some(_), .. }));
+        let dir = tempfile::tempdir().expect("temp dir");
+        let table = table(dir.path());
+        let error = |image: &str| table.guest(image, dir.path()).expect_err(image);
+        assert!(error("mysql:8").contains("--image mysql=PATH"));
+        assert!(error("pause:3.9").contains("cargo xtask guests"));
+        assert!(matches!(table.place("a b", dir.path()), Resolution::InvalidReference { beside: None, .. }));
+        std::fs::write(dir.path().join("My App"), b"").expect("written");
+        assert!(matches!(table.place("My App", dir.path()), Resolution::InvalidReference { beside: Some(_), .. }));
     }
 }

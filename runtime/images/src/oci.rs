@@ -122,7 +122,7 @@ pub(crate) enum LayerKind {
 }
 
 impl LayerKind {
-    pub(crate) fn of(media_type: &str) -> Result<Self, String> {
+    pub(crate) fn from_media_type(media_type: &str) -> Result<Self, String> {
         const KINDS: &[(&str, LayerKind)] = &[
             (WASM_LAYER, LayerKind::Module),
             ("application/vnd.wasm.content.layer.v1+wasm", LayerKind::Module),
@@ -152,9 +152,9 @@ impl Descriptor {
 
     /// Returns whether the entry can be an image, as opposed to a signature, an attestation or a bundle's pods.
     pub(crate) fn is_image(&self) -> bool {
-        let for_nothing = self.platform.as_ref().is_some_and(|platform| platform.os == "unknown");
+        let is_unknown_platform = self.platform.as_ref().is_some_and(|platform| platform.os == "unknown");
         let is_pods = self.artifact_type.as_deref() == Some(PODS);
-        !for_nothing && !is_pods && matches!(&*self.media_type, MANIFEST | DOCKER_MANIFEST | INDEX | DOCKER_LIST | "")
+        !is_unknown_platform && !is_pods && matches!(&*self.media_type, MANIFEST | DOCKER_MANIFEST | INDEX | DOCKER_LIST | "")
     }
 
     /// Returns the file name of a module layer.
@@ -194,7 +194,7 @@ impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let manifest: Self =
             serde_json::from_slice(bytes).map_err(|error| format!("invalid OCI image manifest: {error}"))?;
-        manifest.layers.iter().try_for_each(|layer| LayerKind::of(&layer.media_type).map(drop))?;
+        manifest.layers.iter().try_for_each(|layer| LayerKind::from_media_type(&layer.media_type).map(drop))?;
         if manifest.files().next().is_none() {
             return Err("the image has no layers".into());
         }
@@ -220,7 +220,7 @@ impl Manifest {
     pub(crate) fn only_module(&self) -> Option<&Descriptor> {
         let mut files = self.files().map(|(_, layer)| layer);
         match (files.next(), files.next()) {
-            (Some(layer), None) if LayerKind::of(&layer.media_type) == Ok(LayerKind::Module) => Some(layer),
+            (Some(layer), None) if LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module) => Some(layer),
             _ => None,
         }
     }
@@ -237,7 +237,7 @@ impl Manifest {
             serde_json::from_slice(config).map_err(|error| format!("invalid OCI image configuration: {error}"))?;
         let execution = parsed.config.unwrap_or_default();
         let mut entrypoint = execution.entrypoint.unwrap_or_default();
-        let first = self.layers.iter().position(|layer| LayerKind::of(&layer.media_type) == Ok(LayerKind::Module));
+        let first = self.layers.iter().position(|layer| LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module));
         if let (true, Some(layer), None) = (entrypoint.is_empty(), first, self.only_module()) {
             entrypoint = vec![format!("/{}", self.module_name(layer))];
         }
@@ -249,7 +249,7 @@ impl Manifest {
             entrypoint,
             cmd: execution.cmd.unwrap_or_default(),
             env: env.collect(),
-            working_dir: execution.working_dir.filter(|folder| !folder.is_empty()),
+            working_dir: execution.working_dir.filter(|dir| !dir.is_empty()),
             user: execution.user.filter(|user| !user.is_empty()),
             code: Vec::new(),
         })

@@ -11,9 +11,9 @@ const ABANDONED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Removes the partial blobs that are not being downloaded: the abandoned ones, or all if `all` is set. Returns the
 /// bytes freed.
-pub(crate) fn sweep(folder: &Path, all: bool) -> u64 {
+pub(crate) fn sweep(dir: &Path, all: bool) -> u64 {
     let mut freed = 0;
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
         let age = metadata.modified().ok().and_then(|time| SystemTime::now().duration_since(time).ok());
         if !all && age.is_none_or(|age| age < ABANDONED) {
@@ -39,14 +39,14 @@ mod tests {
 
     #[test]
     fn sweep_removes_old_and_keeps_locked_files() {
-        let folder = tempfile::tempdir().expect("temp dir");
+        let dir = tempfile::tempdir().expect("temp dir");
         let make = |name: &str, age: u64| {
-            let file = files::create(&folder.path().join(name)).expect("made");
+            let file = files::create(&dir.path().join(name)).expect("made");
             file.set_modified(SystemTime::now() - Duration::from_secs(age)).expect("set");
             file
         };
         let left = || {
-            let names = fs::read_dir(folder.path()).expect("readable").map(|entry| entry.expect("one").file_name());
+            let names = fs::read_dir(dir.path()).expect("readable").map(|entry| entry.expect("one").file_name());
             let mut names: Vec<_> = names.map(|name| name.into_string().expect("a name")).collect();
             names.sort();
             names
@@ -55,12 +55,12 @@ mod tests {
         make("young", 10);
         let held = make("held", 100_000);
         held.lock().expect("locked");
-        sweep(folder.path(), false);
+        sweep(dir.path(), false);
         assert_eq!(left(), ["held", "young"]);
-        sweep(folder.path(), true);
+        sweep(dir.path(), true);
         assert_eq!(left(), ["held"]);
         drop(held);
-        sweep(folder.path(), false);
+        sweep(dir.path(), false);
         assert_eq!(left(), [""; 0]);
     }
 }

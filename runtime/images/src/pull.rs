@@ -22,16 +22,16 @@ use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::gc::Collected;
 use crate::lease::Lease;
-use crate::names::{ImageTable, Place};
+use crate::names::{ImageTable, Resolution};
 use crate::reference::Reference;
-use crate::registry::{Keyring, Pull, PullFailure, Registries, WhyNot};
+use crate::registry::{Keyring, Pull, PullFailure, Registries, PullErrorKind};
 use crate::signed_only;
-use crate::source::Answer;
-use crate::store::{Held, ImageStore};
-use crate::turns::{Absences, Same, Turns};
+use crate::source::SourceResult;
+use crate::store::{LeasedImage, ImageStore};
+use crate::limiter::{RegistryBackoff, ImageLocks, PullLimiter};
 
 /// Timeout for a registry to report whether it has a newer image when the node already has one.
-const PATIENCE_WITH_ONE: Duration = Duration::from_secs(10);
+const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The agent's image manager.
 #[derive(Clone, Debug)]
@@ -43,8 +43,8 @@ struct Inner {
     store: ImageStore,
     /// `requireSignedBundles`, as configured when the agent started.
     signed_only: bool,
-    same: Same,
-    absences: Absences,
+    image_locks: ImageLocks,
+    backoff: RegistryBackoff,
     /// Leases on the images of the pods on this node, whether or not they have started.
     reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
 }
@@ -54,36 +54,36 @@ struct Inner {
 struct Settings {
     table: ImageTable,
     config: ImagesConfig,
-    turns: Turns,
+    limiter: PullLimiter,
 }
 
 /// Caller-specific context of a pull.
-pub struct Asker {
+pub struct PullContext {
     /// Registry credentials.
     pub keys: Keyring,
     /// Callback for progress events.
-    pub told: Box<dyn Fn(News) + Send + Sync>,
+    pub on_event: Box<dyn Fn(PullEvent) + Send + Sync>,
 }
 
 /// A progress event of a pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum PullEvent {
     /// A registry pull has started.
-    Begun,
+    Started,
     /// The pull failed for this reason, and the image already on the node is used.
-    InVain(String),
+    FailedWithFallback(String),
 }
 
-impl Asker {
+impl PullContext {
     /// Creates a context with these credentials that ignores progress events.
     pub fn with(keys: Keyring) -> Self {
-        Self { keys, told: Box::new(|_| {}) }
+        Self { keys, on_event: Box::new(|_| {}) }
     }
 }
 
 /// An image that a container can be started from.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct ResolvedImage {
     /// The program and files that a container runs.
     pub image: Image,
     /// The container's `imageID`.
@@ -97,7 +97,7 @@ pub struct Found {
 /// Error returned when a container's image is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct NoImage {
+pub struct ImageUnavailable {
     /// Reason for the container's waiting state.
     pub reason: &'static str,
     /// Explanation for the container status.
@@ -107,18 +107,18 @@ pub struct NoImage {
 impl Images {
     /// Creates the image manager for the store in `data_dir`.
     pub fn new(table: ImageTable, config: ImagesConfig, data_dir: &Path, metering: Metering) -> Self {
-        let (turns, signed_only) = (Turns::new(parallel(&config)), config.signed_only);
-        let settings = sync::RwLock::new(Arc::new(Settings { table, config, turns }));
+        let (limiter, signed_only) = (PullLimiter::new(parallel(&config)), config.signed_only);
+        let settings = sync::RwLock::new(Arc::new(Settings { table, config, limiter }));
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
-        let (same, absences) = (Same::default(), Absences::default());
-        Self(Arc::new(Inner { settings, store, signed_only, same, absences, reserved }))
+        let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
+        Self(Arc::new(Inner { settings, store, signed_only, image_locks, backoff, reserved }))
     }
 
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
     pub fn set(&self, table: ImageTable, config: ImagesConfig) {
         let mut settings = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
-        let turns = settings.turns.or_other(parallel(&config));
-        *settings = Arc::new(Settings { table, config, turns });
+        let limiter = settings.limiter.with_limit(parallel(&config));
+        *settings = Arc::new(Settings { table, config, limiter });
     }
 
     fn settings(&self) -> Arc<Settings> {
@@ -126,9 +126,9 @@ impl Images {
     }
 
     /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest.
-    pub async fn ensure(&self, name: &str, base: &Path, policy: PullPolicy, asker: &Asker) -> Result<Found, NoImage> {
-        let wish = Wish { name: name.to_owned(), base: base.to_owned(), policy };
-        let (images, settings, wanted) = (self.clone(), self.settings(), wish.clone());
+    pub async fn ensure(&self, name: &str, base: &Path, policy: PullPolicy, context: &PullContext) -> Result<ResolvedImage, ImageUnavailable> {
+        let request = PullRequest { name: name.to_owned(), base: base.to_owned(), policy };
+        let (images, settings, wanted) = (self.clone(), self.settings(), request.clone());
         let known = blocking(move || images.present(&wanted, &settings)).await?;
         let reference = match known {
             Present::Here(found) => return Ok(*found),
@@ -137,46 +137,46 @@ impl Images {
         // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
         // parallel pulls.
         let settings = self.settings();
-        let _same = self.0.same.take(&reference).await;
-        let _turn = settings.turns.take().await;
-        let (images, wanted) = (self.clone(), wish.clone());
+        let _image_lock = self.0.image_locks.acquire(&reference).await;
+        let _permit = settings.limiter.acquire().await;
+        let (images, wanted) = (self.clone(), request.clone());
         let (sources, named) = (settings.clone(), reference.clone());
         let known = blocking(move || images.pull_from_sources(&wanted, &named, &sources)).await?;
         let known = match known {
-            Known { fetched: Some(found), .. } => return Ok(found),
+            SourceLookup { fetched: Some(found), .. } => return Ok(found),
             known => known,
         };
         let Some(registries) = settings.registries(&reference, known.guest.is_ok()) else {
-            return known.otherwise(None);
+            return known.fallback(None);
         };
-        if known.present.is_some() && self.0.absences.is_away(reference.registry()) {
-            return known.otherwise(None);
+        if known.present.is_some() && self.0.backoff.is_unreachable(reference.registry()) {
+            return known.fallback(None);
         }
-        (asker.told)(News::Begun);
-        match self.pull_from_registry(&reference, registries, &known, asker).await {
+        (context.on_event)(PullEvent::Started);
+        match self.pull_from_registry(&reference, registries, &known, context).await {
             Ok(found) => Ok(found),
             Err(failure) => {
                 if known.present.is_some() {
-                    (asker.told)(News::InVain(failure.message.clone()));
+                    (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
                 }
-                known.otherwise(Some(failure))
+                known.fallback(Some(failure))
             }
         }
     }
 
     /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
-    fn present(&self, wish: &Wish, settings: &Settings) -> Result<Present, NoImage> {
-        let Wish { name, base, policy } = wish;
+    fn present(&self, request: &PullRequest, settings: &Settings) -> Result<Present, ImageUnavailable> {
+        let PullRequest { name, base, policy } = request;
         let here = |found| Ok(Present::Here(Box::new(found)));
         if self.0.signed_only {
             return signed_only::find(name, base, &settings.table, &self.0.store).and_then(here);
         }
         let reference = match settings.table.place(name, base) {
-            Place::File(path) => return here(open(path)?),
-            Place::Nowhere(message) => return Err(missing(*policy, message)),
-            Place::Name(reference) => reference,
-            Place::NoName { invalid, beside } => {
-                let invalid = NoImage { reason: reasons::INVALID_IMAGE_NAME, message: invalid };
+            Resolution::File(path) => return here(open(path)?),
+            Resolution::MissingFile(message) => return Err(missing(*policy, message)),
+            Resolution::Name(reference) => reference,
+            Resolution::InvalidReference { invalid, beside } => {
+                let invalid = ImageUnavailable { reason: reasons::INVALID_IMAGE_NAME, message: invalid };
                 return beside.ok_or(invalid).and_then(open).and_then(here);
             }
         };
@@ -196,32 +196,32 @@ impl Images {
     }
 
     /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
-    fn pull_from_sources(&self, wish: &Wish, reference: &Reference, settings: &Settings) -> Result<Known, NoImage> {
+    fn pull_from_sources(&self, request: &PullRequest, reference: &Reference, settings: &Settings) -> Result<SourceLookup, ImageUnavailable> {
         let hold =
             || self.0.store.hold(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
-        let guest = settings.table.guest(&wish.name, &wish.base);
+        let guest = settings.table.guest(&request.name, &request.base);
         let known =
-            Known { policy: wish.policy, fetched: None, present: None, damage: None, guest, unseen: Vec::new() };
+            SourceLookup { policy: request.policy, fetched: None, present: None, damage: None, guest, source_errors: Vec::new() };
         // Another task may have pulled the image meanwhile.
-        if wish.policy == PullPolicy::IfNotPresent
+        if request.policy == PullPolicy::IfNotPresent
             && let Ok(Some((_, held))) = hold()
         {
-            return Ok(Known { fetched: Some(fetched(reference, held)), ..known });
+            return Ok(SourceLookup { fetched: Some(fetched(reference, held)), ..known });
         }
-        let mut unseen = Vec::new();
+        let mut source_errors = Vec::new();
         for source in &settings.config.sources {
             match source.pull(reference, &self.0.store) {
-                Ok(Answer::Pulled(digest)) => {
-                    return Ok(Known { fetched: Some(self.pulled(reference, digest, wish.policy)?), ..known });
+                Ok(SourceResult::Pulled(digest)) => {
+                    return Ok(SourceLookup { fetched: Some(self.pulled(reference, digest, request.policy)?), ..known });
                 }
-                Ok(Answer::Unknown(troubles)) => unseen.extend(troubles),
-                Err(error) => return Err(NoImage { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }),
+                Ok(SourceResult::Unknown(errors)) => source_errors.extend(errors),
+                Err(error) => return Err(ImageUnavailable { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }),
             }
         }
-        unseen.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
+        source_errors.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
         Ok(match hold() {
-            Ok(held) => Known { present: held.map(|(found, _)| found), unseen, ..known },
-            Err(error) => Known { damage: Some(error.to_string()), unseen, ..known },
+            Ok(held) => SourceLookup { present: held.map(|(found, _)| found), source_errors, ..known },
+            Err(error) => SourceLookup { damage: Some(error.to_string()), source_errors, ..known },
         })
     }
 
@@ -230,35 +230,35 @@ impl Images {
         &self,
         reference: &Reference,
         registries: &Registries,
-        known: &Known,
-        asker: &Asker,
-    ) -> Result<Found, PullFailure> {
+        known: &SourceLookup,
+        context: &PullContext,
+    ) -> Result<ResolvedImage, PullFailure> {
         // This constant check lets the compiler omit the rest from builds without pull support.
         if !super::CAN_PULL {
-            return Err(PullFailure::new(WhyNot::Node, "this husk was built without the feature `pull`"));
+            return Err(PullFailure::new(PullErrorKind::Node, "this husk was built without the feature `pull`"));
         }
         let host = reference.registry();
-        let (store, named, of, keys) =
-            (self.0.store.clone(), reference.clone(), registries.clone(), asker.keys.clone());
-        let order = blocking(move || Pull::new(&store, &named, &of, &keys)).await?;
-        let order = if known.present.is_some() { order.answered_within(PATIENCE_WITH_ONE) } else { order };
+        let (store, named, settings, keys) =
+            (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
+        let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
+        let pull = if known.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
         let pulled = match &registries.puller {
-            Some(puller) => puller.pull(&order, &mut |_| {}).await,
-            None => order.run_here().await,
+            Some(puller) => puller.pull(&pull, &mut |_| {}).await,
+            None => pull.run_in_process().await,
         };
-        self.0.absences.note(host, pulled.as_ref().err());
+        self.0.backoff.record(host, pulled.as_ref().err());
         let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
         pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
         let (images, named, policy) = (self.clone(), reference.clone(), known.policy);
         let held = move || {
-            images.pulled(&named, pulled.digest, policy).map_err(|error| PullFailure::new(WhyNot::Node, error.message))
+            images.pulled(&named, pulled.digest, policy).map_err(|error| PullFailure::new(PullErrorKind::Node, error.message))
         };
         blocking(held).await
     }
 
     /// Opens a pulled image by digest, because its name may have been reassigned meanwhile.
-    fn pulled(&self, reference: &Reference, digest: Digest, policy: PullPolicy) -> Result<Found, NoImage> {
-        let held = self.0.store.hold(&reference.of_content(digest)).map_err(|error| damaged(&error))?;
+    fn pulled(&self, reference: &Reference, digest: Digest, policy: PullPolicy) -> Result<ResolvedImage, ImageUnavailable> {
+        let held = self.0.store.hold(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
         let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
         held.map(|held| fetched(reference, held)).ok_or_else(gone)
     }
@@ -306,7 +306,7 @@ impl Images {
     }
 
     /// Removes all unused images under disk pressure. Returns the bytes freed. Blocks on disk I/O.
-    pub fn give_up_unused(&self, wanted: &BTreeSet<String>) -> u64 {
+    pub fn reclaim_unused(&self, wanted: &BTreeSet<String>) -> u64 {
         match self.0.store.collect_all(&self.settings().config, wanted) {
             Ok(collected) => collected.freed,
             Err(error) => {
@@ -317,7 +317,7 @@ impl Images {
     }
 
     /// Runs image garbage collection and logs the result. On failure, returns the reason and message of a node event.
-    pub async fn collect_and_tell(&self, wanted: BTreeSet<String>) -> Option<(&'static str, String)> {
+    pub async fn collect_and_report(&self, wanted: BTreeSet<String>) -> Option<(&'static str, String)> {
         match self.collect(wanted).await {
             Ok(Collected { removed, freed, missing }) => {
                 if !removed.is_empty() {
@@ -345,15 +345,15 @@ impl Images {
 
     /// Returns the garbage collection interval. The first tick is delayed, because a restarted agent does not know its
     /// pods yet.
-    pub fn collections(&self) -> Interval {
+    pub fn gc_interval(&self) -> Interval {
         let period = self.settings().config.gc_period.max(Duration::from_millis(1));
-        let mut collections = tokio::time::interval_at(Instant::now() + period, period);
-        collections.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        collections
+        let mut gc_interval = tokio::time::interval_at(Instant::now() + period, period);
+        gc_interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        gc_interval
     }
 }
 
-impl From<ImageError> for NoImage {
+impl From<ImageError> for ImageUnavailable {
     fn from(error: ImageError) -> Self {
         Self { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }
     }
@@ -364,86 +364,86 @@ impl Settings {
     /// unlisted one is skipped if the name resolves to a guest, or if it has no registry and thus names a Linux image.
     fn registries(&self, image: &Reference, has_guest: bool) -> Option<&Registries> {
         let registries = self.config.registries.as_ref()?;
-        let others = !has_guest && !image.is_of_library();
-        (registries.knows(image.registry()) || others).then_some(registries)
+        let others = !has_guest && !image.is_official();
+        (registries.is_configured(image.registry()) || others).then_some(registries)
     }
 }
 
 /// Parameters of a request for an image.
 #[derive(Clone)]
-struct Wish {
+struct PullRequest {
     name: String,
     base: PathBuf,
     policy: PullPolicy,
 }
 
 enum Present {
-    Here(Box<Found>),
+    Here(Box<ResolvedImage>),
     /// The image must be pulled.
     Wanted(Reference),
 }
 
 /// State of an image request after the local sources have been tried.
-struct Known {
+struct SourceLookup {
     policy: PullPolicy,
     /// The image, if it has just been pulled.
-    fetched: Option<Found>,
+    fetched: Option<ResolvedImage>,
     /// The image, if it was already in the store.
-    present: Option<Found>,
+    present: Option<ResolvedImage>,
     /// The error, if the image was in the store but is damaged.
     damage: Option<String>,
     /// Path for a well-known name or a file next to the manifest, or a message with the remedy.
     guest: Result<PathBuf, String>,
     /// Errors of the sources that could not be searched.
-    unseen: Vec<String>,
+    source_errors: Vec<String>,
 }
 
-impl Known {
+impl SourceLookup {
     /// Returns the fallback when nothing could be pulled. A node whose sources are unreachable keeps using the image it
     /// has.
-    fn otherwise(self, failure: Option<PullFailure>) -> Result<Found, NoImage> {
+    fn fallback(self, failure: Option<PullFailure>) -> Result<ResolvedImage, ImageUnavailable> {
         if let Some(found) = self.present {
             return Ok(found);
         }
-        let is_unknown = |failure: &PullFailure| failure.why == WhyNot::Unknown;
+        let is_unknown = |failure: &PullFailure| failure.why == PullErrorKind::Unknown;
         let message = match (self.damage, failure, self.guest) {
             // A configured registry does not have this well-known image, so use the guest.
             (None, Some(failure), Ok(path)) if is_unknown(&failure) => return open(path),
-            (Some(message), None, _) => return Err(NoImage { reason: reasons::IMAGE_INSPECT_ERROR, message }),
+            (Some(message), None, _) => return Err(ImageUnavailable { reason: reasons::IMAGE_INSPECT_ERROR, message }),
             (damage, Some(failure), _) => damage.into_iter().chain([failure.message]).collect::<Vec<_>>().join("; "),
             (None, None, Ok(path)) => return open(path),
             (None, None, Err(message)) => message,
         };
-        match self.unseen.as_slice() {
+        match self.source_errors.as_slice() {
             [] => Err(missing(self.policy, message)),
-            unseen => Err(missing(self.policy, format!("{message}; source lookup failed: {}", unseen.join("; ")))),
+            source_errors => Err(missing(self.policy, format!("{message}; source lookup failed: {}", source_errors.join("; ")))),
         }
     }
 }
 
-pub(super) fn open(path: PathBuf) -> Result<Found, NoImage> {
+pub(super) fn open(path: PathBuf) -> Result<ResolvedImage, ImageUnavailable> {
     let image = super::builtin::open(&path)?;
-    Ok(Found { id: image.id().to_owned(), image, pulled: None, _lease: None })
+    Ok(ResolvedImage { id: image.id().to_owned(), image, pulled: None, _lease: None })
 }
 
-pub(super) fn present(reference: &Reference, held: Held) -> Found {
-    Found { id: reference.image_id(held.digest), image: held.image, pulled: None, _lease: held.lease }
+pub(super) fn present(reference: &Reference, held: LeasedImage) -> ResolvedImage {
+    ResolvedImage { id: reference.image_id(held.digest), image: held.image, pulled: None, _lease: held.lease }
 }
 
-fn fetched(reference: &Reference, held: Held) -> Found {
-    Found { pulled: Some(held.bytes), ..present(reference, held) }
+fn fetched(reference: &Reference, held: LeasedImage) -> ResolvedImage {
+    ResolvedImage { pulled: Some(held.bytes), ..present(reference, held) }
 }
 
-fn missing(policy: PullPolicy, message: String) -> NoImage {
+fn missing(policy: PullPolicy, message: String) -> ImageUnavailable {
     let reason = match policy {
         PullPolicy::Never => reasons::ERR_IMAGE_NEVER_PULL,
         PullPolicy::Always | PullPolicy::IfNotPresent => reasons::ERR_IMAGE_PULL,
     };
-    NoImage { reason, message }
+    ImageUnavailable { reason, message }
 }
 
-pub(super) fn damaged(error: &StoreError) -> NoImage {
-    NoImage { reason: reasons::IMAGE_INSPECT_ERROR, message: error.to_string() }
+pub(super) fn damaged(error: &StoreError) -> ImageUnavailable {
+    ImageUnavailable { reason: reasons::IMAGE_INSPECT_ERROR, message: error.to_string() }
 }
 
 /// Returns the maximum number of parallel pulls. The default is one, as in the kubelet, because concurrent pulls slow
@@ -459,7 +459,7 @@ async fn blocking<T: Send + 'static, E: From<JoinError> + Send + 'static>(
     husk_engine::task::spawn_blocking(work).await?
 }
 
-impl From<JoinError> for NoImage {
+impl From<JoinError> for ImageUnavailable {
     fn from(error: JoinError) -> Self {
         Self { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use crate::digest::Digest;
 
 const DEFAULT_DOMAIN: &str = "docker.io";
-const DEFAULT_FOLDER: &str = "library";
+const OFFICIAL_NAMESPACE: &str = "library";
 const DEFAULT_TAG: &str = "latest";
 
 /// Maximum length of a repository name.
@@ -55,9 +55,9 @@ impl Reference {
 
     /// Returns whether the image is in `docker.io/library`. Those images are named without a registry and are built
     /// only for Linux.
-    pub(crate) fn is_of_library(&self) -> bool {
-        let folder = self.repository.strip_prefix(DEFAULT_DOMAIN).and_then(|rest| rest.strip_prefix('/'));
-        folder.is_some_and(|rest| rest.strip_prefix(DEFAULT_FOLDER).is_some_and(|rest| rest.starts_with('/')))
+    pub(crate) fn is_official(&self) -> bool {
+        let path = self.repository.strip_prefix(DEFAULT_DOMAIN).and_then(|rest| rest.strip_prefix('/'));
+        path.is_some_and(|rest| rest.strip_prefix(OFFICIAL_NAMESPACE).is_some_and(|rest| rest.starts_with('/')))
     }
 
     /// Returns the digest, if the reference has one.
@@ -76,7 +76,7 @@ impl Reference {
     }
 
     /// Returns the same reference with the given digest.
-    pub(crate) fn of_content(&self, digest: Digest) -> Self {
+    pub(crate) fn with_digest(&self, digest: Digest) -> Self {
         Self { digest: Some(digest), ..self.clone() }
     }
 
@@ -118,7 +118,7 @@ impl FromStr for Reference {
         }
         let library = domain == DEFAULT_DOMAIN && !path.contains('/');
         let repository = match library {
-            true => format!("{domain}/{DEFAULT_FOLDER}/{path}"),
+            true => format!("{domain}/{OFFICIAL_NAMESPACE}/{path}"),
             false => format!("{domain}/{path}"),
         };
         if repository.len() > MAX_NAME {
@@ -257,15 +257,15 @@ mod tests {
         ] {
             assert!(name.parse::<Reference>().is_err(), "{name:?}");
         }
-        let said = "Team/Web".parse::<Reference>().map(|_| ()).map_err(|error| error.to_string());
-        let words =
+        let result = "Team/Web".parse::<Reference>().map(|_| ()).map_err(|error| error.to_string());
+        let expected =
             "couldn't parse image name \"Team/Web\": invalid reference format: repository name must be lowercase";
-        assert_eq!(said, Err(words.to_owned()));
+        assert_eq!(result, Err(expected.to_owned()));
     }
 
     #[test]
     fn reference_splits_into_registry_path_and_tag() {
-        for (name, registry, path, tag, is_of_library) in [
+        for (name, registry, path, tag, is_official) in [
             ("web", "docker.io", "library/web", "latest", true),
             ("library/web:1", "docker.io", "library/web", "1", true),
             ("team/web", "docker.io", "team/web", "latest", false),
@@ -274,8 +274,8 @@ mod tests {
             ("[::1]:5000/web", "[::1]:5000", "web", "latest", false),
         ] {
             let found: Reference = name.parse().expect(name);
-            let found = (found.registry(), found.path(), found.tag(), found.is_of_library());
-            assert_eq!(found, (registry, path, tag, is_of_library), "{name}");
+            let found = (found.registry(), found.path(), found.tag(), found.is_official());
+            assert_eq!(found, (registry, path, tag, is_official), "{name}");
         }
     }
 

@@ -5,20 +5,20 @@ use std::path::Path;
 
 use husk_core::reasons;
 
-use crate::names::{ImageTable, Place};
-use crate::pull::{Found, NoImage, damaged, open, present};
+use crate::names::{ImageTable, Resolution};
+use crate::pull::{ResolvedImage, ImageUnavailable, damaged, open, present};
 use crate::store::ImageStore;
 
 /// Returns the named image if it is from one of the permitted sources.
-pub(super) fn find(name: &str, base: &Path, table: &ImageTable, store: &ImageStore) -> Result<Found, NoImage> {
-    if let Some(path) = table.own(name) {
+pub(super) fn find(name: &str, base: &Path, table: &ImageTable, store: &ImageStore) -> Result<ResolvedImage, ImageUnavailable> {
+    if let Some(path) = table.user_mapping(name) {
         return open(path.clone());
     }
     let reference = match table.place(name, base) {
-        Place::Name(reference) => reference,
-        Place::File(_) | Place::Nowhere(_) => return Err(refused(name, "is a file")),
-        Place::NoName { invalid, .. } => {
-            return Err(NoImage { reason: reasons::INVALID_IMAGE_NAME, message: invalid });
+        Resolution::Name(reference) => reference,
+        Resolution::File(_) | Resolution::MissingFile(_) => return Err(refused(name, "is a file")),
+        Resolution::InvalidReference { invalid, .. } => {
+            return Err(ImageUnavailable { reason: reasons::INVALID_IMAGE_NAME, message: invalid });
         }
     };
     match store.hold(&reference) {
@@ -29,10 +29,10 @@ pub(super) fn find(name: &str, base: &Path, table: &ImageTable, store: &ImageSto
     }
 }
 
-fn refused(name: &str, why: &str) -> NoImage {
+fn refused(name: &str, why: &str) -> ImageUnavailable {
     let message = format!(
         "`{name}` {why}, and this node runs images of signed bundles only (husk.requireSignedBundles): create one with \
          `husk bundle build` and `husk bundle sign`"
     );
-    NoImage { reason: reasons::SIGNATURE_VALIDATION_FAILED, message }
+    ImageUnavailable { reason: reasons::SIGNATURE_VALIDATION_FAILED, message }
 }

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::digest::Digest;
-use crate::error::{StoreError, at};
-use crate::import::{Origin, is, named_after};
+use crate::error::{StoreError, io_error_at};
+use crate::import::{Origin, matches_reference, named_after};
 use crate::layout::{Layout, is_layout, is_tar};
 use crate::oci::Descriptor;
 use crate::reference::Reference;
@@ -20,7 +20,7 @@ pub enum ImageSource {
 }
 
 /// Result of a pull from a source.
-pub(crate) enum Answer {
+pub(crate) enum SourceResult {
     /// The image was pulled into the store.
     Pulled(Digest),
     /// The image was not found. Holds the errors of the entries that could not be searched.
@@ -36,39 +36,39 @@ enum Found {
 
 impl ImageSource {
     /// Pulls the image into the store, if the source has it.
-    pub(crate) fn pull(&self, reference: &Reference, store: &ImageStore) -> Result<Answer, StoreError> {
-        let mut troubles = Vec::new();
+    pub(crate) fn pull(&self, reference: &Reference, store: &ImageStore) -> Result<SourceResult, StoreError> {
+        let mut errors = Vec::new();
         let found = match self {
-            Self::Folder(folder) => find_in_folder(folder, reference, &mut troubles),
+            Self::Folder(dir) => find_in_dir(dir, reference, &mut errors),
         };
         match found {
-            Some(found) => bring(&found, reference, store).map(Answer::Pulled),
-            None => Ok(Answer::Unknown(troubles)),
+            Some(found) => import_found(&found, reference, store).map(SourceResult::Pulled),
+            None => Ok(SourceResult::Unknown(errors)),
         }
     }
 }
 
 /// Searches a directory for an image. Errors are collected, because an unavailable source or a corrupt file must not
 /// prevent a pull from elsewhere.
-fn find_in_folder(folder: &Path, reference: &Reference, troubles: &mut Vec<String>) -> Option<Found> {
-    let mut look = |path: &Path| match find_at(path, reference) {
+fn find_in_dir(dir: &Path, reference: &Reference, errors: &mut Vec<String>) -> Option<Found> {
+    let mut search = |path: &Path| match find_at(path, reference) {
         Ok(found) => found,
         Err(error) => {
-            troubles.push(error.to_string());
+            errors.push(error.to_string());
             None
         }
     };
-    if is_layout(folder) {
-        return look(folder);
+    if is_layout(dir) {
+        return search(dir);
     }
-    match fs::read_dir(folder).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()) {
+    match fs::read_dir(dir).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()) {
         Ok(entries) => {
             let mut paths: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
             paths.sort();
-            paths.iter().find_map(|path| look(path))
+            paths.iter().find_map(|path| search(path))
         }
         Err(error) => {
-            troubles.push(format!("{}: {error}", folder.display()));
+            errors.push(format!("{}: {error}", dir.display()));
             None
         }
     }
@@ -76,14 +76,14 @@ fn find_in_folder(folder: &Path, reference: &Reference, troubles: &mut Vec<Strin
 
 fn find_at(path: &Path, reference: &Reference) -> Result<Option<Found>, StoreError> {
     let Ok(metadata) = fs::metadata(path) else { return Ok(None) };
-    let ends = |ending: &str| path.extension().is_some_and(|found| found == ending);
+    let ends = |extension: &str| path.extension().is_some_and(|found| found == extension);
     let layout = match metadata.is_dir() {
         true => is_layout(path),
-        false => metadata.is_file() && ends("tar") && is_tar(path).map_err(at(path))?,
+        false => metadata.is_file() && ends("tar") && is_tar(path).map_err(io_error_at(path))?,
     };
     if layout {
         let (layout, wanted) = (Layout::open(path)?, Some(reference.clone()));
-        let image = layout.images().into_iter().find(|(name, image)| is(&wanted, name.as_ref(), image));
+        let image = layout.images().into_iter().find(|(name, image)| matches_reference(&wanted, name.as_ref(), image));
         return Ok(image.map(|(_, descriptor)| Found::Layout(Box::new(layout), descriptor)));
     }
     let named = named_after(path).is_some_and(|name| name.tagged() == reference.tagged());
@@ -95,20 +95,20 @@ fn find_at(path: &Path, reference: &Reference) -> Result<Option<Found>, StoreErr
     })
 }
 
-fn bring(found: &Found, reference: &Reference, store: &ImageStore) -> Result<Digest, StoreError> {
+fn import_found(found: &Found, reference: &Reference, store: &ImageStore) -> Result<Digest, StoreError> {
     let names = [reference.tagged()];
     let names = if reference.has_tag() { &names[..] } else { &[] };
     let origin = match found {
         Found::Layout(layout, descriptor) => Origin::Layout(layout, descriptor.clone()),
         Found::Module(path) => Origin::Module(path),
-        Found::Folder(path) => Origin::Folder(path),
+        Found::Folder(path) => Origin::Directory(path),
     };
     // Most update checks find the image that is already stored. A damaged one is imported again.
     if let Some(digest) = origin.digest()?
-        && store.hold(&reference.of_content(digest)).is_ok_and(|held| held.is_some())
+        && store.hold(&reference.with_digest(digest)).is_ok_and(|held| held.is_some())
     {
-        store.name(digest, names)?;
+        store.add_names(digest, names)?;
         return Ok(digest);
     }
-    store.take(&origin, names)
+    store.import_as(&origin, names)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use crate::digest::{Digest, Hashing};
-use crate::error::{StoreError, at, is_full};
+use crate::error::{StoreError, io_error_at, is_full};
 use crate::oci::{Descriptor, LayerKind, Manifest};
 use crate::store::ImageStore;
 use crate::unpack::Unpacker;
@@ -19,7 +19,7 @@ const OWNER: &str = "owner";
 
 /// The staging directory of one import. It is deleted on drop.
 pub(crate) struct Staging {
-    folder: TempDir,
+    dir: TempDir,
     _owner: File,
 }
 
@@ -30,18 +30,18 @@ impl Staging {
         let _lock = store.lock_swept()?;
         let place = store.staging();
         let begin = || {
-            let folder = tempfile::Builder::new().tempdir_in(&place)?;
-            let owner = files::create(&folder.path().join(OWNER))?;
+            let dir = tempfile::Builder::new().tempdir_in(&place)?;
+            let owner = files::create(&dir.path().join(OWNER))?;
             owner.lock()?;
-            files::make_folder(&folder.path().join("blobs"))?;
-            let root = folder.path().join("root");
-            files::make_folder(&root)?;
+            files::make_dir(&dir.path().join("blobs"))?;
+            let root = dir.path().join("root");
+            files::make_dir(&root)?;
             // Only the agent can traverse the parent directories, and guests that run as other users must be able to
             // enter the root.
             fs::set_permissions(&root, Permissions::from_mode(0o755))?;
-            Ok(Self { folder, _owner: owner })
+            Ok(Self { dir, _owner: owner })
         };
-        begin().map_err(at(&place))
+        begin().map_err(io_error_at(&place))
     }
 
     /// Removes the staging directories of imports that have died. The store must be locked.
@@ -56,12 +56,12 @@ impl Staging {
     }
 
     pub(crate) fn blob(&self, digest: Digest) -> PathBuf {
-        self.folder.path().join("blobs").join(digest.hex())
+        self.dir.path().join("blobs").join(digest.hex())
     }
 
     /// Returns the directory of the image's unpacked files.
     pub(crate) fn root(&self) -> PathBuf {
-        self.folder.path().join("root")
+        self.dir.path().join("root")
     }
 
     /// Stages a blob from memory.
@@ -69,23 +69,23 @@ impl Staging {
         let digest = Digest::of(bytes);
         let path = self.blob(digest);
         if !path.exists() {
-            files::write(&path, bytes).map_err(at(&path))?;
+            files::write(&path, bytes).map_err(io_error_at(&path))?;
         }
         Ok(Descriptor::new(media_type, digest, bytes.len() as u64))
     }
 
     /// Stages a blob of at most `limit` bytes under its computed digest. `from` is the source path, for error messages.
     pub(crate) fn copy(&self, content: impl Read, limit: u64, from: &Path) -> Result<(Digest, u64), StoreError> {
-        let new = self.folder.path().join("new");
-        let mut file = files::create(&new).map_err(at(&new))?;
+        let new = self.dir.path().join("new");
+        let mut file = files::create(&new).map_err(io_error_at(&new))?;
         let mut reader = Hashing::new(content.take(limit.saturating_add(1)));
-        io::copy(&mut reader, &mut file).map_err(at(from))?;
-        file.flush().and_then(|()| file.sync_all()).map_err(at(&new))?;
+        io::copy(&mut reader, &mut file).map_err(io_error_at(from))?;
+        file.flush().and_then(|()| file.sync_all()).map_err(io_error_at(&new))?;
         let (digest, bytes) = reader.finish();
         if bytes > limit {
             return Err(StoreError::refused(from, format!("bigger than this node's limit of {limit} bytes")));
         }
-        fs::rename(&new, self.blob(digest)).map_err(at(&new))?;
+        fs::rename(&new, self.blob(digest)).map_err(io_error_at(&new))?;
         Ok((digest, bytes))
     }
 
@@ -97,17 +97,17 @@ impl Staging {
         layer: impl Fn(&Descriptor) -> Result<PathBuf, StoreError>,
     ) -> Result<Digest, StoreError> {
         let root = self.root();
-        let mut unpacker = Unpacker::new(&root).map_err(at(&root))?;
+        let mut unpacker = Unpacker::new(&root).map_err(io_error_at(&root))?;
         for (n, descriptor) in manifest.files() {
             let path = layer(descriptor)?;
             let refused = |detail: String| StoreError::refused(&path, format!("layer {}: {detail}", descriptor.digest));
-            let kind = LayerKind::of(&descriptor.media_type).map_err(refused)?;
-            let file = files::open(&path).map_err(at(&path))?;
+            let kind = LayerKind::from_media_type(&descriptor.media_type).map_err(refused)?;
+            let file = files::open(&path).map_err(io_error_at(&path))?;
             let added = unpacker.add(file, kind, &manifest.module_name(n));
-            added.map_err(|error| if is_full(&error) { at(&root)(error) } else { refused(error.to_string()) })?;
+            added.map_err(|error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) })?;
         }
-        working_dir.map_or(Ok(()), |path| unpacker.folder(path)).map_err(at(&root))?;
-        tree::digest(&root).map_err(at(&root))
+        working_dir.map_or(Ok(()), |path| unpacker.folder(path)).map_err(io_error_at(&root))?;
+        tree::digest(&root).map_err(io_error_at(&root))
     }
 
     /// Moves the unpacked tree, whose digest is `files`, into the store. The store must be locked.
@@ -116,7 +116,7 @@ impl Staging {
         if tree::digest(to).is_ok_and(|found| found == files) {
             return Ok(());
         }
-        files::remove(to).and_then(|()| fs::rename(self.root(), to)).map_err(at(to))
+        files::remove(to).and_then(|()| fs::rename(self.root(), to)).map_err(io_error_at(to))
     }
 
     /// Moves the blobs and the unpacked tree, if any, into the store. The store must be locked.
@@ -126,13 +126,13 @@ impl Staging {
         digest: Digest,
         files: Option<Digest>,
     ) -> Result<Manifest, StoreError> {
-        let blobs = self.folder.path().join("blobs");
-        for entry in fs::read_dir(&blobs).map_err(at(&blobs))? {
-            let entry = entry.map_err(at(&blobs))?;
-            fs::rename(entry.path(), store.blobs().join(entry.file_name())).map_err(at(&store.blobs()))?;
+        let blobs = self.dir.path().join("blobs");
+        for entry in fs::read_dir(&blobs).map_err(io_error_at(&blobs))? {
+            let entry = entry.map_err(io_error_at(&blobs))?;
+            fs::rename(entry.path(), store.blobs().join(entry.file_name())).map_err(io_error_at(&store.blobs()))?;
         }
-        files::sync_folder(&store.blobs()).map_err(at(&store.blobs()))?;
-        let text = fs::read(store.blob(digest)).map_err(at(&store.blob(digest)))?;
+        files::sync_dir(&store.blobs()).map_err(io_error_at(&store.blobs()))?;
+        let text = fs::read(store.blob(digest)).map_err(io_error_at(&store.blob(digest)))?;
         let manifest = Manifest::parse(&text).map_err(|detail| StoreError::damaged(digest, detail))?;
         for blob in manifest.blobs() {
             let path = store.blob(blob.digest);
@@ -148,11 +148,11 @@ impl Staging {
 
     /// Returns the path of the staging directory, for error messages.
     pub(crate) fn path(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Returns the path of a scratch file.
     pub(crate) fn scratch(&self) -> PathBuf {
-        self.folder.path().join("scratch")
+        self.dir.path().join("scratch")
     }
 }

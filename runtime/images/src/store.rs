@@ -23,9 +23,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use husk_engine::{Image, ImageConfig, Metering, PrecompiledCode};
 
-use crate::code::{KeptCode, MAX_CODE, metering_name};
+use crate::code::{AcceptedCode, MAX_CODE, metering_name};
 use crate::digest::Digest;
-use crate::error::{StoreError, at};
+use crate::error::{StoreError, io_error_at};
 use crate::import::Staged;
 use crate::index::{BundleRecord, Index, Record};
 use crate::layout::MAX_DOCUMENT;
@@ -55,7 +55,7 @@ struct Inner {
 #[derive(Clone, Debug)]
 struct Opened {
     image: Image,
-    code: Vec<KeptCode>,
+    code: Vec<AcceptedCode>,
 }
 
 /// Description of a stored image, for display.
@@ -77,7 +77,7 @@ pub struct StoredImage {
 
 /// An open image, which stays in the store while this value exists.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct LeasedImage {
     pub(crate) image: Image,
     pub(crate) digest: Digest,
     /// Size on disk in bytes.
@@ -117,7 +117,7 @@ impl ImageStore {
         let _lock = self.lock_shared()?;
         let index = self.index()?;
         let mut images: Vec<_> =
-            index.images.iter().map(|(digest, record)| self.described(&index, *digest, record)).collect();
+            index.images.iter().map(|(digest, record)| self.describe(&index, *digest, record)).collect();
         images.sort_by(|a, b| (a.names.is_empty(), &a.names).cmp(&(b.names.is_empty(), &b.names)));
         Ok(images)
     }
@@ -128,7 +128,7 @@ impl ImageStore {
         let index = self.index()?;
         let digest = resolve(&index, name)?;
         let record = index.images.get(&digest).ok_or_else(|| StoreError::Unknown(name.into()))?;
-        Ok(self.described(&index, digest, record))
+        Ok(self.describe(&index, digest, record))
     }
 
     /// Returns the manifest and the config of an image, verbatim.
@@ -148,7 +148,7 @@ impl ImageStore {
         let digest = resolve(&index, name)?;
         let names = index.names(digest);
         let tagged = name.parse::<Reference>().map(|reference| reference.tagged()).unwrap_or_default();
-        let gone = match names.len() > 1 && index.references.get(&tagged) == Some(&digest) {
+        let removed = match names.len() > 1 && index.references.get(&tagged) == Some(&digest) {
             true => {
                 index.references.remove(&tagged);
                 vec![tagged]
@@ -163,7 +163,7 @@ impl ImageStore {
         };
         index.save(self.folder())?;
         self.sweep(&index);
-        Ok(gone)
+        Ok(removed)
     }
 
     /// Removes the given images unless they are in use or belong to a bundle. Returns the removed images and the bytes
@@ -172,33 +172,33 @@ impl ImageStore {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
         let before = self.bytes();
-        let gone: Vec<Digest> = digests
+        let removed: Vec<Digest> = digests
             .iter()
             .copied()
             // A bundle's pods hold no lease while the agent is down, and its images could not be pulled again.
             .filter(|digest| !index.bundles.values().any(|bundle| bundle.images.contains(digest)))
             .filter(|digest| index.images.contains_key(digest) && !lease::is_held(&self.leases(), *digest))
             .collect();
-        gone.iter().for_each(|digest| index.forget(*digest));
-        if !gone.is_empty() {
+        removed.iter().for_each(|digest| index.forget(*digest));
+        if !removed.is_empty() {
             index.save(self.folder())?;
         }
         self.sweep(&index);
-        Ok((gone, before.saturating_sub(self.bytes())))
+        Ok((removed, before.saturating_sub(self.bytes())))
     }
 
     /// Opens and leases the named image, if it exists. It stays in the store until the result is dropped.
-    pub(crate) fn hold(&self, reference: &Reference) -> Result<Option<Held>, StoreError> {
+    pub(crate) fn hold(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
         let lock = self.lock_shared()?;
         let index = self.index()?;
-        let digest = index.meant_by(reference);
+        let digest = index.resolve(reference);
         let Some((digest, record)) = digest.and_then(|digest| Some((digest, index.images.get(&digest)?))) else {
             return Ok(None);
         };
         let (lease, bytes, is_signed) = (self.lease(digest)?, record.bytes, record.signed_by.is_some());
         let known = self.opened().get(&digest).filter(|opened| opened.code == record.code).cloned();
         if let Some(Opened { image, .. }) = known {
-            return Ok(Some(Held { image, digest, bytes, is_signed, lease }));
+            return Ok(Some(LeasedImage { image, digest, bytes, is_signed, lease }));
         }
         let image = match self.open_image(digest, record)? {
             Some(image) => image,
@@ -209,7 +209,7 @@ impl ImageStore {
             }
         };
         self.opened().insert(digest, Opened { image: image.clone(), code: record.code.clone() });
-        Ok(Some(Held { image, digest, bytes, is_signed, lease }))
+        Ok(Some(LeasedImage { image, digest, bytes, is_signed, lease }))
     }
 
     /// Leases those of the named images that exist. They stay in the store until the result is dropped.
@@ -228,7 +228,7 @@ impl ImageStore {
             lease.touch();
             return Ok(Some(lease));
         }
-        let lease = Lease::take(&self.leases(), digest).map_err(at(&self.leases()))?;
+        let lease = Lease::acquire(&self.leases(), digest).map_err(io_error_at(&self.leases()))?;
         leases.retain(|_, lease| lease.strong_count() > 0);
         leases.extend(lease.iter().map(|lease| (digest, Arc::downgrade(lease))));
         Ok(lease)
@@ -254,12 +254,12 @@ impl ImageStore {
     fn code(&self, record: &Record) -> Vec<PrecompiledCode> {
         let metering = metering_name(self.0.metering);
         let code = record.code.iter().filter(|code| record.signed_by.is_some() && code.metering == metering);
-        let of = |code: &KeptCode| PrecompiledCode {
+        let to_precompiled = |code: &AcceptedCode| PrecompiledCode {
             module: code.module.bytes(),
             path: self.blob(code.blob),
             digest: code.blob.bytes(),
         };
-        code.map(of).collect()
+        code.map(to_precompiled).collect()
     }
 
     fn unpack_again(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {
@@ -316,8 +316,8 @@ impl ImageStore {
     pub(crate) fn commit(
         &self,
         staged: Vec<Staged>,
-        note: impl FnOnce(&mut Index) -> Result<(), StoreError>,
-        follow: impl FnOnce() -> Result<(), StoreError>,
+        update_index: impl FnOnce(&mut Index) -> Result<(), StoreError>,
+        after_commit: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
@@ -326,16 +326,16 @@ impl ImageStore {
         for image in staged {
             self.place(image, &mut index)?;
         }
-        note(&mut index)?;
+        update_index(&mut index)?;
         index.save(self.folder())?;
-        let followed = follow();
-        if followed.is_err() {
+        let result = after_commit();
+        if result.is_err() {
             before.save(self.folder())?;
             index = before;
         }
         digests.iter().for_each(|digest| drop(self.opened().remove(digest)));
         self.sweep(&index);
-        followed
+        result
     }
 
     /// Moves a staged image into the store and adds it to `index`, which the caller saves. The store must be locked.
@@ -349,11 +349,11 @@ impl ImageStore {
         let imported = known.map_or_else(now, |known| known.imported);
         let manifest = staging.place(self, digest, files)?;
         code.retain(|code| self.blob(code.blob).is_file());
-        let of_manifest = manifest.blobs().map(|blob| blob.digest);
-        let of_code = code.iter().map(|code| code.blob);
-        let blobs: BTreeSet<Digest> = std::iter::once(digest).chain(of_manifest).chain(of_code).collect();
+        let manifest_blobs = manifest.blobs().map(|blob| blob.digest);
+        let code_blobs = code.iter().map(|code| code.blob);
+        let blobs: BTreeSet<Digest> = std::iter::once(digest).chain(manifest_blobs).chain(code_blobs).collect();
         let size = |blob: &Digest| fs::metadata(self.blob(*blob)).map_or(0, |metadata| metadata.len());
-        let bytes = blobs.iter().map(size).sum::<u64>() + files::bytes_below(&self.root(digest));
+        let bytes = blobs.iter().map(size).sum::<u64>() + files::dir_size(&self.root(digest));
         let blobs = blobs.into_iter().collect();
         index.images.insert(digest, Record { imported, bytes, blobs, files, signed_by, code });
         index.references.extend(names.into_iter().map(|name| (name, digest)));
@@ -399,13 +399,13 @@ impl ImageStore {
         }
         let set = || match signed_only {
             true => {
-                files::make_folder(self.folder())?;
+                files::make_dir(self.folder())?;
                 files::write(&path, b"")?;
-                files::sync_folder(self.folder())
+                files::sync_dir(self.folder())
             }
             false => files::remove(&path),
         };
-        set().map_err(at(&path))
+        set().map_err(io_error_at(&path))
     }
 
     fn signed_only(&self) -> PathBuf {
@@ -413,7 +413,7 @@ impl ImageStore {
     }
 
     /// Adds names to a stored image.
-    pub(crate) fn name(&self, digest: Digest, names: &[String]) -> Result<(), StoreError> {
+    pub(crate) fn add_names(&self, digest: Digest, names: &[String]) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
         if names.iter().all(|name| index.references.get(name) == Some(&digest)) {
@@ -440,7 +440,7 @@ impl ImageStore {
         self.opened().retain(|digest, _| index.images.contains_key(digest));
     }
 
-    fn described(&self, index: &Index, digest: Digest, record: &Record) -> StoredImage {
+    fn describe(&self, index: &Index, digest: Digest, record: &Record) -> StoredImage {
         StoredImage {
             digest,
             names: index.names(digest),
@@ -463,18 +463,18 @@ impl ImageStore {
     pub(crate) fn lock_shared(&self) -> Result<Option<File>, StoreError> {
         let path = self.folder().join("lock");
         match File::open(&path) {
-            Ok(file) => file.lock_shared().map(|()| Some(file)).map_err(at(&path)),
+            Ok(file) => file.lock_shared().map(|()| Some(file)).map_err(io_error_at(&path)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(at(&path)(error)),
+            Err(error) => Err(io_error_at(&path)(error)),
         }
     }
 
     /// Acquires the exclusive lock.
     fn lock_exclusive(&self) -> Result<File, StoreError> {
-        self.make()?;
+        self.create_dirs()?;
         let path = self.folder().join("lock");
         let lock = File::open(&path).and_then(|file| file.lock().map(|()| file));
-        lock.map_err(at(&path))
+        lock.map_err(io_error_at(&path))
     }
 
     /// Acquires the exclusive lock and removes unreferenced files.
@@ -484,16 +484,16 @@ impl ImageStore {
         Ok(lock)
     }
 
-    pub(crate) fn make(&self) -> Result<(), StoreError> {
-        for folder in [self.blobs(), self.roots(), self.leases(), self.staging(), self.partials()] {
-            files::make_folder(&folder).map_err(at(&folder))?;
+    pub(crate) fn create_dirs(&self) -> Result<(), StoreError> {
+        for dir in [self.blobs(), self.roots(), self.leases(), self.staging(), self.partials()] {
+            files::make_dir(&dir).map_err(io_error_at(&dir))?;
         }
         let path = self.folder().join("lock");
-        fs::OpenOptions::new().create(true).append(true).open(&path).map(drop).map_err(at(&path))
+        fs::OpenOptions::new().create(true).append(true).open(&path).map(drop).map_err(io_error_at(&path))
     }
 
     fn bytes(&self) -> u64 {
-        files::bytes_below(&self.blobs()) + files::bytes_below(&self.roots())
+        files::dir_size(&self.blobs()) + files::dir_size(&self.roots())
     }
 
     pub(crate) fn blob(&self, digest: Digest) -> PathBuf {
@@ -530,8 +530,8 @@ fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
     let unknown = || StoreError::Unknown(name.to_owned());
     let hex = name.strip_prefix("sha256:").unwrap_or(name);
     if hex.len() >= 7 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        let mut begin = index.images.keys().filter(|digest| digest.hex().starts_with(hex));
-        if let (Some(found), None) = (begin.next(), begin.next()) {
+        let mut candidates = index.images.keys().filter(|digest| digest.hex().starts_with(hex));
+        if let (Some(found), None) = (candidates.next(), candidates.next()) {
             return Ok(*found);
         }
     }
@@ -539,7 +539,7 @@ fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
         return Err(unknown());
     }
     let reference: Reference = name.parse()?;
-    let digest = index.meant_by(&reference);
+    let digest = index.resolve(&reference);
     digest.filter(|digest| index.images.contains_key(digest)).ok_or_else(unknown)
 }
 
@@ -549,7 +549,7 @@ fn now() -> u64 {
 
 /// Returns the maximum size of a layer in bytes.
 pub(crate) fn layer_limit(layer: &Descriptor) -> Result<u64, String> {
-    match LayerKind::of(&layer.media_type)? {
+    match LayerKind::from_media_type(&layer.media_type)? {
         LayerKind::Module => Ok(Image::MAX_MODULE),
         LayerKind::Tar | LayerKind::TarGzip => Ok(u64::MAX),
         LayerKind::Code => Ok(MAX_CODE),

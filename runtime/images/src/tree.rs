@@ -9,14 +9,14 @@ use sha2::{Digest as _, Sha256};
 use crate::digest::Digest;
 
 /// Hashes the names, types and contents of all entries in a directory tree, independent of their order on disk.
-pub(crate) fn digest(folder: &Path) -> io::Result<Digest> {
+pub(crate) fn digest(dir: &Path) -> io::Result<Digest> {
     let mut text = Vec::new();
-    describe(folder, folder, &mut text)?;
+    describe(dir, dir, &mut text)?;
     Ok(Digest::of(&text))
 }
 
-fn describe(root: &Path, folder: &Path, text: &mut Vec<u8>) -> io::Result<()> {
-    let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
+fn describe(root: &Path, dir: &Path, text: &mut Vec<u8>) -> io::Result<()> {
+    let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let (path, kind) = (entry.path(), entry.file_type()?);

@@ -30,7 +30,7 @@ const MAX_PATH: usize = 4096;
 /// Maximum directory depth. Traversal needs a stack frame and a file descriptor per level.
 const MAX_DEPTH: usize = 64;
 
-const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 /// Prefix of a whiteout file, which deletes a file of a lower layer.
 const WHITEOUT: &[u8] = b".wh.";
 /// Name of an opaque whiteout, which deletes everything that lower layers have in its directory.
@@ -46,7 +46,7 @@ pub(crate) struct Unpacker {
 impl Unpacker {
     /// Creates an unpacker for an empty directory.
     pub(crate) fn new(root: &Path) -> io::Result<Self> {
-        let root = rustix::fs::open(root, FOLDER, Mode::empty())?;
+        let root = rustix::fs::open(root, DIR_FLAGS, Mode::empty())?;
         Ok(Self { root, bytes: 0, files: 0 })
     }
 
@@ -75,7 +75,7 @@ impl Unpacker {
 
     fn tar(&mut self, layer: impl Read) -> io::Result<()> {
         let left = Cell::new(0);
-        let mut archive = tar::Archive::new(Bounded { inner: layer, left: &left });
+        let mut archive = tar::Archive::new(LimitedReader { inner: layer, left: &left });
         let mut entries = archive.entries()?;
         loop {
             left.set(MAX_HEADERS);
@@ -84,7 +84,7 @@ impl Unpacker {
             self.count(0, MAX_HEADERS - left.replace(u64::MAX))?;
             let path = entry.path()?.into_owned();
             if path.as_os_str().len() > MAX_PATH {
-                return Err(too_much(format!("a path is longer than {MAX_PATH} bytes")));
+                return Err(limit_error(format!("a path is longer than {MAX_PATH} bytes")));
             }
             self.entry(entry, &path)
                 .map_err(|error| io::Error::new(error.kind(), format!("`{}`: {error}", path.display())))?;
@@ -95,9 +95,9 @@ impl Unpacker {
 
     fn entry(&mut self, entry: tar::Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
         let parts = parts(path)?;
-        let Some((name, folders)) = parts.split_last() else { return Ok(()) };
+        let Some((name, parents)) = parts.split_last() else { return Ok(()) };
         self.count(1, 0)?;
-        let folder = self.walk(folders.iter().copied())?;
+        let folder = self.walk(parents.iter().copied())?;
         if name.as_bytes() == OPAQUE {
             return clear(&folder);
         }
@@ -113,13 +113,13 @@ impl Unpacker {
         };
         match entry.header().entry_type() {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                let runs = entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0);
-                self.file(&folder, name, entry, runs)
+                let is_executable = entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0);
+                self.file(&folder, name, entry, is_executable)
             }
-            EntryType::Directory => match make_folder(&folder, name) {
+            EntryType::Directory => match make_dir(&folder, name) {
                 Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
                     remove(&folder, name)?;
-                    make_folder(&folder, name).map(drop)
+                    make_dir(&folder, name).map(drop)
                 }
                 made => made.map(drop),
             },
@@ -131,8 +131,8 @@ impl Unpacker {
             EntryType::Link => {
                 let target = link()?;
                 let parts = self::parts(&target)?;
-                let Some((known, folders)) = parts.split_last() else { return Err(Errno::INVAL.into()) };
-                let from = self.walk(folders.iter().copied())?;
+                let Some((known, parents)) = parts.split_last() else { return Err(Errno::INVAL.into()) };
+                let from = self.walk(parents.iter().copied())?;
                 remove(&folder, name)?;
                 rustix::fs::linkat(&from, *known, &folder, *name, AtFlags::empty())?;
                 // A hard link takes no space, but is read again whenever the image is verified.
@@ -144,10 +144,10 @@ impl Unpacker {
         }
     }
 
-    fn file(&mut self, folder: &OwnedFd, name: &OsStr, mut content: impl Read, runs: bool) -> io::Result<()> {
+    fn file(&mut self, folder: &OwnedFd, name: &OsStr, mut content: impl Read, is_executable: bool) -> io::Result<()> {
         remove(folder, name)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let mode = Mode::from_raw_mode(if runs { 0o755 } else { 0o644 });
+        let mode = Mode::from_raw_mode(if is_executable { 0o755 } else { 0o644 });
         let mut file = std::fs::File::from(rustix::fs::openat(folder, name, flags, mode)?);
         // Set the mode regardless of the umask.
         rustix::fs::fchmod(&file, mode)?;
@@ -162,7 +162,7 @@ impl Unpacker {
     fn count(&mut self, files: u64, bytes: u64) -> io::Result<()> {
         self.files += files;
         self.bytes += bytes;
-        let refused = |what| Err(too_much(what));
+        let refused = |what| Err(limit_error(what));
         match (self.files > MAX_FILES, self.bytes > MAX_BYTES) {
             (true, _) => refused(format!("the image has more than {MAX_FILES} files")),
             (_, true) => refused(format!("the image is bigger than {MAX_BYTES} bytes when it is unpacked")),
@@ -175,9 +175,9 @@ impl Unpacker {
         let mut folder = self.root.try_clone()?;
         for (depth, part) in parts.enumerate() {
             if depth == MAX_DEPTH {
-                return Err(too_much(format!("the path is more than {MAX_DEPTH} directories deep")));
+                return Err(limit_error(format!("the path is more than {MAX_DEPTH} directories deep")));
             }
-            let (next, is_new) = make_folder(&folder, part)?;
+            let (next, is_new) = make_dir(&folder, part)?;
             self.count(is_new.into(), 0)?;
             folder = next;
         }
@@ -186,21 +186,21 @@ impl Unpacker {
 }
 
 /// A reader with a byte limit that can be changed while the `tar` crate owns the reader.
-struct Bounded<'a, R> {
+struct LimitedReader<'a, R> {
     inner: R,
     left: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for Bounded<'_, R> {
+impl<R: Read> Read for LimitedReader<'_, R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(into)?;
         let left = self.left.get().checked_sub(read as u64);
-        self.left.set(left.ok_or_else(|| too_much(format!("a file has more than {MAX_HEADERS} bytes of headers")))?);
+        self.left.set(left.ok_or_else(|| limit_error(format!("a file has more than {MAX_HEADERS} bytes of headers")))?);
         Ok(read)
     }
 }
 
-fn too_much(what: String) -> io::Error {
+fn limit_error(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::FileTooLarge, what)
 }
 
@@ -219,14 +219,14 @@ fn parts(path: &Path) -> io::Result<Vec<&OsStr>> {
 }
 
 /// Opens a subdirectory, creating it if needed. Also returns whether it was created.
-fn make_folder(folder: &OwnedFd, name: &OsStr) -> io::Result<(OwnedFd, bool)> {
+fn make_dir(folder: &OwnedFd, name: &OsStr) -> io::Result<(OwnedFd, bool)> {
     let made = rustix::fs::mkdirat(folder, name, Mode::from_raw_mode(0o755));
     match made {
         Ok(()) => rustix::fs::chmodat(folder, name, Mode::from_raw_mode(0o755), AtFlags::empty())?,
         Err(Errno::EXIST) => {}
         Err(error) => return Err(error.into()),
     }
-    match rustix::fs::openat(folder, name, FOLDER, Mode::empty()) {
+    match rustix::fs::openat(folder, name, DIR_FLAGS, Mode::empty()) {
         Ok(folder) => Ok((folder, made.is_ok())),
         Err(Errno::LOOP | Errno::NOTDIR) => Err(io::Error::new(
             io::ErrorKind::NotADirectory,
@@ -243,21 +243,21 @@ fn remove(folder: &OwnedFd, name: &OsStr) -> io::Result<()> {
         Err(Errno::ISDIR | Errno::PERM) => {}
         Err(error) => return Err(error.into()),
     }
-    clear(&rustix::fs::openat(folder, name, FOLDER, Mode::empty())?)?;
+    clear(&rustix::fs::openat(folder, name, DIR_FLAGS, Mode::empty())?)?;
     Ok(rustix::fs::unlinkat(folder, name, AtFlags::REMOVEDIR)?)
 }
 
 /// Removes all entries of a directory.
-fn clear(folder: &OwnedFd) -> io::Result<()> {
-    for entry in Dir::read_from(folder)? {
+fn clear(dir: &OwnedFd) -> io::Result<()> {
+    for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = OsStr::from_bytes(entry.file_name().to_bytes());
         if matches!(name.as_bytes(), b"." | b"..") {
             continue;
         }
         match entry.file_type() {
-            FileType::Directory | FileType::Unknown => remove(folder, name)?,
-            _ => rustix::fs::unlinkat(folder, name, AtFlags::empty())?,
+            FileType::Directory | FileType::Unknown => remove(dir, name)?,
+            _ => rustix::fs::unlinkat(dir, name, AtFlags::empty())?,
         }
     }
     Ok(())
@@ -285,7 +285,7 @@ mod tests {
     }
 
     /// Unpacks a tar archive with the given number of files and bytes remaining, and returns the error message, if any.
-    fn wrong(tar: impl Read, files: u64, bytes: u64) -> String {
+    fn unpack_error(tar: impl Read, files: u64, bytes: u64) -> String {
         let root = tempfile::tempdir().expect("temp dir");
         let empty = Unpacker::new(root.path()).expect("opened");
         let mut unpacker = Unpacker { files: MAX_FILES - files, bytes: MAX_BYTES - bytes, ..empty };
@@ -296,34 +296,34 @@ mod tests {
     fn oversized_headers_are_not_read_in_full() {
         for kind in [EntryType::GNULongName, EntryType::GNULongLink, EntryType::XHeader, EntryType::XGlobalHeader] {
             let mut rest = io::repeat(b'a').take(8 * MAX_HEADERS);
-            let said = wrong(header(kind, 3 << 30).as_bytes().chain(&mut rest), MAX_FILES, MAX_BYTES);
-            assert!(said.contains("bytes of headers") && rest.limit() > 0, "{kind:?}: {said}");
+            let message = unpack_error(header(kind, 3 << 30).as_bytes().chain(&mut rest), MAX_FILES, MAX_BYTES);
+            assert!(message.contains("bytes of headers") && rest.limit() > 0, "{kind:?}: {message}");
         }
     }
 
     #[test]
     fn path_depth_and_length_are_limited() {
-        let of = |path: String| wrong(&tar_of(&[&path], 0).get_ref()[..], MAX_FILES, MAX_BYTES);
-        assert_eq!(of("folder/".repeat(MAX_DEPTH) + "file"), "");
-        assert!(of("folder/".repeat(MAX_DEPTH + 1) + "file").ends_with("the path is more than 64 directories deep"));
-        assert_eq!(of("a".repeat(MAX_PATH + 1)), "a path is longer than 4096 bytes");
+        let error_for = |path: String| unpack_error(&tar_of(&[&path], 0).get_ref()[..], MAX_FILES, MAX_BYTES);
+        assert_eq!(error_for("folder/".repeat(MAX_DEPTH) + "file"), "");
+        assert!(error_for("folder/".repeat(MAX_DEPTH + 1) + "file").ends_with("the path is more than 64 directories deep"));
+        assert_eq!(error_for("a".repeat(MAX_PATH + 1)), "a path is longer than 4096 bytes");
     }
 
     #[test]
     fn files_and_parent_directories_count_once() {
         for (paths, files) in [(["a", "b", "c"], 3), (["a/b/c/d/e/f", "a/b/g", "h"], 8)] {
             let tar = tar_of(&paths, 1);
-            assert_eq!(wrong(&tar.get_ref()[..], files, MAX_BYTES), "");
-            assert!(wrong(&tar.get_ref()[..], files - 1, MAX_BYTES).contains("more than 200000 files"));
+            assert_eq!(unpack_error(&tar.get_ref()[..], files, MAX_BYTES), "");
+            assert!(unpack_error(&tar.get_ref()[..], files - 1, MAX_BYTES).contains("more than 200000 files"));
         }
     }
 
     #[test]
     fn all_bytes_read_count_towards_the_limit() {
         const SIZE: u64 = 2 * MAX_HEADERS;
-        let is_too_big = |tar: &mut dyn Read| wrong(tar, MAX_FILES, SIZE + 2048).contains("when it is unpacked");
+        let is_too_big = |tar: &mut dyn Read| unpack_error(tar, MAX_FILES, SIZE + 2048).contains("when it is unpacked");
         let mut tar = tar_of(&["a"], SIZE);
-        assert_eq!(wrong(&tar.get_ref()[..], MAX_FILES, SIZE + 2048), "");
+        assert_eq!(unpack_error(&tar.get_ref()[..], MAX_FILES, SIZE + 2048), "");
         assert!(is_too_big(&mut &tar_of(&["a", "b"], SIZE).get_ref()[..]), "files");
         assert!(is_too_big(&mut tar.get_ref().chain(io::repeat(0).take(SIZE))), "trailing data");
         let nameless = header(EntryType::Directory, 0).as_bytes().repeat(2000);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use crate::say::say;
+use crate::logging::log;
 
 /// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -77,7 +77,7 @@ impl Board {
         match fs::read_to_string(path).map_err(|error| error.to_string()).and_then(|text| Self::parse(&text)) {
             Ok(board) => board,
             Err(error) => {
-                say(format_args!("{}: {error}; using the defaults", path.display()));
+                log(format_args!("{}: {error}; using the defaults", path.display()));
                 Self::default()
             }
         }
@@ -87,12 +87,12 @@ impl Board {
     pub(crate) fn override_by(&mut self, path: &Path) {
         let Ok(text) = fs::read_to_string(path) else { return };
         match Self::parse(&text) {
-            Ok(own) => {
-                self.hostname = own.hostname.or(self.hostname.take());
-                self.network = own.network.or(self.network.take());
-                self.watchdog = own.watchdog.or(self.watchdog.take());
+            Ok(overrides) => {
+                self.hostname = overrides.hostname.or(self.hostname.take());
+                self.network = overrides.network.or(self.network.take());
+                self.watchdog = overrides.watchdog.or(self.watchdog.take());
             }
-            Err(error) => say(format_args!("{}: {error}; ignoring the file", path.display())),
+            Err(error) => log(format_args!("{}: {error}; ignoring the file", path.display())),
         }
     }
 
@@ -120,15 +120,15 @@ mod tests {
         assert_eq!(board.data, Data { device: "/dev/mmcblk0p2".into(), ..Data::default() });
         assert_eq!(board.network.expect("a network").gateway, Some(Ipv4Addr::new(10, 0, 0, 1)));
         assert_eq!(Board::parse("# nothing\n").unwrap_or_default(), Board::default());
-        for wrong in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {
-            assert!(Board::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {
+            assert!(Board::parse(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn data_partition_overrides_unless_invalid() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let path = folder.path().join("board.yaml");
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = dir.path().join("board.yaml");
         let mut board =
             Board::parse("hostname: a\nnetwork: {address: dhcp}\nwatchdog: {timeoutSeconds: 5}").expect("valid");
         board.override_by(&path);

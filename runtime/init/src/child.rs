@@ -4,18 +4,18 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::DATA;
-use crate::say::say;
+use crate::logging::log;
 
 /// Returns a command that runs this binary with `args`. It does not inherit the console's input.
-pub(crate) fn husk(words: &[&str]) -> Command {
+pub(crate) fn husk(args: &[&str]) -> Command {
     let mut command = Command::new("/proc/self/exe");
-    command.args(words).stdin(Stdio::null());
+    command.args(args).stdin(Stdio::null());
     command
 }
 
 /// Like `husk`, but adds the board's data directory and configuration file.
-pub(crate) fn of_device(words: &[&str], config: &Path) -> Command {
-    let mut command = husk(words);
+pub(crate) fn husk_with_config(args: &[&str], config: &Path) -> Command {
+    let mut command = husk(args);
     command.arg("--data-dir").arg(Path::new(DATA).join("husk"));
     if config.is_file() {
         command.arg("--config").arg(config);
@@ -31,5 +31,5 @@ pub(crate) fn run(command: &mut Command) {
 
 /// Spawns a command. Logs the error if that fails.
 pub(crate) fn start(command: &mut Command) -> Option<Child> {
-    command.spawn().inspect_err(|error| say(format_args!("{command:?}: cannot start: {error}"))).ok()
+    command.spawn().inspect_err(|error| log(format_args!("{command:?}: cannot start: {error}"))).ok()
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::power::Power;
 use crate::stdio::out;
-use crate::supervise::Happened;
+use crate::supervise::Event;
 use crate::{child, journal, mounts};
 
 /// List of the console commands.
@@ -23,33 +23,33 @@ reboot      stop the pods gracefully and reboot
 poweroff    stop the pods gracefully and power off";
 
 /// The read-only subcommands that the console accepts.
-const LOOKS: &[&str] = &["get", "describe", "logs", "top"];
+const READ_ONLY_COMMANDS: &[&str] = &["get", "describe", "logs", "top"];
 
 /// Time that a command may run before the next input line kills it. Ctrl-C is ignored, because it may be line noise.
-const ITS_TIME: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts a thread that reads console commands. There is no authentication: physical access implies full control.
-pub(crate) fn watch(tell: &Sender<Happened>) {
-    let tell = tell.clone();
+pub(crate) fn watch(sender: &Sender<Event>) {
+    let sender = sender.clone();
     thread::spawn(move || {
         let (stdin, mut screen) = (std::io::stdin().lock(), Screen(None));
         for line in stdin.split(b'\n').map_while(Result::ok) {
             screen.clear();
             // Plugging in a cable can produce bytes that are not UTF-8.
             let line = String::from_utf8_lossy(&line);
-            let words: Vec<&str> = line.split_whitespace().collect();
-            match words.join(" ").as_str() {
+            let args: Vec<&str> = line.split_whitespace().collect();
+            match args.join(" ").as_str() {
                 "" | "status" => {
                     screen.show(&["get", "nodes"]);
                     screen.show(&["get", "pods", "-A"]);
                 }
                 "events" => screen.show(&["get", "events", "-A"]),
-                _ if words.first().is_some_and(|first| LOOKS.contains(first)) => screen.show(&words),
+                _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => screen.show(&args),
                 "messages" => print(&journal::files()),
                 "crashes" => print(&mounts::crashes()),
                 "help" => out(HELP),
-                "reboot" => drop(tell.send(Happened::Asked(Power::Reboot, "reboot requested on the console"))),
-                "poweroff" => drop(tell.send(Happened::Asked(Power::Off, "poweroff requested on the console"))),
+                "reboot" => drop(sender.send(Event::Shutdown(Power::Reboot, "reboot requested on the console"))),
+                "poweroff" => drop(sender.send(Event::Shutdown(Power::Off, "poweroff requested on the console"))),
                 other => out(format_args!("unknown command `{other}`; available commands:\n{HELP}")),
             }
         }
@@ -68,10 +68,10 @@ impl Screen {
     }
 
     fn clear(&mut self) {
-        let Some((mut child, begun)) = self.0.take() else { return };
+        let Some((mut child, started)) = self.0.take() else { return };
         // An error means that the child was already reaped.
         while let Ok(None) = child.try_wait() {
-            if begun.elapsed() > ITS_TIME {
+            if started.elapsed() > COMMAND_TIMEOUT {
                 let _ = child.kill();
                 return;
             }

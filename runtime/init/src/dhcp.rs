@@ -10,25 +10,25 @@ use dhcproto::v4::{DhcpOption, Flags, Message, MessageType, OptionCode};
 use dhcproto::{Decodable, Decoder, Encodable};
 
 use crate::network::Address;
-use crate::say::say;
+use crate::logging::log;
 
 /// Timeout for one reply. A server may probe an address for three seconds before offering it.
-const ANSWER: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Initial and maximum delay between unanswered requests.
-const FIRST: Duration = Duration::from_secs(2);
-const LONGEST: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// Minimum message size in bytes. Relays drop shorter messages (RFC 1542, 2.1).
-const SHORTEST: usize = 300;
+const MIN_MESSAGE_SIZE: usize = 300;
 /// Lease time assumed if the server specifies none.
-const LEASE: Duration = Duration::from_secs(3600);
+const DEFAULT_LEASE_TIME: Duration = Duration::from_secs(3600);
 /// UDP ports of the server and the client.
-const SERVER: u16 = 67;
-const CLIENT: u16 = 68;
+const SERVER_PORT: u16 = 67;
+const CLIENT_PORT: u16 = 68;
 
 /// A lease granted by a server.
 struct Lease {
     address: Address,
-    ends: Instant,
+    expires: Instant,
 }
 
 /// State of the DHCP client.
@@ -46,38 +46,38 @@ impl Client {
     }
 
     /// Resets the backoff after a link change, since the board may be on a different network.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn reset_backoff(&mut self) {
         self.unanswered = 0;
     }
 
     /// Renews the current lease, or else requests a new one. Returns the delay until the next attempt.
-    pub(crate) fn ask(&mut self, interface: &str) -> Duration {
-        let answer = Talk::new(interface).and_then(|talk| {
-            let Some(ip) = self.address().map(|address| address.ip) else { return talk.discover(None) };
-            talk.renew(ip).or_else(|error| {
+    pub(crate) fn acquire(&mut self, interface: &str) -> Duration {
+        let reply = Transaction::new(interface).and_then(|transaction| {
+            let Some(ip) = self.address().map(|address| address.ip) else { return transaction.discover(None) };
+            transaction.renew(ip).or_else(|error| {
                 self.lease.take_if(|_| error.kind() == REFUSED);
                 // A replacement router may silently ignore renewals of its predecessor's leases.
-                talk.discover(Some(ip))
+                transaction.discover(Some(ip))
             })
         });
-        if let (Err(error), 0) = (&answer, self.unanswered) {
-            say(format_args!("{interface}: no DHCP lease yet ({error}); retrying"));
+        if let (Err(error), 0) = (&reply, self.unanswered) {
+            log(format_args!("{interface}: no DHCP lease yet ({error}); retrying"));
         }
-        self.take(answer.ok(), Instant::now())
+        self.update(reply.ok(), Instant::now())
     }
 
     /// Records the result of an attempt and returns the delay until the next one. Without a reply the lease stays in
     /// use until it expires, because only the server may be down.
-    fn take(&mut self, answer: Option<Lease>, now: Instant) -> Duration {
-        if let Some(lease) = answer {
-            let half = lease.ends.saturating_duration_since(now) / 2;
+    fn update(&mut self, reply: Option<Lease>, now: Instant) -> Duration {
+        if let Some(lease) = reply {
+            let half = lease.expires.saturating_duration_since(now) / 2;
             (self.lease, self.unanswered) = (Some(lease), 0);
-            return half.max(FIRST);
+            return half.max(INITIAL_BACKOFF);
         }
-        self.lease.take_if(|lease| lease.ends <= now);
-        let pause = FIRST.saturating_mul(2_u32.saturating_pow(self.unanswered)).min(LONGEST);
+        self.lease.take_if(|lease| lease.expires <= now);
+        let pause = INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(self.unanswered)).min(MAX_BACKOFF);
         self.unanswered = self.unanswered.saturating_add(1);
-        self.lease.as_ref().map_or(pause, |lease| pause.min(lease.ends - now))
+        self.lease.as_ref().map_or(pause, |lease| pause.min(lease.expires - now))
     }
 }
 
@@ -85,45 +85,45 @@ impl Client {
 const REFUSED: io::ErrorKind = io::ErrorKind::ConnectionRefused;
 
 /// A DHCP transaction: the messages that share one `xid`.
-struct Talk {
+struct Transaction {
     socket: UdpSocket,
     hardware: Vec<u8>,
-    number: u32,
+    xid: u32,
 }
 
-impl Talk {
+impl Transaction {
     fn new(interface: &str) -> io::Result<Self> {
         let text = std::fs::read_to_string(format!("/sys/class/net/{interface}/address"))?;
         let hardware: Option<Vec<u8>> = text.trim().split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, CLIENT))?;
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT))?;
         socket.set_broadcast(true)?;
         bind_to(&socket, interface)?;
-        let number = uuid::Uuid::new_v4().as_u128() as u32;
-        Ok(Self { socket, hardware: hardware.unwrap_or_default(), number })
+        let xid = uuid::Uuid::new_v4().as_u128() as u32;
+        Ok(Self { socket, hardware: hardware.unwrap_or_default(), xid })
     }
 
     /// Requests a new lease, preferably for the given address.
-    fn discover(&self, liked: Option<Ipv4Addr>) -> io::Result<Lease> {
+    fn discover(&self, preferred: Option<Ipv4Addr>) -> io::Result<Lease> {
         let mut discover = self.message(MessageType::Discover);
-        if let Some(liked) = liked {
-            discover.opts_mut().insert(DhcpOption::RequestedIpAddress(liked));
+        if let Some(preferred) = preferred {
+            discover.opts_mut().insert(DhcpOption::RequestedIpAddress(preferred));
         }
-        let offer = self.say(&discover, MessageType::Offer)?;
+        let offer = self.exchange(&discover, MessageType::Offer)?;
         let server = offer.opts().get(OptionCode::ServerIdentifier);
         let mut request = self.message(MessageType::Request);
         request.opts_mut().insert(DhcpOption::RequestedIpAddress(offer.yiaddr()));
         request.opts_mut().insert(server.ok_or_else(|| io::Error::other("offer has no server identifier"))?.clone());
-        self.say(&request, MessageType::Ack).map(|answer| lease(&answer))
+        self.exchange(&request, MessageType::Ack).map(|reply| lease(&reply))
     }
 
     /// Extends the lease of the current address with any server that knows it (4.3.2, REBINDING).
     fn renew(&self, ip: Ipv4Addr) -> io::Result<Lease> {
-        self.say(self.message(MessageType::Request).set_ciaddr(ip), MessageType::Ack).map(|answer| lease(&answer))
+        self.exchange(self.message(MessageType::Request).set_ciaddr(ip), MessageType::Ack).map(|reply| lease(&reply))
     }
 
     fn message(&self, kind: MessageType) -> Message {
         let none = Ipv4Addr::UNSPECIFIED;
-        let mut message = Message::new_with_id(self.number, none, none, none, none, &self.hardware);
+        let mut message = Message::new_with_id(self.xid, none, none, none, none, &self.hardware);
         // The client may not have an address yet at which it could receive a unicast reply.
         message.set_flags(Flags::default().set_broadcast());
         message.opts_mut().insert(DhcpOption::MessageType(kind));
@@ -134,14 +134,14 @@ impl Talk {
     }
 
     /// Sends a message and waits for a reply of the given type.
-    fn say(&self, message: &Message, wanted: MessageType) -> io::Result<Message> {
+    fn exchange(&self, message: &Message, wanted: MessageType) -> io::Result<Message> {
         let mut bytes = message.to_vec().map_err(io::Error::other)?;
-        bytes.resize(bytes.len().max(SHORTEST), 0);
-        self.socket.send_to(&bytes, SocketAddr::from((Ipv4Addr::BROADCAST, SERVER)))?;
-        let until = Instant::now() + ANSWER;
+        bytes.resize(bytes.len().max(MIN_MESSAGE_SIZE), 0);
+        self.socket.send_to(&bytes, SocketAddr::from((Ipv4Addr::BROADCAST, SERVER_PORT)))?;
+        let deadline = Instant::now() + REPLY_TIMEOUT;
         let mut buffer = [0; 1500];
         loop {
-            let left = until.saturating_duration_since(Instant::now());
+            let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "no reply from a server"));
             }
@@ -156,12 +156,12 @@ impl Talk {
                 Err(error) => return Err(error),
             };
             // Ignore malformed messages and those of other transactions.
-            let Ok(answer) = Message::decode(&mut Decoder::new(&buffer[..length])) else { continue };
-            if answer.xid() != self.number {
+            let Ok(reply) = Message::decode(&mut Decoder::new(&buffer[..length])) else { continue };
+            if reply.xid() != self.xid {
                 continue;
             }
-            match answer.opts().msg_type() {
-                Some(kind) if kind == wanted => return Ok(answer),
+            match reply.opts().msg_type() {
+                Some(kind) if kind == wanted => return Ok(reply),
                 Some(MessageType::Nak) => return Err(io::Error::new(REFUSED, "the server sent DHCPNAK")),
                 _ => {}
             }
@@ -169,8 +169,8 @@ impl Talk {
     }
 }
 
-fn lease(answer: &Message) -> Lease {
-    let option = |code| answer.opts().get(code);
+fn lease(reply: &Message) -> Lease {
+    let option = |code| reply.opts().get(code);
     let mask = match option(OptionCode::SubnetMask) {
         Some(DhcpOption::SubnetMask(mask)) => u32::from(*mask),
         _ => u32::from(Ipv4Addr::new(255, 255, 255, 0)),
@@ -185,10 +185,10 @@ fn lease(answer: &Message) -> Lease {
     };
     let time = match option(OptionCode::AddressLeaseTime) {
         Some(DhcpOption::AddressLeaseTime(seconds)) => Duration::from_secs((*seconds).into()),
-        _ => LEASE,
+        _ => DEFAULT_LEASE_TIME,
     };
-    let address = Address { ip: answer.yiaddr(), prefix: mask.leading_ones() as u8, gateway, nameservers };
-    Lease { address, ends: Instant::now() + time }
+    let address = Address { ip: reply.yiaddr(), prefix: mask.leading_ones() as u8, gateway, nameservers };
+    Lease { address, expires: Instant::now() + time }
 }
 
 /// Binds a socket to an interface, so that it can send before any route exists.
@@ -211,31 +211,31 @@ fn bind_to(socket: &UdpSocket, interface: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn lease(ends: Instant) -> Option<Lease> {
+    fn lease(expires: Instant) -> Option<Lease> {
         let address = Address { ip: Ipv4Addr::new(10, 0, 0, 7), prefix: 24, gateway: None, nameservers: Vec::new() };
-        Some(Lease { address, ends })
+        Some(Lease { address, expires })
     }
 
     #[test]
     fn lease_is_renewed_from_half_time_until_expiry() {
-        let (mut client, begun) = (Client::default(), Instant::now());
-        let mut now = begun + client.take(lease(begun + Duration::from_secs(400)), begun);
-        let mut asked = Vec::new();
+        let (mut client, started) = (Client::default(), Instant::now());
+        let mut now = started + client.update(lease(started + Duration::from_secs(400)), started);
+        let mut attempts = Vec::new();
         while client.address().is_some() {
-            asked.push((now - begun).as_secs());
-            now += client.take(None, now);
+            attempts.push((now - started).as_secs());
+            now += client.update(None, now);
         }
-        assert_eq!(asked, [200, 202, 206, 214, 230, 262, 322, 382, 400]);
+        assert_eq!(attempts, [200, 202, 206, 214, 230, 262, 322, 382, 400]);
         for _ in 0..100 {
-            assert_eq!(client.take(None, now), LONGEST);
+            assert_eq!(client.update(None, now), MAX_BACKOFF);
         }
-        client.hurry();
-        assert_eq!(client.take(None, now), FIRST);
+        client.reset_backoff();
+        assert_eq!(client.update(None, now), INITIAL_BACKOFF);
     }
 
     #[test]
     fn zero_lease_time_does_not_flood_server() {
         let now = Instant::now();
-        assert_eq!(Client::default().take(lease(now), now), FIRST);
+        assert_eq!(Client::default().update(lease(now), now), INITIAL_BACKOFF);
     }
 }

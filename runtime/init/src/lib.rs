@@ -15,9 +15,9 @@ mod modules;
 mod mounts;
 mod network;
 mod power;
-mod say;
+mod logging;
 mod stdio;
-mod sticks;
+mod usb;
 mod supervise;
 mod watchdog;
 
@@ -28,7 +28,7 @@ use husk_agent::AgentConfiguration;
 
 use self::board::Board;
 use self::power::Power;
-use self::say::say;
+use self::logging::log;
 use self::watchdog::Watchdog;
 
 /// Mount point of the persistent data partition.
@@ -39,7 +39,7 @@ pub const BOARD: &str = "/etc/husk/board.yaml";
 const CONFIG: &str = "/etc/husk/config.yaml";
 
 /// Returns whether this process is PID 1 and is named `init`. The kernel passes no subcommand that would identify it.
-pub fn is_called() -> bool {
+pub fn is_pid1_init() -> bool {
     let name = std::env::args_os().next().unwrap_or_default();
     std::process::id() == 1 && Path::new(&name).file_name().is_some_and(|name| name == "init")
 }
@@ -55,26 +55,26 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
         return Err(NotProcessOne);
     }
     mounts::system();
-    say::begin();
-    let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::busy().unwrap_or_default());
-    say(format_args!("husk {version} on {}; kernel boot CPU time {busy:.2} s", std::env::consts::ARCH));
+    logging::open_console();
+    let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::cpu_seconds().unwrap_or_default());
+    log(format_args!("husk {version} on {}; kernel boot CPU time {busy:.2} s", std::env::consts::ARCH));
     let mut board = Board::read(board_file);
-    modules::load(modules::FIRST);
+    modules::load(modules::BOOT_ORDER);
     let watchdog = Watchdog::start(&board.watchdog());
     let data = mounts::data(&board.data, &watchdog);
     board.override_by(&Path::new(DATA).join("board.yaml"));
     watchdog.set(&board.watchdog());
     clock::set();
-    for folder in ["pods", "bundles", "trust.d"] {
+    for dir in ["pods", "bundles", "trust.d"] {
         // Needed on a new partition. The agent reports any problem with these directories.
-        let _ = std::fs::create_dir(Path::new(DATA).join(folder));
+        let _ = std::fs::create_dir(Path::new(DATA).join(dir));
     }
-    mounts::keep_crashes();
+    mounts::save_crash_logs();
     network::start(&board);
     journal::start();
     let power = supervise::run(&board, &config(), data, &watchdog);
     journal::write();
-    clock::keep();
+    clock::save();
     mounts::close(data);
     // A board that can only halt, not power off, must not be reset by the watchdog. One that hangs while rebooting
     // must be.
@@ -87,10 +87,10 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
 /// Returns the configuration on the data partition if it is valid, or else the image's. With an invalid one no agent
 /// would start, and the board could not be repaired.
 fn config() -> PathBuf {
-    let own = Path::new(DATA).join("config.yaml");
-    match own.exists().then(|| AgentConfiguration::read(&own)) {
-        Some(Ok(_)) => return own,
-        Some(Err(error)) => say(format_args!("{error}; falling back to {CONFIG}")),
+    let custom = Path::new(DATA).join("config.yaml");
+    match custom.exists().then(|| AgentConfiguration::read(&custom)) {
+        Some(Ok(_)) => return custom,
+        Some(Err(error)) => log(format_args!("{error}; falling back to {CONFIG}")),
         None => {}
     }
     CONFIG.into()

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use crate::say::say;
+use crate::logging::log;
 
 const INTERFACES: &str = "/sys/class/net";
 /// Time after which a missing interface is logged.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WARN_AFTER: Duration = Duration::from_secs(30);
 /// Interval at which the interface is polled.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An interface, between two changes of its carrier.
 #[derive(PartialEq, Eq)]
@@ -25,15 +25,15 @@ pub(crate) struct Link {
 impl Link {
     /// Waits for the named interface, or for the first one in name order.
     pub(crate) fn wait_for(wanted: Option<&str>) -> Self {
-        let mut tell_at = Some(Instant::now() + PATIENCE);
+        let mut warn_at = Some(Instant::now() + WARN_AFTER);
         loop {
             if let Some(link) = Self::find(wanted) {
                 return link;
             }
-            if tell_at.take_if(|at| *at < Instant::now()).is_some() {
-                say("no network interface found; continuing without a network until one appears");
+            if warn_at.take_if(|at| *at < Instant::now()).is_some() {
+                log("no network interface found; continuing without a network until one appears");
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -46,11 +46,11 @@ impl Link {
 
     /// Waits for `time` and returns `true`. Returns `false` early if the link changes or is no longer the selected
     /// interface.
-    pub(crate) fn lasts(&self, wanted: Option<&str>, time: Duration) -> bool {
-        let begun = Instant::now();
+    pub(crate) fn is_stable_for(&self, wanted: Option<&str>, time: Duration) -> bool {
+        let started = Instant::now();
         while Self::find(wanted).as_ref() == Some(self) {
-            let Some(left) = time.checked_sub(begun.elapsed()) else { return true };
-            thread::sleep(left.min(LOOK));
+            let Some(left) = time.checked_sub(started.elapsed()) else { return true };
+            thread::sleep(left.min(POLL_INTERVAL));
         }
         false
     }

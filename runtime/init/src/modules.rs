@@ -6,23 +6,23 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use crate::say::say;
+use crate::logging::log;
 
 /// Directory of the modules and of the order files, which list one module per line, each after its dependencies.
-const FOLDER: &str = "/lib/modules";
+const MODULES_DIR: &str = "/lib/modules";
 /// Order files: the modules that the board and its pods need at boot, and those for USB drives, which no pod waits for.
-pub(crate) const FIRST: &str = "order";
-pub(crate) const OF_STICKS: &str = "order.sticks";
+pub(crate) const BOOT_ORDER: &str = "order";
+pub(crate) const USB_ORDER: &str = "order.sticks";
 /// The `statfs` file system types of tmpfs and ramfs.
 const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// Loads the modules listed in an order file. A module that is missing or rejected is logged and skipped.
 pub(crate) fn load(order: &str) {
-    let folder = Path::new(FOLDER);
-    let Ok(order) = fs::read_to_string(folder.join(order)) else { return };
+    let dir = Path::new(MODULES_DIR);
+    let Ok(order) = fs::read_to_string(dir.join(order)) else { return };
     let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     for name in order.split_whitespace() {
-        let path = folder.join(name);
+        let path = dir.join(name);
         let parameters = CString::new(parameters(name, &command_line)).unwrap_or_default();
         let loaded = File::open(&path).and_then(|file| match rustix::system::finit_module(&file, &parameters, 0) {
             // `EEXIST`: the module is already loaded.
@@ -30,10 +30,10 @@ pub(crate) fn load(order: &str) {
             Err(error) => Err(error.into()),
         });
         if let Err(error) = loaded {
-            say(format_args!("{}: cannot load kernel module: {error}", path.display()));
+            log(format_args!("{}: cannot load kernel module: {error}", path.display()));
         }
         // Files in an initramfs occupy RAM. Delete them to free it for pods.
-        if rustix::fs::statfs(folder).is_ok_and(|about| IN_MEMORY.contains(&(about.f_type as u32))) {
+        if rustix::fs::statfs(dir).is_ok_and(|stat| IN_MEMORY.contains(&(stat.f_type as u32))) {
             let _ = fs::remove_file(path);
         }
     }

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
 use crate::board::Data;
-use crate::say::say;
+use crate::logging::log;
 use crate::watchdog::Watchdog;
 use crate::{DATA, disks, journal, supervise};
 
 /// Maximum number of kernel crash logs to keep.
-const MOST_CRASHES: usize = 10;
+const MAX_CRASH_LOGS: usize = 10;
 const CRASHES: &str = "crashes";
 
 /// The standard virtual file systems.
@@ -30,15 +30,15 @@ const PSTORE: &str = "/sys/fs/pstore";
 
 /// Mounts the standard virtual file systems.
 pub(crate) fn system() {
-    for (device, place, kind, options) in SYSTEM {
-        let _ = fs::create_dir_all(place);
-        let flags = MountFlags::NOSUID | if *place == "/dev" { MountFlags::empty() } else { MountFlags::NODEV };
+    for (device, mount_point, kind, options) in SYSTEM {
+        let _ = fs::create_dir_all(mount_point);
+        let flags = MountFlags::NOSUID | if *mount_point == "/dev" { MountFlags::empty() } else { MountFlags::NODEV };
         let options = std::ffi::CString::new(*options).unwrap_or_default();
         // Some kernels have already mounted devtmpfs.
-        if let Err(error) = mount(*device, *place, *kind, flags, &*options)
+        if let Err(error) = mount(*device, *mount_point, *kind, flags, &*options)
             && error != rustix::io::Errno::BUSY
         {
-            say(format_args!("{place}: cannot mount {kind}: {error}"));
+            log(format_args!("{mount_point}: cannot mount {kind}: {error}"));
         }
     }
 }
@@ -57,9 +57,9 @@ pub(crate) enum Mounted {
 impl Mounted {
     /// Returns a problem that a reboot may fix. A card that was read-only at boot stays so, and its pods are left
     /// running.
-    pub(crate) fn trouble(self) -> Option<&'static str> {
+    pub(crate) fn problem(self) -> Option<&'static str> {
         match self {
-            Self::Partition => journal::is_refused().then_some("data partition is no longer writable"),
+            Self::Partition => journal::is_unwritable().then_some("data partition is no longer writable"),
             Self::ReadOnly => None,
             Self::Memory => Some("no data partition"),
         }
@@ -70,8 +70,8 @@ impl Mounted {
 pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     let _ = fs::create_dir_all(DATA);
     let (name, kind) = (&data.device, data.file_system.as_str());
-    let until = Instant::now() + Duration::from_secs(data.wait_seconds);
-    while disks::find(name).is_none() && Instant::now() < until {
+    let deadline = Instant::now() + Duration::from_secs(data.wait_seconds);
+    while disks::find(name).is_none() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(50));
         watchdog.step();
     }
@@ -79,24 +79,24 @@ pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     match disks::find(name).map(|device| (mount(&device, DATA, kind, flags, None), device)) {
         Some((Ok(()), _)) => return Mounted::Partition,
         Some((Err(error), device)) => {
-            say(format_args!("{name}: cannot mount as {kind} ({error})"));
-            if below_memory(&device, kind, flags).is_ok() {
-                say(format_args!("{name}: mounted read-only; changes will not be saved"));
+            log(format_args!("{name}: cannot mount as {kind} ({error})"));
+            if mount_with_overlay(&device, kind, flags).is_ok() {
+                log(format_args!("{name}: mounted read-only; changes will not be saved"));
                 return Mounted::ReadOnly;
             }
         }
-        None => say(format_args!("{name}: no such partition")),
+        None => log(format_args!("{name}: no such partition")),
     }
-    say("no data partition: changes are kept in memory and will be lost at power-off");
+    log("no data partition: changes are kept in memory and will be lost at power-off");
     if let Err(error) = mount("tmpfs", DATA, "tmpfs", flags, Some(c"mode=0755,size=50%")) {
-        say(format_args!("{DATA}: cannot mount tmpfs: {error}"));
+        log(format_args!("{DATA}: cannot mount tmpfs: {error}"));
     }
     Mounted::Memory
 }
 
 /// Mounts a read-only partition, such as a worn-out SD card, under a tmpfs overlay, because the agent cannot run
 /// without writing.
-fn below_memory(device: &Path, kind: &str, flags: MountFlags) -> std::io::Result<()> {
+fn mount_with_overlay(device: &Path, kind: &str, flags: MountFlags) -> std::io::Result<()> {
     ["/run/card", "/run/changes"].into_iter().try_for_each(fs::create_dir_all)?;
     let read_only = flags | MountFlags::RDONLY;
     // After a power cut the file system journal needs replaying, which also requires writes.
@@ -117,28 +117,28 @@ pub(crate) fn crashes() -> Vec<PathBuf> {
 }
 
 /// Moves the previous boot's kernel crash logs from pstore to the data partition.
-pub(crate) fn keep_crashes() {
+pub(crate) fn save_crash_logs() {
     if mount("pstore", PSTORE, "pstore", MountFlags::NOSUID | MountFlags::NODEV, None).is_err() {
         return;
     }
-    let folder = Path::new(DATA).join(CRASHES);
+    let dir = Path::new(DATA).join(CRASHES);
     for record in fs::read_dir(PSTORE).into_iter().flatten().flatten() {
         let name = record.file_name().to_string_lossy().into_owned();
-        let kept = fs::create_dir_all(&folder).and_then(|()| {
+        let kept = fs::create_dir_all(&dir).and_then(|()| {
             let text = fs::read(record.path())?;
-            fs::write(folder.join(format!("{}-{name}", supervise::wall_seconds())), text)
+            fs::write(dir.join(format!("{}-{name}", supervise::wall_seconds())), text)
         });
         match kept {
             Ok(()) => {
-                say(format_args!("the kernel crashed in the previous boot; its log is in {}", folder.display()));
+                log(format_args!("the kernel crashed in the previous boot; its log is in {}", dir.display()));
                 rustix::fs::sync();
                 let _ = fs::remove_file(record.path());
             }
-            Err(error) => say(format_args!("{name}: cannot save the kernel crash log: {error}")),
+            Err(error) => log(format_args!("{name}: cannot save the kernel crash log: {error}")),
         }
     }
     // Delete the oldest logs.
-    for old in crashes().iter().rev().skip(MOST_CRASHES) {
+    for old in crashes().iter().rev().skip(MAX_CRASH_LOGS) {
         let _ = fs::remove_file(old);
     }
 }
@@ -153,7 +153,7 @@ pub(crate) fn close(data: Mounted) {
     if rustix::mount::unmount(DATA, UnmountFlags::empty()).is_err() {
         let read_only = MountFlags::RDONLY;
         if let Err(error) = rustix::mount::mount_remount(DATA, read_only, c"") {
-            say(format_args!("{DATA}: cannot unmount or remount read-only: {error}"));
+            log(format_args!("{DATA}: cannot unmount or remount read-only: {error}"));
         }
     }
 }

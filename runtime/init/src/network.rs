@@ -12,10 +12,10 @@ use rustix::net::{AddressFamily, SocketType, socket};
 use crate::board::{Board, Network};
 use crate::dhcp;
 use crate::link::Link;
-use crate::say::say;
+use crate::logging::log;
 
 /// Delay before retrying after the kernel rejects a configuration.
-const AGAIN: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// IPv4 configuration of an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,45 +31,45 @@ pub(crate) fn start(board: &Board) {
     if let Some(name) = &board.hostname
         && let Err(error) = rustix::system::sethostname(name.as_bytes())
     {
-        say(format_args!("{name}: cannot set the hostname: {error}"));
+        log(format_args!("{name}: cannot set the hostname: {error}"));
     }
     if let Err(error) = up("lo") {
-        say(format_args!("lo: cannot bring up the interface: {error}"));
+        log(format_args!("lo: cannot bring up the interface: {error}"));
     }
     let Some(network) = board.network.clone() else { return };
     let fixed = parse(&network);
     if fixed.is_none() && network.address != "dhcp" {
         // Fall back to DHCP: a board without an address could not be repaired remotely.
-        let wrong = &network.address;
-        say(format_args!("network.address: `{wrong}` is not a valid address such as 10.0.0.7/24; using dhcp"));
+        let invalid = &network.address;
+        log(format_args!("network.address: `{invalid}` is not a valid address such as 10.0.0.7/24; using dhcp"));
     }
-    thread::spawn(move || keep(network.interface.as_deref(), fixed.as_ref()));
+    thread::spawn(move || maintain(network.interface.as_deref(), fixed.as_ref()));
 }
 
 /// Keeps an interface configured, with a static address or by DHCP, for as long as the board runs.
-fn keep(interface: Option<&str>, fixed: Option<&Address>) -> ! {
-    let (mut client, mut given) = (dhcp::Client::default(), None);
+fn maintain(interface: Option<&str>, fixed: Option<&Address>) -> ! {
+    let (mut client, mut assigned) = (dhcp::Client::default(), None);
     loop {
         let link = Link::wait_for(interface);
-        given.take_if(|(index, _)| *index != link.index);
-        client.hurry();
-        let mut turn = || -> io::Result<Duration> {
+        assigned.take_if(|(index, _)| *index != link.index);
+        client.reset_backoff();
+        let mut attempt = || -> io::Result<Duration> {
             up(&link.name)?;
-            let pause = if fixed.is_some() { Duration::MAX } else { client.ask(&link.name) };
+            let pause = if fixed.is_some() { Duration::MAX } else { client.acquire(&link.name) };
             let address = fixed.or(client.address());
-            if address != given.as_ref().map(|(_, address)| address) {
+            if address != assigned.as_ref().map(|(_, address)| address) {
                 // The old address is removed even if `configure` fails.
-                given = None;
+                assigned = None;
                 configure(&link.name, address)?;
-                given = address.map(|address| (link.index, address.clone()));
+                assigned = address.map(|address| (link.index, address.clone()));
             }
             Ok(pause)
         };
-        let refused = |error| {
-            say(format_args!("{}: cannot configure the interface: {error}", link.name));
-            AGAIN
+        let on_error = |error| {
+            log(format_args!("{}: cannot configure the interface: {error}", link.name));
+            RETRY_DELAY
         };
-        while link.lasts(interface, turn().unwrap_or_else(refused)) {}
+        while link.is_stable_for(interface, attempt().unwrap_or_else(on_error)) {}
     }
 }
 
@@ -85,35 +85,35 @@ fn configure(interface: &str, address: Option<&Address>) -> io::Result<()> {
     // Clearing the address also removes its routes.
     let mut request = Request::of(interface)?;
     request.0.ifr_ifru.ifru_addr = socket_address(Ipv4Addr::UNSPECIFIED);
-    request.order(libc::SIOCSIFADDR)?;
+    request.ioctl(libc::SIOCSIFADDR)?;
     let Some(Address { ip, prefix, gateway, nameservers }) = address else {
-        say(format_args!("{interface}: address lost"));
+        log(format_args!("{interface}: address lost"));
         return Ok(());
     };
-    give(interface, *ip, *prefix)?;
+    set_address(interface, *ip, *prefix)?;
     // Without a gateway the board is still reachable from its own subnet.
-    let by = match gateway.map(|gateway| (gateway, route(gateway))) {
+    let via = match gateway.map(|gateway| (gateway, route(gateway))) {
         Some((gateway, Ok(()))) => format!(" via {gateway}"),
         Some((gateway, Err(error))) => format!("; cannot use gateway {gateway}: {error}"),
         None => String::new(),
     };
-    say(format_args!("{interface}: {ip}/{prefix}{by}"));
+    log(format_args!("{interface}: {ip}/{prefix}{via}"));
     let servers: String = nameservers.iter().map(|server| format!("nameserver {server}\n")).collect();
     if !servers.is_empty()
         && let Err(error) = fs::create_dir_all("/etc").and_then(|()| fs::write(Path::new("/etc/resolv.conf"), servers))
     {
-        say(format_args!("/etc/resolv.conf: {error}"));
+        log(format_args!("/etc/resolv.conf: {error}"));
     }
     Ok(())
 }
 
-fn give(interface: &str, ip: Ipv4Addr, prefix: u8) -> io::Result<()> {
+fn set_address(interface: &str, ip: Ipv4Addr, prefix: u8) -> io::Result<()> {
     let mask = Ipv4Addr::from(u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0));
     let mut request = Request::of(interface)?;
     request.0.ifr_ifru.ifru_addr = socket_address(ip);
-    request.order(libc::SIOCSIFADDR)?;
+    request.ioctl(libc::SIOCSIFADDR)?;
     request.0.ifr_ifru.ifru_netmask = socket_address(mask);
-    request.order(libc::SIOCSIFNETMASK)
+    request.ioctl(libc::SIOCSIFNETMASK)
 }
 
 /// Adds the default route.
@@ -124,16 +124,16 @@ fn route(gateway: Ipv4Addr) -> io::Result<()> {
     route.rt_genmask = socket_address(Ipv4Addr::UNSPECIFIED);
     route.rt_gateway = socket_address(gateway);
     route.rt_flags = libc::RTF_UP | libc::RTF_GATEWAY;
-    order(libc::SIOCADDRT, &mut route)
+    ioctl(libc::SIOCADDRT, &mut route)
 }
 
 fn up(interface: &str) -> io::Result<()> {
     let mut request = Request::of(interface)?;
-    request.order(libc::SIOCGIFFLAGS)?;
+    request.ioctl(libc::SIOCGIFFLAGS)?;
     // SAFETY: the kernel has just written this member.
     let flags = unsafe { request.0.ifr_ifru.ifru_flags };
     request.0.ifr_ifru.ifru_flags = flags | libc::IFF_UP as libc::c_short;
-    request.order(libc::SIOCSIFFLAGS)
+    request.ioctl(libc::SIOCSIFFLAGS)
 }
 
 /// Argument of an interface ioctl.
@@ -152,15 +152,15 @@ impl Request {
         Ok(Self(request))
     }
 
-    fn order(&mut self, what: libc::c_ulong) -> io::Result<()> {
-        order(what, &mut self.0)
+    fn ioctl(&mut self, request: libc::c_ulong) -> io::Result<()> {
+        ioctl(request, &mut self.0)
     }
 }
 
-fn order<T>(what: libc::c_ulong, with: &mut T) -> io::Result<()> {
+fn ioctl<T>(request: libc::c_ulong, argument: &mut T) -> io::Result<()> {
     let socket = socket(AddressFamily::INET, SocketType::DGRAM, None)?;
     // SAFETY: every caller passes the struct that its request expects, and the struct outlives the call.
-    match unsafe { libc::ioctl(socket.as_raw_fd(), what as _, with as *mut T) } {
+    match unsafe { libc::ioctl(socket.as_raw_fd(), request as _, argument as *mut T) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
@@ -182,13 +182,13 @@ mod tests {
 
     #[test]
     fn address_requires_a_prefix_length() {
-        let of = |address: &str| {
+        let parse_address = |address: &str| {
             parse(&Network { interface: None, address: address.into(), gateway: None, nameservers: Vec::new() })
         };
-        let address = of("192.168.1.7/24").expect("an address");
+        let address = parse_address("192.168.1.7/24").expect("an address");
         assert_eq!((address.ip, address.prefix), (Ipv4Addr::new(192, 168, 1, 7), 24));
-        for wrong in ["192.168.1.7", "192.168.1/24", "192.168.1.7/33", "fe80::1/64", "/24", "dhcp"] {
-            assert_eq!(of(wrong), None, "{wrong}");
+        for invalid in ["192.168.1.7", "192.168.1/24", "192.168.1.7/33", "fe80::1/64", "/24", "dhcp"] {
+            assert_eq!(parse_address(invalid), None, "{invalid}");
         }
     }
 }

@@ -7,8 +7,8 @@ use std::sync::mpsc::Sender;
 
 use rustix::system::{RebootCommand, reboot};
 
-use crate::say::say;
-use crate::supervise::Happened;
+use crate::logging::log;
+use crate::supervise::Event;
 
 /// The final action of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Power {
             Self::Reboot => RebootCommand::Restart,
         };
         if let Err(error) = reboot(command) {
-            say(format_args!("cannot power off or reboot: {error}; it is safe to cut the power"));
+            log(format_args!("cannot power off or reboot: {error}; it is safe to cut the power"));
         }
         loop {
             std::thread::park();
@@ -39,20 +39,20 @@ impl Power {
 const EV_KEY: u16 = 1;
 const KEY_POWER: u16 = 116;
 /// Event value of a key press.
-const DOWN: i32 = 1;
+const KEY_PRESSED: i32 = 1;
 
 /// Starts a thread per input device that waits for the power button.
-pub(crate) fn watch_buttons(tell: &Sender<Happened>) {
+pub(crate) fn watch_buttons(sender: &Sender<Event>) {
     for entry in std::fs::read_dir("/dev/input").into_iter().flatten().flatten() {
         if !entry.file_name().as_bytes().starts_with(b"event") {
             continue;
         }
-        let (Ok(device), tell) = (File::open(entry.path()), tell.clone()) else { continue };
-        std::thread::spawn(move || watch(device, &tell));
+        let (Ok(device), sender) = (File::open(entry.path()), sender.clone()) else { continue };
+        std::thread::spawn(move || watch(device, &sender));
     }
 }
 
-fn watch(mut device: File, tell: &Sender<Happened>) {
+fn watch(mut device: File, sender: &Sender<Event>) {
     // `struct input_event`: a two-word timestamp, then type, code and value.
     const TIME: usize = 2 * size_of::<usize>();
     let mut event = [0; TIME + 8];
@@ -60,8 +60,8 @@ fn watch(mut device: File, tell: &Sender<Happened>) {
         let kind = u16::from_ne_bytes([event[TIME], event[TIME + 1]]);
         let code = u16::from_ne_bytes([event[TIME + 2], event[TIME + 3]]);
         let value = i32::from_ne_bytes([event[TIME + 4], event[TIME + 5], event[TIME + 6], event[TIME + 7]]);
-        if (kind, code, value) == (EV_KEY, KEY_POWER, DOWN) {
-            let _ = tell.send(Happened::Asked(Power::Off, "the power button was pressed"));
+        if (kind, code, value) == (EV_KEY, KEY_POWER, KEY_PRESSED) {
+            let _ = sender.send(Event::Shutdown(Power::Off, "the power button was pressed"));
         }
     }
 }

@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 use rustix::ioctl::{Updater, opcode};
 
 use crate::board;
-use crate::say::say;
+use crate::logging::log;
 
 /// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
 const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);
 /// Interval at which the watchdog is fed.
-const MEAL: Duration = Duration::from_secs(1);
+const FEED_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time between two progress reports. Init exceeds it only if it hangs, for example on an unresponsive SD card.
-const LONGEST_STEP: Duration = Duration::from_secs(180);
+const MAX_STEP_TIME: Duration = Duration::from_secs(180);
 
 /// Handle to the watchdog. Does nothing if the board has none.
 pub(crate) struct Watchdog(Arc<Mutex<State>>);
@@ -39,9 +39,9 @@ impl Watchdog {
         let fed = Self(watchdog.0.clone());
         thread::spawn(move || {
             loop {
-                thread::sleep(MEAL);
+                thread::sleep(FEED_INTERVAL);
                 let State { device, step } = &mut *fed.state();
-                if let Some(device) = device.as_mut().filter(|_| step.elapsed() < LONGEST_STEP) {
+                if let Some(device) = device.as_mut().filter(|_| step.elapsed() < MAX_STEP_TIME) {
                     let _ = device.write_all(b"w");
                 }
             }
@@ -53,8 +53,8 @@ impl Watchdog {
     pub(crate) fn set(&self, board: &board::Watchdog) {
         self.stop();
         match self.open(board) {
-            Ok(seconds) => say(format_args!("{}: timeout {seconds} s", board.device.display())),
-            Err(error) => say(format_args!(
+            Ok(seconds) => log(format_args!("{}: timeout {seconds} s", board.device.display())),
+            Err(error) => log(format_args!(
                 "{}: cannot set the timeout to {} s: {error}",
                 board.device.display(),
                 board.timeout_seconds

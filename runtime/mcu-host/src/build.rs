@@ -21,12 +21,12 @@ use husk_node::{Process, shares};
 use serde_json::json;
 
 use crate::modules::{Module, Modules, saturated};
-use crate::{fields, words};
+use crate::{fields, messages};
 
 /// Probe command that reads the readiness flag that the container has set.
-const FLAG: [&str; 2] = ["husk", "ready"];
+const READY_FLAG_COMMAND: [&str; 2] = ["husk", "ready"];
 /// Maximum timeout of an exec probe in seconds, since it blocks the probes of other pods.
-const LONGEST_PROBE: u32 = 10;
+const MAX_PROBE_TIMEOUT_SECONDS: u32 = 10;
 /// Bytes by which the memory of a probe, a hook, or a container without a limit may grow.
 const GROWTH: u64 = 512;
 
@@ -57,19 +57,19 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
                 let (line, path) = (Some(document.line_of(path)), path.to_owned());
                 Problem { file: file.clone(), document: document.index, line, path, message }
             };
-            let mut wrong = |path: &str, message: &str| built.errors.push(problem(path, message.to_owned()));
+            let mut report = |path: &str, message: &str| built.errors.push(problem(path, message.to_owned()));
             let Some(mut pod) =
                 husk_api::pod_of(&document.object).filter(|_| matches!(document.object, Object::Pod(_)))
             else {
-                wrong("kind", "a board supports only pods: write a Pod");
+                report("kind", "a board supports only pods: write a Pod");
                 continue;
             };
             husk_api::default_pod(&mut pod);
             let namespace = pod.metadata.namespace.get_or_insert_with(|| DEFAULT_NAMESPACE.into()).clone();
             if pod.metadata.name.clone().is_none_or(|name| !names.insert((namespace, name))) {
-                wrong("metadata.name", "each pod of a bundle needs a unique name");
+                report("metadata.name", "each pod of a bundle needs a unique name");
             }
-            pods.extend(builder.pod(pod, Path::new(file).parent().unwrap_or(Path::new("")), &mut wrong)?);
+            pods.extend(builder.pod(pod, Path::new(file).parent().unwrap_or(Path::new("")), &mut report)?);
             places.push(problem("spec", String::new()));
         }
         built.errors.extend(decoded.errors);
@@ -93,14 +93,14 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
     let mut admission = Admission::new(board, manifest.engine_heap);
     for (pod, place) in manifest.pods.iter().zip(places) {
         if let Err(rejection) = admission.admit(&pod, &mut |_, _| {}) {
-            built.rejected.push(Problem { message: words::rejection(board, rejection).1, ..place });
+            built.rejected.push(Problem { message: messages::rejection(board, rejection).1, ..place });
         }
     }
     built.bundle = bundle::write(&manifest, &builder.modules.code);
-    let (size, room) = (built.bundle.len(), board.slot(Slot::A).len());
+    let (size, capacity) = (built.bundle.len(), board.slot(Slot::A).len());
     ensure!(
-        size <= room,
-        "the bundle has {size} bytes, but a slot of {} holds {room}: make its modules smaller",
+        size <= capacity,
+        "the bundle has {size} bytes, but a slot of {} holds {capacity}: make its modules smaller",
         board.name
     );
     Ok(built)
@@ -113,8 +113,8 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
 pub fn flash_image(firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
     let board = Board::named(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
     ensure!(!firmware.starts_with(b"\x7fELF"), "the firmware is an ELF file: use firmware.bin");
-    let is_its = firmware.windows(board.name.len()).any(|bytes| bytes == board.name.as_bytes());
-    ensure!(is_its, "the bundle is for {}, but the firmware is not", board.name);
+    let is_for_board = firmware.windows(board.name.len()).any(|bytes| bytes == board.name.as_bytes());
+    ensure!(is_for_board, "the bundle is for {}, but the firmware is not", board.name);
     let mut flash = vec![0xff; board.state().end];
     for (bytes, place) in [(firmware, 0..board.key().start), (key, board.key()), (bundle, board.slot(Slot::A))] {
         flash[place]
@@ -141,10 +141,10 @@ struct Program {
 
 impl Program {
     /// Selects the exported function that the first argument names, or `_start` if there is none.
-    fn new(module: Module, words: &[String]) -> Result<Self> {
-        let named = words.first().and_then(|word| module.functions.get(word));
+    fn new(module: Module, argv: &[String]) -> Result<Self> {
+        let named = argv.first().and_then(|word| module.functions.get(word));
         let function = named.or(module.functions.get("_start")).context("module exports no function `_start`")?.clone();
-        Ok(Self { function, arguments: strings(words), memory: module.memory + GROWTH, module })
+        Ok(Self { function, arguments: strings(argv), memory: module.memory + GROWTH, module })
     }
 
     fn command(&self) -> Command<'_> {
@@ -155,8 +155,8 @@ impl Program {
 
 impl Builder<'_> {
     /// Encodes a pod for the manifest's pod list. The result is meaningless if an invalid field was reported.
-    fn pod(&mut self, mut pod: k8s::Pod, folder: &Path, wrong: &mut dyn FnMut(&str, &str)) -> Result<Vec<u8>> {
-        fields::unsupported(&serde_json::to_value(&pod)?).iter().for_each(|(path, why)| wrong(path, why));
+    fn pod(&mut self, mut pod: k8s::Pod, dir: &Path, report: &mut dyn FnMut(&str, &str)) -> Result<Vec<u8>> {
+        fields::unsupported(&serde_json::to_value(&pod)?).iter().for_each(|(path, why)| report(path, why));
         let spec = husk_api::core_spec(&pod);
         pod.spec.get_or_insert_default().node_name = Some(self.board.name.into());
         let written = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
@@ -167,9 +167,9 @@ impl Builder<'_> {
                 ContainerKind::Init => (format!("spec.initContainers[{at}]"), Kind::Init),
                 _ => (format!("spec.containers[{}]", at - spec.init_containers.len()), Kind::App),
             };
-            match self.container(&pod, written, (kind, container), folder) {
+            match self.container(&pod, written, (kind, container), dir) {
                 Ok(bytes) => containers.extend(bytes),
-                Err((field, error)) => wrong(&format!("{path}.{field}"), &format!("{error:#}")),
+                Err((field, error)) => report(&format!("{path}.{field}"), &format!("{error:#}")),
             }
         }
         let mut object = serde_json::to_value(&pod)?;
@@ -178,7 +178,7 @@ impl Builder<'_> {
         Ok(List::bytes_of(&Pod {
             object: object.to_string().as_bytes(),
             cpu: cpu(shares::of_pod(&spec)),
-            spec: &postcard::to_allocvec(&(PodMeta { namespace, name, ..PodMeta::default() }, lifecycle_of(spec)))?,
+            spec: &postcard::to_allocvec(&(PodMeta { namespace, name, ..PodMeta::default() }, lifecycle_spec(spec)))?,
             containers: List::new(&containers),
         }))
     }
@@ -189,15 +189,15 @@ impl Builder<'_> {
         pod: &k8s::Pod,
         written: &k8s::Container,
         (kind, spec): (Kind, &ContainerSpec),
-        folder: &Path,
+        dir: &Path,
     ) -> Result<Vec<u8>, (&'static str, anyhow::Error)> {
         let devices = self.devices(&spec.resources).map_err(|error| ("resources.limits", error))?;
         let process = Process::of(pod, written, &()).map_err(|error| ("env", anyhow!(error)))?;
-        let path = self.images.file(&spec.image, folder).map_err(|error| ("image", anyhow!(error)))?;
+        let path = self.images.file(&spec.image, dir).map_err(|error| ("image", anyhow!(error)))?;
         let image = Image::open(&path).map_err(|error| ("image", error.into()))?;
         let mut program = |command: &[String], args: &[String]| {
             let found = image.program(command, args).map_err(anyhow::Error::from);
-            let program = found.and_then(|(binary, words)| Program::new(self.modules.add(binary)?, &words));
+            let program = found.and_then(|(binary, argv)| Program::new(self.modules.add(binary)?, &argv));
             program.map_err(|error| ("image", error.context(path.display().to_string())))
         };
         let mut main = program(&process.command, &process.args)?;
@@ -215,14 +215,14 @@ impl Builder<'_> {
         for (kind, probe) in
             ProbeKind::ALL.into_iter().zip([&written.liveness_probe, &written.readiness_probe, &written.startup_probe])
         {
-            let Some(words) = probe.as_ref().and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { continue };
+            let Some(argv) = probe.as_ref().and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { continue };
             let field = ["livenessProbe", "readinessProbe", "startupProbe"][kind as usize];
-            let words = husk_api::probe_command(written, words).map_err(|error| (field, error.into()))?;
-            let program = (words != FLAG).then(|| program(&words, &[])).transpose()?;
-            if program.is_some() && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > LONGEST_PROBE) {
+            let argv = husk_api::probe_command(written, argv).map_err(|error| (field, error.into()))?;
+            let program = (argv != READY_FLAG_COMMAND).then(|| program(&argv, &[])).transpose()?;
+            if program.is_some() && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > MAX_PROBE_TIMEOUT_SECONDS) {
                 return Err((
                     field,
-                    anyhow!("a board runs one exec probe at a time: set timeoutSeconds to {LONGEST_PROBE} or less"),
+                    anyhow!("a board runs one exec probe at a time: set timeoutSeconds to {MAX_PROBE_TIMEOUT_SECONDS} or less"),
                 ));
             }
             probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
@@ -230,10 +230,10 @@ impl Builder<'_> {
         for (hook, handler) in
             written.lifecycle.iter().flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
         {
-            let Some(words) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
+            let Some(argv) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
                 continue;
             };
-            hooks.extend(List::bytes_of(&(hook as u8, program(words, &[])?.command())));
+            hooks.extend(List::bytes_of(&(hook as u8, program(argv, &[])?.command())));
         }
         let env: Vec<_> = process.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Ok(List::bytes_of(&Container {
@@ -269,7 +269,7 @@ impl Builder<'_> {
 
 /// Strips a spec to the fields that the lifecycle engine needs. Admission fixes resources and placement for good, and
 /// each resource list would take half a kilobyte of the board's heap, in several copies.
-fn lifecycle_of(mut spec: PodSpec) -> PodSpec {
+fn lifecycle_spec(mut spec: PodSpec) -> PodSpec {
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
         (container.resources, container.resize_policy, container.hash, container.image_pull_policy) =
             Default::default();
@@ -283,8 +283,8 @@ fn cpu(share: CpuShare) -> Cpu {
     Cpu { request: saturated(share.request), limit: share.limit.map(saturated) }
 }
 
-fn strings(words: &[String]) -> Vec<u8> {
-    words.iter().flat_map(|word| word.bytes().chain([0])).collect()
+fn strings(argv: &[String]) -> Vec<u8> {
+    argv.iter().flat_map(|word| word.bytes().chain([0])).collect()
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ mod logs;
 mod mirror;
 mod modules;
 mod proxy;
-mod words;
+mod messages;
 
 pub use build::{Built, build, flash_image};
 pub use link::{Address, Link};
 pub use proxy::Proxy;
-pub use words::describe;
+pub use messages::describe;

@@ -16,11 +16,11 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 const BAUD: u32 = 115_200;
 /// Initial retransmission timeout. It doubles on each retry.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Overall timeout of a request. A hung board recovers within it, because its watchdog fires after eight seconds.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response in bytes. No board produces one this large.
-const MOST: u32 = 1 << 20;
+const MAX_RESPONSE_BYTES: u32 = 1 << 20;
 
 /// Address of a board.
 #[derive(Clone, Debug)]
@@ -86,17 +86,17 @@ impl Link {
     }
 
     /// Sends a request and waits for its acknowledgement.
-    pub fn order(&mut self, request: Request<'_>) -> Result<()> {
-        self.ask(request).map(drop)
+    pub fn send(&mut self, request: Request<'_>) -> Result<()> {
+        self.exchange(request).map(drop)
     }
 
     /// Reads all parts of a subject.
     pub fn read(&mut self, subject: Subject) -> Result<Vec<u8>> {
-        let (mut whole, begun) = (Vec::new(), Instant::now());
+        let (mut whole, start) = (Vec::new(), Instant::now());
         loop {
-            match self.ask(Request::Read { subject, offset: whole.len() as u32 }) {
+            match self.exchange(Request::Read { subject, offset: whole.len() as u32 }) {
                 Ok(Part { total, checksum, bytes }) => {
-                    ensure!(total < MOST, "{}: the response is too large", self.address);
+                    ensure!(total < MAX_RESPONSE_BYTES, "{}: the response is too large", self.address);
                     whole.extend(&bytes);
                     if whole.len() < total as usize && !bytes.is_empty() {
                         continue;
@@ -104,10 +104,10 @@ impl Link {
                         return Ok(whole);
                     }
                 }
-                Err(error) if is(&error, Refusal::Interrupted) => {}
+                Err(error) if is_refusal(&error, Refusal::Interrupted) => {}
                 Err(error) => return Err(error),
             }
-            ensure!(begun.elapsed() < PATIENCE, Refusal::Interrupted);
+            ensure!(start.elapsed() < REQUEST_TIMEOUT, Refusal::Interrupted);
             whole.clear();
         }
     }
@@ -120,14 +120,14 @@ impl Link {
     /// Resets the board. The request is not retransmitted, because that could reset twice, so this first checks that
     /// the board responds.
     pub fn reset(&mut self) -> Result<()> {
-        self.summary().and_then(|_| self.order(Request::Reset))
+        self.summary().and_then(|_| self.send(Request::Reset))
     }
 
     /// Writes a bundle to the inactive slot, and calls `progress` with the number of bytes written.
     pub fn upload(&mut self, bundle: &[u8], progress: &mut dyn FnMut(usize)) -> Result<()> {
-        self.order(Request::Begin(bundle.len().try_into()?))?;
+        self.send(Request::Begin(bundle.len().try_into()?))?;
         for (offset, bytes) in (0..).step_by(MAX_PART).zip(bundle.chunks(MAX_PART)) {
-            self.order(Request::Write { offset, bytes })?;
+            self.send(Request::Write { offset, bytes })?;
             progress(offset as usize + bytes.len());
         }
         Ok(())
@@ -139,29 +139,29 @@ impl Link {
         let before = self.summary()?.bundle.map(|bundle| (bundle.generation, bundle.slot));
         // If the first response was lost, the retransmission is rejected as `Interrupted`. The board's state then shows
         // the outcome.
-        self.order(Request::Apply { ready_within })
-            .or_else(|error| is(&error, Refusal::Interrupted).then_some(()).ok_or(error))?;
+        self.send(Request::Apply { ready_within })
+            .or_else(|error| is_refusal(&error, Refusal::Interrupted).then_some(()).ok_or(error))?;
         loop {
             let now = self.summary()?.bundle.ok_or(Refusal::Interrupted)?;
             if now.is_settled {
                 ensure!(before != Some((now.generation, now.slot)), Refusal::Interrupted);
                 return Ok(before.is_none_or(|(_, slot)| slot != now.slot));
             }
-            std::thread::sleep(AGAIN);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    fn ask(&mut self, request: Request<'_>) -> Result<Part> {
+    fn exchange(&mut self, request: Request<'_>) -> Result<Part> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut line = [0; MAX_FRAME];
         let bytes = frame::write(self.sequence, &request, &mut line).ok_or(Refusal::TooBig)?;
-        let (begun, mut wait) = (Instant::now(), if request == Request::Reset { PATIENCE } else { AGAIN });
-        while begun.elapsed() < PATIENCE {
-            let heard = self.line.write_all(bytes).and_then(|()| self.hear(Instant::now() + wait));
-            if let Some(answer) = heard.with_context(|| format!("the connection to {} was lost", self.address))? {
+        let (start, mut wait) = (Instant::now(), if request == Request::Reset { REQUEST_TIMEOUT } else { RETRY_INTERVAL });
+        while start.elapsed() < REQUEST_TIMEOUT {
+            let received = self.line.write_all(bytes).and_then(|()| self.receive(Instant::now() + wait));
+            if let Some(answer) = received.with_context(|| format!("the connection to {} was lost", self.address))? {
                 return Ok(answer?);
             }
-            wait = (wait * 2).min(8 * AGAIN);
+            wait = (wait * 2).min(8 * RETRY_INTERVAL);
         }
         bail!(
             "{} does not respond: check that the board is on, runs Husk's firmware and has no other client",
@@ -169,7 +169,7 @@ impl Link {
         )
     }
 
-    fn hear(&mut self, until: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
+    fn receive(&mut self, until: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
         let mut bytes = [0; MAX_FRAME];
         while let Some(Ok(left)) = until.checked_duration_since(Instant::now()).map(TryInto::try_into) {
             if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.line, PollFlags::IN)], Some(&left)))? == 0 {
@@ -202,6 +202,6 @@ struct Part {
     bytes: Vec<u8>,
 }
 
-pub(crate) fn is(error: &anyhow::Error, refusal: Refusal) -> bool {
+pub(crate) fn is_refusal(error: &anyhow::Error, refusal: Refusal) -> bool {
     error.downcast_ref() == Some(&refusal)
 }

@@ -13,8 +13,8 @@ use serde_json::Value;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::mirror::{Mirror, key};
-use crate::proxy::PAUSE;
-use crate::words::{containers, meta};
+use crate::proxy::POLL_INTERVAL;
+use crate::messages::{containers, meta};
 
 pub(crate) struct Logs {
     pub(crate) mirror: Arc<Mutex<Mirror>>,
@@ -73,12 +73,12 @@ impl Backend for Logs {
         let (key, uid, container) = (key(&PODS, target.pod), target.uid().to_owned(), target.container.to_owned());
         tokio::spawn(async move {
             // Read once more after the container exits, to get its final output.
-            let mut runs = follow;
-            while runs && !sender.is_closed() {
-                tokio::time::sleep(PAUSE).await;
+            let mut is_running = follow;
+            while is_running && !sender.is_closed() {
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let pod = objects.get(&key).await.ok()?.unwrap_or_default();
                 let now = status(&pod, &container);
-                runs =
+                is_running =
                     meta(&pod, "uid") == uid && now["containerID"] == cursor.id && now["state"]["running"].is_object();
                 let lines = cursor.read(&mut *mirror.lock().await).ok()?;
                 for line in lines {

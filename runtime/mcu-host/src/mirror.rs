@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use husk_api::{Wall, status_object};
+use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{
-    EventTimes, Involved, Key, NAMESPACES, NODE_METRICS, NodeFacts, Objects, POD_METRICS, PODS, Resource,
+    EventTimes, Involved, Key, NAMESPACES, NODE_METRICS, NodeReport, Objects, POD_METRICS, PODS, Resource,
 };
 use husk_core::event::Event;
 use husk_core::{Instant, PodRecord};
-use husk_mcu_wire::message::{NodeEvent, Refusal, Request, Standing, Subject, Summary, Tail, Usage};
+use husk_mcu_wire::message::{NodeEvent, Refusal, Request, PodAdmissionState, Subject, Summary, Tail, Usage};
 use husk_mcu_wire::{Board, manifest};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::link::{self, Link};
-use crate::words::{self, containers, meta};
+use crate::messages::{self, containers, meta};
 
 pub(crate) struct Mirror {
     pub(crate) link: Link,
     pub(crate) board: &'static Board,
-    pub(crate) wall: Wall,
+    pub(crate) wall: WallClockEpoch,
     objects: Objects,
     /// The most recent summary.
     summary: Summary,
@@ -29,7 +29,7 @@ pub(crate) struct Mirror {
     pub(crate) pods: Vec<Value>,
     /// Pods that have an API object: their last admission state, and the deletion grace period that the board already
     /// has.
-    shown: BTreeMap<u8, (Standing, Option<u64>)>,
+    published: BTreeMap<u8, (PodAdmissionState, Option<u64>)>,
     /// Sequence number of the next node event.
     next_event: u64,
 }
@@ -46,52 +46,52 @@ impl Mirror {
             objects,
             summary,
             pods: Vec::new(),
-            shown: BTreeMap::new(),
+            published: BTreeMap::new(),
             next_event: 0,
         })
     }
 
     /// Forwards deletions to the board and fetches its changes.
     pub(crate) async fn sync(&mut self) -> Result<()> {
-        self.pass_on_deletions().await?;
+        self.forward_deletions().await?;
         let before = std::mem::replace(&mut self.summary, self.link.summary()?);
         if generation(&before) != generation(&self.summary) {
             for pod in std::mem::take(&mut self.pods) {
                 self.objects.remove(&key(&PODS, &pod), meta(&pod, "uid")).await?;
             }
-            self.shown.clear();
+            self.published.clear();
         }
         let was_reset = before.booted != self.summary.booted || before.now > self.summary.now;
         if was_reset || self.pods.is_empty() {
             (self.wall, self.next_event) = (wall(&self.summary)?, 0);
-            self.show_node().await?;
+            self.publish_node().await?;
         }
-        for (number, standing) in (0..=u8::MAX).zip(self.summary.bundle.clone().map(|it| it.pods).unwrap_or_default()) {
-            if was_reset || self.shown.get(&number).is_none_or(|shown| shown.0 != standing) {
-                match self.show_pod(number, standing).await {
+        for (number, state) in (0..=u8::MAX).zip(self.summary.bundle.clone().map(|it| it.pods).unwrap_or_default()) {
+            if was_reset || self.published.get(&number).is_none_or(|published| published.0 != state) {
+                match self.publish_pod(number, state).await {
                     // The pod has just been removed. The next summary will show that.
-                    Err(error) if link::is(&error, Refusal::NotFound) => {}
-                    shown => shown?,
+                    Err(error) if link::is_refusal(&error, Refusal::NotFound) => {}
+                    published => published?,
                 }
             }
         }
-        self.show_events().await
+        self.publish_events().await
     }
 
-    async fn pass_on_deletions(&mut self) -> Result<()> {
-        for (pod, (_, known)) in &mut self.shown {
+    async fn forward_deletions(&mut self) -> Result<()> {
+        for (pod, (_, known)) in &mut self.published {
             let object = self.objects.get(&key(&PODS, &self.pods[usize::from(*pod)])).await?;
             let grace = object.map_or(Some(0), |object| object["metadata"]["deletionGracePeriodSeconds"].as_u64());
             if grace != *known {
                 let grace_seconds = grace.map(crate::modules::saturated);
-                self.link.order(Request::Delete { generation: generation(&self.summary), pod: *pod, grace_seconds })?;
+                self.link.send(Request::Delete { generation: generation(&self.summary), pod: *pod, grace_seconds })?;
                 *known = grace;
             }
         }
         Ok(())
     }
 
-    async fn show_pod(&mut self, number: u8, standing: Standing) -> Result<()> {
+    async fn publish_pod(&mut self, number: u8, state: PodAdmissionState) -> Result<()> {
         if self.pods.len() == usize::from(number) {
             // Decode as a `Pod` first, to validate the object.
             let mut pod: husk_api::k8s::Pod =
@@ -103,16 +103,16 @@ impl Mirror {
         self.put(&NAMESPACES, json!({"metadata": {"name": meta(&pod, "namespace")}, "status": {"phase": "Active"}}))
             .await?;
         let class = pod["status"]["qosClass"].take();
-        match standing {
-            Standing::Gone => {
-                self.shown.remove(&number);
+        match state {
+            PodAdmissionState::Gone => {
+                self.published.remove(&number);
                 return Ok(self.objects.remove(&key(&PODS, &pod), meta(&pod, "uid")).await?);
             }
-            Standing::Rejected(why) => {
-                let (reason, message) = words::rejection(self.board, why);
+            PodAdmissionState::Rejected(why) => {
+                let (reason, message) = messages::rejection(self.board, why);
                 pod["status"] = json!({"phase": "Failed", "reason": reason, "message": message});
             }
-            Standing::Admitted(_) => {
+            PodAdmissionState::Admitted(_) => {
                 let record = PodRecord::from_bytes(&self.link.read(Subject::Record(number))?)?;
                 pod["status"] = serde_json::to_value(status_object(record.status(), &self.wall))?;
                 if let Some(deletion) = record.deletion() {
@@ -120,16 +120,16 @@ impl Mirror {
                     pod["metadata"]["deletionGracePeriodSeconds"] = deletion.grace_seconds.into();
                 }
                 for event in record.events() {
-                    self.show_event(Involved::Pod(&pod), event).await?;
+                    self.publish_event(Involved::Pod(&pod), event).await?;
                 }
             }
         }
         pod["status"]["qosClass"] = class;
-        self.shown.insert(number, (standing, pod["metadata"]["deletionGracePeriodSeconds"].as_u64()));
+        self.published.insert(number, (state, pod["metadata"]["deletionGracePeriodSeconds"].as_u64()));
         self.put(&PODS, pod).await
     }
 
-    async fn show_node(&self) -> Result<()> {
+    async fn publish_node(&self) -> Result<()> {
         let Board { name, architecture, pods, pool, devices, .. } = self.board;
         let amounts = [("cpu", "1".to_owned()), ("memory", format!("{}Ki", pool >> 10)), ("pods", pods.to_string())];
         let amounts = amounts.into_iter().chain(devices.iter().map(|device| (*device, "1".to_owned())));
@@ -141,34 +141,34 @@ impl Mirror {
             ("containerRuntimeVersion", format!("pulley://{}", husk_engine::ENGINE_VERSION)),
         ];
         let info = info.map(|(field, text)| (field.to_owned(), text)).into();
-        let facts =
-            NodeFacts { name: name.to_string(), allocatable: capacity.clone(), capacity, info, ..NodeFacts::default() };
-        self.objects.report_node(&facts).await?;
+        let node_info =
+            NodeReport { name: name.to_string(), allocatable: capacity.clone(), capacity, info, ..NodeReport::default() };
+        self.objects.report_node(&node_info).await?;
         let node = self.objects.get(&husk_apiserver::NODES.key("", name)).await?.unwrap_or_default();
         self.put(&husk_apiserver::NODES, Value::clone(&node)).await
     }
 
-    async fn show_events(&mut self) -> Result<()> {
+    async fn publish_events(&mut self) -> Result<()> {
         let bytes = self.link.read(Subject::Events)?;
         let (first, events): Tail<'_, (u64, NodeEvent)> = postcard::from_bytes(&bytes)?;
         for (number, (since_start, event)) in
             (first..u64::MAX).zip(events.iter()).skip(self.next_event.saturating_sub(first) as usize)
         {
-            let (kind, reason, message) = words::event(event, &self.pods);
+            let (kind, reason, message) = messages::event(event, &self.pods);
             let (pod, seen) =
                 (self.board.name.into(), Instant::from_millis(self.summary.booted.saturating_add(since_start)));
             let (field_path, reason) = (String::new(), reason.into());
             let event = Event { pod, field_path, kind, reason, message, count: 1, first_seen: seen, last_seen: seen };
-            self.show_event(Involved::Node, &event).await?;
+            self.publish_event(Involved::Node, &event).await?;
             self.next_event = number + 1;
         }
         Ok(())
     }
 
-    async fn show_event(&self, about: Involved<'_>, event: &Event) -> Result<()> {
+    async fn publish_event(&self, involved: Involved<'_>, event: &Event) -> Result<()> {
         let times =
             EventTimes { first: self.wall.timestamp(event.first_seen), last: self.wall.timestamp(event.last_seen) };
-        Ok(self.objects.copy_event(about, event, times, self.board.name).await?)
+        Ok(self.objects.copy_event(involved, event, times, self.board.name).await?)
     }
 
     /// Measures resource usage from the difference between two samples taken one second apart (RES-13).
@@ -233,6 +233,6 @@ fn generation(summary: &Summary) -> u32 {
 }
 
 /// Anchors the board's clock to the host's current time, because a board has no wall clock (RESTART-12).
-fn wall(summary: &Summary) -> Result<Wall> {
-    Ok(Wall(Timestamp::now().checked_sub(Duration::from_millis(summary.now))?))
+fn wall(summary: &Summary) -> Result<WallClockEpoch> {
+    Ok(WallClockEpoch(Timestamp::now().checked_sub(Duration::from_millis(summary.now))?))
 }

@@ -80,11 +80,11 @@ impl Modules {
         );
         let types = Validator::new_with_features(FEATURES).validate_all(&binary).context("not valid for a board")?;
         let types = types.as_ref();
-        let letters_of =
-            |entity| if let EntityType::Func(id) = entity { letters(types[id].unwrap_func()) } else { String::new() };
+        let signature_of =
+            |entity| if let EntityType::Func(id) = entity { signature(types[id].unwrap_func()) } else { String::new() };
         let (mut calls, mut functions) = (Vec::new(), BTreeSet::new());
         for (module, name, entity) in types.core_imports().into_iter().flatten() {
-            let known = Call::named(module, name).filter(|(_, wanted)| *wanted == letters_of(entity));
+            let known = Call::named(module, name).filter(|(_, wanted)| *wanted == signature_of(entity));
             let missing = || {
                 format!(
                     "it imports {module}::{name}, which boards lack with that type: build it without `std` or a C library"
@@ -93,7 +93,7 @@ impl Modules {
             calls.push(known.with_context(missing)?.0);
         }
         for (name, entity) in types.core_exports().into_iter().flatten() {
-            functions.extend([":", ":i"].contains(&&*letters_of(entity)).then(|| name.to_owned()));
+            functions.extend([":", ":i"].contains(&&*signature_of(entity)).then(|| name.to_owned()));
             self.heap += name.len();
         }
         let own_types = (0..types.core_type_count_in_module()).map(|at| types.core_type_at_in_module(at));
@@ -103,7 +103,7 @@ impl Modules {
                 self.types.push(own.clone());
             }
         }
-        let [once, each] = weigh(&binary, types)?;
+        let [once, each] = estimate_heap(&binary, types)?;
         self.heap += once;
         self.peak = self.peak.max(self.heap + calls.len() * weight::CALL);
         let memories = (0..types.memory_count()).map(|at| types.memory_at(at));
@@ -125,7 +125,7 @@ impl Modules {
 }
 
 /// Estimates the heap usage in bytes of a module and of each of its instances.
-fn weigh(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
+fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
     let mut parts = vec![(weight::MODULE, 1)];
     // A table takes one word per slot, regardless of its contents.
     parts.extend((0..types.table_count()).map(|at| ([4, 4], saturated(types.table_at(at).initial))));
@@ -162,7 +162,7 @@ fn compile(binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
 }
 
 /// Formats a function type in the notation of [`CALLS`](husk_mcu_wire::call::CALLS).
-fn letters(function: &FuncType) -> String {
+fn signature(function: &FuncType) -> String {
     let letter = |value: &ValType| match value {
         ValType::I32 => 'i',
         ValType::I64 => 'I',

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use husk_apiserver::{Api, Device, Memory, Objects};
+use husk_apiserver::{Api, NodeInfo, Memory, Objects};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
@@ -13,7 +13,7 @@ use crate::mirror::Mirror;
 use crate::{Address, Link};
 
 /// Interval between polls of a board while a client is watching.
-pub(crate) const PAUSE: Duration = Duration::from_millis(300);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The API of a board. Requests to the board block the async runtime.
 pub struct Proxy {
@@ -30,7 +30,7 @@ impl Proxy {
         let objects = Objects::new(Arc::new(Memory::new(1024)));
         let mut mirror = Mirror::new(Link::open(address)?, objects.clone())?;
         mirror.sync().await?;
-        let device = Device { node_name: mirror.board.name.into(), ..Device::default() };
+        let device = NodeInfo { node_name: mirror.board.name.into(), ..NodeInfo::default() };
         let mirror = Arc::new(Mutex::new(mirror));
         Ok(Self { api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), device), mirror })
     }
@@ -38,7 +38,7 @@ impl Proxy {
     /// Keeps the API objects up to date until the board stops responding, and returns that error.
     pub async fn follow(&self) -> anyhow::Error {
         loop {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if let Err(error) = self.mirror.lock().await.sync().await {
                 return error;
             }

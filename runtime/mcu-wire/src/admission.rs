@@ -52,7 +52,7 @@ pub struct Rejection {
 
 /// The memory region of an instance within the pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct Region {
     /// The instance's linear memory.
     pub memory: Range<usize>,
     /// Heap for the engine's allocations for the instance. The guard follows it.
@@ -61,14 +61,14 @@ pub struct Room {
     pub stack: Range<usize>,
 }
 
-impl Room {
+impl Region {
     /// Lays out the region for a command, beginning at `start`.
     pub fn new(board: &Board, command: &Command<'_>, start: usize) -> Self {
-        let heap = start + bounded(command.memory).next_multiple_of(16);
+        let heap = start + clamp_size(command.memory).next_multiple_of(16);
         // The store and its fiber each have an interpreter with its own stack.
-        let guard = (heap + bounded(command.heap) + 2 * board.wasm_stack).next_multiple_of(GUARD);
+        let guard = (heap + clamp_size(command.heap) + 2 * board.wasm_stack).next_multiple_of(GUARD);
         let stack = guard + GUARD..(guard + GUARD + board.fiber_stack).next_multiple_of(GUARD);
-        Self { memory: start..start + bounded(command.memory), heap: heap..guard, stack }
+        Self { memory: start..start + clamp_size(command.memory), heap: heap..guard, stack }
     }
 
     /// Returns whether two regions overlap and thus cannot be used at the same time.
@@ -78,7 +78,7 @@ impl Room {
 }
 
 /// Clamps a size to a value that exceeds every board's memory but cannot make a sum overflow.
-fn bounded(bytes: u32) -> usize {
+fn clamp_size(bytes: u32) -> usize {
     bytes.min(1 << 24) as usize
 }
 
@@ -89,7 +89,7 @@ pub struct Places {
     pub log: Range<usize>,
     /// Ring buffer for messages to the container.
     pub mailbox: Range<usize>,
-    /// Start of the [`Room`] of the container's main process.
+    /// Start of the [`Region`] of the container's main process.
     pub own: usize,
     /// Start of the region for the container's hooks.
     pub hooks: usize,
@@ -111,7 +111,7 @@ pub struct Admission {
 impl Admission {
     /// Creates the initial state, in which the engine occupies the first `engine_heap` bytes of the pool.
     pub fn new(board: &'static Board, engine_heap: u32) -> Self {
-        let end = bounded(engine_heap).next_multiple_of(GUARD);
+        let end = clamp_size(engine_heap).next_multiple_of(GUARD);
         Self { board, counted: [0; 5], devices: 0, end, probe: 0 }
     }
 
@@ -146,7 +146,7 @@ impl Admission {
             (Resource::Containers, containers, board.containers),
             (Resource::Probes, probes, board.probes),
             (Resource::Specs, pod.spec.len(), board.specs),
-            (Resource::Cpu, bounded(pod.cpu.request), 1000),
+            (Resource::Cpu, clamp_size(pod.cpu.request), 1000),
         ];
         for (used, (resource, requested, capacity)) in counted.iter_mut().zip(wanted) {
             *used = fit(resource, requested, *used, capacity)?;
@@ -179,20 +179,20 @@ impl Admission {
                 Kind::Sidecar => &mut sidecar,
                 Kind::App => &mut app,
             };
-            let own = take(next, self.size(&container.command));
+            let own = allocate(next, self.size(&container.command));
             end = end.max(own.end);
-            let (log, mailbox) = (take(&mut ring, self.board.log_ring), take(&mut ring, mailbox(&container)));
+            let (log, mailbox) = (allocate(&mut ring, self.board.log_ring), allocate(&mut ring, mailbox(&container)));
             place(container, Places { log, mailbox, own: own.start, hooks });
         }
         end
     }
 
     fn size(&self, command: &Command<'_>) -> usize {
-        Room::new(self.board, command, 0).stack.end
+        Region::new(self.board, command, 0).stack.end
     }
 }
 
-fn take(next: &mut usize, size: usize) -> Range<usize> {
+fn allocate(next: &mut usize, size: usize) -> Range<usize> {
     *next += size;
     *next - size..*next
 }

@@ -19,13 +19,13 @@ pub enum Call {
     Ready,
     Send,
     Receive,
-    Device(DeviceCall),
+    Device(PeripheralCall),
 }
 
 /// A host function of `husk:devices`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`CALLS` names them")]
-pub enum DeviceCall {
+pub enum PeripheralCall {
     Names,
     Open,
     Close,
@@ -54,13 +54,13 @@ pub const CALLS: &[(&str, &str, &str, Call)] = &[
     ("husk:lifecycle", "ready", "i:", Call::Ready),
     ("husk:mailbox", "message_send", "iiii:i", Call::Send),
     ("husk:mailbox", "message_receive", "iiI:i", Call::Receive),
-    ("husk:devices", "names", "ii:i", Call::Device(DeviceCall::Names)),
-    ("husk:devices", "open", "iii:i", Call::Device(DeviceCall::Open)),
-    ("husk:devices", "close", "i:i", Call::Device(DeviceCall::Close)),
-    ("husk:devices", "gpio_get", "i:i", Call::Device(DeviceCall::GpioGet)),
-    ("husk:devices", "gpio_set", "ii:i", Call::Device(DeviceCall::GpioSet)),
-    ("husk:devices", "gpio_edge", "iI:i", Call::Device(DeviceCall::GpioEdge)),
-    ("husk:devices", "i2c_transaction", "iiii:i", Call::Device(DeviceCall::I2cTransaction)),
+    ("husk:devices", "names", "ii:i", Call::Device(PeripheralCall::Names)),
+    ("husk:devices", "open", "iii:i", Call::Device(PeripheralCall::Open)),
+    ("husk:devices", "close", "i:i", Call::Device(PeripheralCall::Close)),
+    ("husk:devices", "gpio_get", "i:i", Call::Device(PeripheralCall::GpioGet)),
+    ("husk:devices", "gpio_set", "ii:i", Call::Device(PeripheralCall::GpioSet)),
+    ("husk:devices", "gpio_edge", "iI:i", Call::Device(PeripheralCall::GpioEdge)),
+    ("husk:devices", "i2c_transaction", "iiii:i", Call::Device(PeripheralCall::I2cTransaction)),
 ];
 
 impl Call {

@@ -25,11 +25,11 @@ impl<'a, T: Serialize + Deserialize<'a>> List<'a, T> {
     /// Returns an iterator over the items. It stops at the first invalid one.
     pub fn iter(&self) -> impl Iterator<Item = T> + Clone + use<'a, T> {
         let mut rest = self.0;
-        core::iter::from_fn(move || postcard::from_bytes(take(&mut rest)?).ok())
+        core::iter::from_fn(move || postcard::from_bytes(next_item(&mut rest)?).ok())
     }
 }
 
-fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn next_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let first;
     (first, *bytes) = postcard::take_from_bytes(bytes).ok()?;
     Some(first)
@@ -38,20 +38,20 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 /// A writable [`List`] in a fixed-size buffer.
 #[derive(Debug)]
 pub struct Ring<'a> {
-    room: &'a mut [u8],
+    buffer: &'a mut [u8],
     length: usize,
     gone: u64,
 }
 
 impl<'a> Ring<'a> {
     /// Creates an empty ring in the given buffer.
-    pub const fn new(room: &'a mut [u8]) -> Self {
-        Self { room, length: 0, gone: 0 }
+    pub const fn new(buffer: &'a mut [u8]) -> Self {
+        Self { buffer, length: 0, gone: 0 }
     }
 
     /// Appends an item. Returns `false` if it does not fit.
     pub fn offer(&mut self, item: &[u8]) -> bool {
-        postcard::to_slice(item, &mut self.room[self.length..]).map(|used| self.length += used.len()).is_ok()
+        postcard::to_slice(item, &mut self.buffer[self.length..]).map(|used| self.length += used.len()).is_ok()
     }
 
     /// Appends an item, evicting the oldest items to make space.
@@ -63,15 +63,15 @@ impl<'a> Ring<'a> {
 
     /// Returns the oldest item.
     pub fn first(&self) -> Option<&[u8]> {
-        take(&mut self.bytes())
+        next_item(&mut self.bytes())
     }
 
     /// Removes the oldest item.
     pub fn pop(&mut self) {
         let mut rest = self.bytes();
-        if take(&mut rest).is_some() {
+        if next_item(&mut rest).is_some() {
             let left = rest.len();
-            self.room.copy_within(self.length - left..self.length, 0);
+            self.buffer.copy_within(self.length - left..self.length, 0);
             (self.length, self.gone) = (left, self.gone + 1);
         }
     }
@@ -83,6 +83,6 @@ impl<'a> Ring<'a> {
 
     /// Returns the contents, encoded as a [`List`].
     pub fn bytes(&self) -> &[u8] {
-        &self.room[..self.length]
+        &self.buffer[..self.length]
     }
 }

@@ -143,14 +143,14 @@ pub struct Running {
     /// Number of pool bytes that are assigned.
     pub memory: u32,
     /// Admission state of each pod.
-    pub pods: Vec<Standing>,
+    pub pods: Vec<PodAdmissionState>,
     /// Resource usage of each running container.
     pub usage: Vec<Usage>,
 }
 
 /// Admission state of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum PodAdmissionState {
     /// The pod has a record. The revision number changes whenever the record does.
     Admitted(u32),
     /// The pod was rejected for lack of a resource.

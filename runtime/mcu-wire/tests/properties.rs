@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use husk_mcu_wire::admission::{Admission, GUARD, Room};
+use husk_mcu_wire::admission::{Admission, GUARD, Region};
 use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
 use husk_mcu_wire::manifest::{Command, Container, Cpu, Kind, Pod};
 use husk_mcu_wire::message::Request;
@@ -55,7 +55,7 @@ proptest! {
     fn concurrent_regions_are_disjoint_and_within_the_pool(pods in vec(vec(container(), 1..5), 1..6)) {
         let mut admission = Admission::new(&BOARD, 999);
         let room = |memory, start: usize| {
-            let room = Room::new(&BOARD, &command(memory), start);
+            let room = Region::new(&BOARD, &command(memory), start);
             assert!(room.heap.end.is_multiple_of(GUARD) && room.memory.len() == memory as usize);
             start..room.stack.end
         };

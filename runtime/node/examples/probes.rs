@@ -1,4 +1,4 @@
-//! Measures how late probes run relative to their schedule, with `PODS` pods that are each probed over HTTP every
+//! Measures how late probes run relative to their schedule, with `PODS_DIR` pods that are each probed over HTTP every
 //! second.
 //!
 //! Usage: `cargo run --release --workspace --example probes [PODS] [SECONDS] [BUSY]`. `BUSY` is the number of
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits};
+use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits};
 
 /// A guest that sleeps for a year.
 const IDLE: &str = r#"(module
@@ -37,15 +37,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let busy: usize = arguments.next().map_or(Ok(0), |text| text.parse())?;
     let arrivals: Arrivals = Arc::new(Mutex::new(vec![Vec::new(); pods]));
     let port = serve(arrivals.clone())?;
-    let folder = tempfile::tempdir()?;
-    std::fs::write(folder.path().join("idle.wat"), IDLE)?;
-    std::fs::write(folder.path().join("busy.wat"), BUSY)?;
-    let node = Kubelet::start(AgentConfig {
-        data_dir: folder.path().join("data"),
+    let dir = tempfile::tempdir()?;
+    std::fs::write(dir.path().join("idle.wat"), IDLE)?;
+    std::fs::write(dir.path().join("busy.wat"), BUSY)?;
+    let node = Kubelet::start(KubeletConfig {
+        data_dir: dir.path().join("data"),
         cache_dir: None,
         images: ImageTable::new([]),
         images_config: ImagesConfig::default(),
-        devices: Devices::default(),
+        devices: Peripherals::default(),
         references: Arc::new(MemoryReferences::default()),
         node_name: "bench".into(),
         limits: NodeLimits::default(),
@@ -59,7 +59,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let document = decoded.documents.first().ok_or("invalid pod")?;
         let mut pod = husk_api::pod_of(&document.object).ok_or("no pod")?;
         husk_api::default_pod(&mut pod);
-        node.apply(pod, folder.path().to_owned());
+        node.apply(pod, dir.path().to_owned());
         Ok(())
     };
     for number in 0..busy {
@@ -72,15 +72,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::time::sleep(PERIOD / u32::try_from(pods)?).await;
     }
     // Exclude startup from the measurement.
-    let of = |arrivals: &Arrivals| arrivals.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    while of(&arrivals).iter().any(|all| all.len() < 2) {
+    let snapshot = |arrivals: &Arrivals| arrivals.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    while snapshot(&arrivals).iter().any(|all| all.len() < 2) {
         tokio::time::sleep(PERIOD / 10).await;
     }
     let begin = Instant::now();
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let mut late = Vec::new();
     let mut missed = 0;
-    for all in of(&arrivals) {
+    for all in snapshot(&arrivals) {
         let all: Vec<_> = all.into_iter().filter(|at| *at >= begin).collect();
         let Some(first) = all.first() else { continue };
         missed += seconds.saturating_sub(all.len() as u64);

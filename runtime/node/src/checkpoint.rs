@@ -10,10 +10,10 @@ use husk_core::record::{Interruption, PodRecord};
 use husk_core::{Input, Instant};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::volumes::Memory;
+use crate::volumes::MemoryVolumes;
 
 /// The state from the agent's previous run with which a node resumes.
-pub struct Continuation {
+pub struct RestoredState {
     /// The current node time.
     pub now: Instant,
     /// The kind of interruption since the previous run, which determines what happened to the containers.
@@ -24,9 +24,9 @@ pub struct Continuation {
     /// pods that must not take the resources of pods that are created again.
     pub deferred: Vec<PodRecord>,
     /// The checkpointer that persists records during this run.
-    pub keeper: Arc<dyn Keeper>,
+    pub keeper: Arc<dyn Checkpointer>,
     /// The location of memory-backed volumes.
-    pub memory: Memory,
+    pub memory: MemoryVolumes,
 }
 
 /// A pod from the agent's previous run.
@@ -42,8 +42,8 @@ pub struct Restored {
 }
 
 /// Persists pod records across restarts of the agent. A record is kept until the owner of the pod's object receives
-/// [`Notice::Forgotten`]. The methods are called on the agent's main task and must not block on the disk.
-pub trait Keeper: Send + Sync {
+/// [`NodeUpdate::Forgotten`]. The methods are called on the agent's main task and must not block on the disk.
+pub trait Checkpointer: Send + Sync {
     /// Schedules a write of the pod's current record.
     fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency);
 

@@ -11,14 +11,14 @@ use husk_core::spec::ResourceList;
 use husk_engine::{Bounds, LogConfig, Metering};
 use husk_images::{ImageTable, ImagesConfig};
 
-use crate::host::peripherals::Devices;
+use crate::host::peripherals::Peripherals;
 use crate::references::References;
 use crate::security::users::IDS_PER_POD;
 use crate::shares::MemoryQos;
 
 /// The configuration of an agent.
 #[derive(Clone)]
-pub struct AgentConfig {
+pub struct KubeletConfig {
     /// Directory for the volumes of pods and the root directories of containers.
     pub data_dir: PathBuf,
     /// Directory for the compiled code cache, or `None` for no cache on disk.
@@ -28,7 +28,7 @@ pub struct AgentConfig {
     /// Image sources and garbage collection settings.
     pub images_config: ImagesConfig,
     /// The peripherals that pods can claim.
-    pub devices: Devices,
+    pub devices: Peripherals,
     /// The source of the ConfigMaps, Secrets and Services that pods refer to.
     pub references: Arc<dyn References>,
     /// The node's name, which is the `spec.nodeName` of its pods.

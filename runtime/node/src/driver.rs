@@ -6,7 +6,7 @@ mod checkpoint;
 mod containers;
 mod disks;
 mod measuring;
-mod on_disk;
+mod disk_usage;
 mod pressure;
 mod restore;
 mod sandboxes;
@@ -23,35 +23,35 @@ use husk_core::eviction::EvictionConfig;
 use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 use husk_engine::{Container, Engine, StartError};
-use husk_images::Found;
+use husk_images::ResolvedImage;
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
 use self::disks::Disks;
-use self::on_disk::Measuring;
-use self::pressure::Shortages;
+use self::disk_usage::Measuring;
+use self::pressure::PressureState;
 use self::restore::DeferredRecord;
-use crate::checkpoint::Keeper;
-use crate::config::AgentConfig;
+use crate::checkpoint::Checkpointer;
+use crate::config::KubeletConfig;
 use crate::container::instance::{self, MessagePolicy};
 use crate::container::logs::Logs;
-use crate::hooks::Remark;
+use crate::hooks::HookWarning;
 use crate::host::clock::Clock;
 use crate::net::addresses::Addresses;
-use crate::pod::directory::{pod_folder, remove};
-use crate::pod::sandbox::{Ground, Sandbox};
+use crate::pod::directory::{pod_dir, remove};
+use crate::pod::sandbox::{NodeServices, Sandbox};
 use crate::pod::upkeep::Updating;
 use crate::pod::{LocalPod, Work};
-use crate::probes::Turns;
+use crate::probes::ProbeLimiter;
 use crate::stats::histories::Histories;
-use crate::stats::measures::Measures;
+use crate::stats::usage::UsageSampler;
 use crate::stats::metrics::Metrics;
-use crate::updates::Notice;
+use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
 
 /// Time that the agent waits for its guests at shutdown. A killed guest exits at its next preemption check.
-const SHUTDOWN: time::Duration = time::Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: time::Duration = time::Duration::from_secs(10);
 
 /// A request from the agent's owner to the driver.
 pub(crate) enum Command {
@@ -65,7 +65,7 @@ pub(crate) enum Command {
         grace_seconds: Option<i64>,
     },
     /// Pass an input to the core.
-    Tell(Box<Input>),
+    Send(Box<Input>),
     /// Run image garbage collection.
     CollectImages,
     /// Set the eviction thresholds.
@@ -75,28 +75,28 @@ pub(crate) enum Command {
     /// Reply immediately, to show that the driver is responsive.
     Answer(oneshot::Sender<()>),
     /// Reply with the states of all pods.
-    Look(oneshot::Sender<Vec<PodState>>),
+    ListPods(oneshot::Sender<Vec<PodState>>),
     /// Stop, as if the command channel had closed.
     End,
 }
 
 /// The result of a task that the driver spawned.
-enum Answer {
+enum TaskResult {
     /// An input for the core.
-    Fact(Input),
+    Input(Input),
     /// An instance's image is available.
-    Image { instance: InstanceRef, found: Found },
+    Image { instance: InstanceRef, found: ResolvedImage },
     /// The result of setting up a pod's sandbox.
     SetUp { pod: PodUid, attempt: u32, version: u64, result: Result<Sandbox, (&'static str, String)> },
     /// The result of running a hook.
-    Hook { instance: InstanceRef, hook: Hook, result: Result<Option<Remark>, String> },
+    Hook { instance: InstanceRef, hook: Hook, result: Result<Option<HookWarning>, String> },
     /// The result of creating an instance. It runs only after the core knows of it, so that a stop request can
     /// terminate it gracefully.
     Created { instance: InstanceRef, version: u64, result: Result<(Container, LinuxContainerUser), StartError> },
     /// The volumes of running pods are up to date.
     Updated,
     /// A measurement of the disk.
-    SawDisk(pressure::Seen),
+    DiskMeasured(pressure::DiskCheck),
     /// Image garbage collection finished, with the reason and message of a warning event if it had a problem.
     Collected(Option<(&'static str, String)>),
 }
@@ -110,64 +110,64 @@ enum Slot {
 }
 
 /// The dependencies of a driver.
-pub(crate) struct Tools {
-    pub(crate) ground: Ground,
+pub(crate) struct DriverDeps {
+    pub(crate) services: NodeServices,
     pub(crate) engine: Engine,
     pub(crate) addresses: Addresses,
     pub(crate) clock: Clock,
     pub(crate) logs: Logs,
     pub(crate) metrics: Metrics,
-    pub(crate) measures: Measures,
+    pub(crate) measures: UsageSampler,
     pub(crate) histories: Histories,
     /// Publishes the node's pressure conditions that are currently true.
-    pub(crate) short_of: watch::Sender<BTreeSet<&'static str>>,
+    pub(crate) pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
 }
 
 /// A queued step that results from the core's actions.
-enum Order {
+enum Step {
     /// Execute an action.
-    Do(Action),
+    Execute(Action),
     /// Publish an update that was captured when the core returned the action.
-    Tell(Notice),
+    Send(NodeUpdate),
 }
 
 pub(crate) struct Driver {
-    config: AgentConfig,
-    ground: Ground,
+    config: KubeletConfig,
+    services: NodeServices,
     node: Node,
     engine: Engine,
     addresses: Arc<Addresses>,
     clock: Clock,
     /// The checkpointer, or `None` if no state outlives the agent.
-    keeper: Option<Arc<dyn Keeper>>,
+    checkpointer: Option<Arc<dyn Checkpointer>>,
     /// Records that are restored when their pod is applied.
     deferred: HashMap<PodUid, DeferredRecord>,
-    told_shut_down: bool,
+    shutdown_reported: bool,
     pods: HashMap<PodUid, LocalPod>,
     instances: HashMap<InstanceRef, Slot>,
     hooks: HashMap<(InstanceRef, Hook), AbortHandle>,
     /// Image pulls in progress.
     pulls: HashMap<InstanceRef, AbortHandle>,
     updating: Updating,
-    turns: Turns,
+    probe_limiter: ProbeLimiter,
     disks: Disks,
-    shortages: Shortages,
+    pressure: PressureState,
     measuring: Measuring,
-    short_of: watch::Sender<BTreeSet<&'static str>>,
-    answer: mpsc::UnboundedSender<Answer>,
-    answers: mpsc::UnboundedReceiver<Answer>,
-    notices: broadcast::Sender<Notice>,
+    pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
+    result_sender: mpsc::UnboundedSender<TaskResult>,
+    results: mpsc::UnboundedReceiver<TaskResult>,
+    notices: broadcast::Sender<NodeUpdate>,
     logs: Logs,
     metrics: Metrics,
-    measures: Measures,
+    measures: UsageSampler,
     histories: Histories,
 }
 
 impl Driver {
-    pub(crate) fn new(config: AgentConfig, tools: Tools, notices: broadcast::Sender<Notice>) -> Self {
-        let Tools { ground, engine, addresses, clock, logs, metrics, measures, histories, short_of } = tools;
-        let (answer, answers) = mpsc::unbounded_channel();
-        engine.set_memory_limit(ground.machine.memory_for_pods());
+    pub(crate) fn new(config: KubeletConfig, deps: DriverDeps, notices: broadcast::Sender<NodeUpdate>) -> Self {
+        let DriverDeps { services, engine, addresses, clock, logs, metrics, measures, histories, pressure_conditions } = deps;
+        let (answer, results) = mpsc::unbounded_channel();
+        engine.set_memory_limit(services.machine.memory_for_pods());
         let node = NodeConfig {
             node_name: config.node_name.clone(),
             crash_loop: config.limits.crash_loop,
@@ -176,26 +176,26 @@ impl Driver {
         };
         Self {
             config,
-            ground,
+            services,
             node: Node::new(node),
             engine,
             addresses: Arc::new(addresses),
             clock,
-            keeper: None,
+            checkpointer: None,
             deferred: HashMap::new(),
-            told_shut_down: false,
+            shutdown_reported: false,
             pods: HashMap::new(),
             instances: HashMap::new(),
             hooks: HashMap::new(),
             pulls: HashMap::new(),
             updating: Updating::No,
-            turns: Turns::default(),
+            probe_limiter: ProbeLimiter::default(),
             disks: Disks::default(),
-            shortages: Shortages::new(),
+            pressure: PressureState::new(),
             measuring: Measuring::default(),
-            short_of,
-            answer,
-            answers,
+            pressure_conditions,
+            result_sender: answer,
+            results,
             notices,
             logs,
             metrics,
@@ -206,18 +206,18 @@ impl Driver {
 
     /// Runs until the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
-        let mut collection = self.ground.images.collections();
-        let mut looks = disks::looks();
+        let mut collection = self.services.images.gc_interval();
+        let mut disk_checks = disks::timer();
         let mut measurements = measuring::measurements();
-        let [mut memory, mut shortages] = pressure::looks();
-        let mut storage = on_disk::looks();
-        let mut changes = self.ground.references.changes();
+        let [mut memory, mut pressure] = pressure::timers();
+        let mut storage = disk_usage::timer();
+        let mut changes = self.services.references.changes();
         loop {
-            while self.carry_out_all() {}
-            self.give_up_pulls();
-            if self.node.is_shut_down() && !self.told_shut_down {
-                self.told_shut_down = true;
-                self.tell(Notice::ShutDown { at: self.now() });
+            while self.execute_pending() {}
+            self.cancel_unneeded_pulls();
+            if self.node.is_shut_down() && !self.shutdown_reported {
+                self.shutdown_reported = true;
+                self.notify(NodeUpdate::ShutDown { at: self.now() });
             }
             let wake = self.node.next_wake().map(|at| self.clock.until(at));
             let sleep = async {
@@ -231,15 +231,15 @@ impl Driver {
                     Some(Command::End) | None => return self.abandon().await,
                     Some(command) => self.command(command),
                 },
-                Some(answer) = self.answers.recv() => self.answered(answer),
+                Some(answer) = self.results.recv() => self.handle_task_result(answer),
                 Ok(()) = changes.changed() => self.references_changed(),
                 () = sleep => self.node.advance(self.now()),
                 _ = collection.tick() => self.collect_images(),
-                _ = looks.tick() => self.look_at_disks(),
+                _ = disk_checks.tick() => self.check_disks(),
                 _ = measurements.tick() => self.measure(),
-                _ = memory.tick(), if !self.instances.is_empty() => self.look_at_memory(),
-                _ = shortages.tick() => self.look_what_is_left(),
-                _ = storage.tick(), if !self.instances.is_empty() => self.hold_to_storage_limits(),
+                _ = memory.tick(), if !self.instances.is_empty() => self.check_memory(),
+                _ = pressure.tick() => self.check_pressure(),
+                _ = storage.tick(), if !self.instances.is_empty() => self.enforce_storage_limits(),
             }
         }
     }
@@ -248,7 +248,7 @@ impl Driver {
         self.clock.now()
     }
 
-    fn fact(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.now();
         self.histories.input(now, &input);
         self.node.handle(now, input);
@@ -258,8 +258,8 @@ impl Driver {
         match command {
             Command::Apply(local) => {
                 let (meta, spec) = (core_meta(&local.pod), core_spec(&local.pod));
-                self.metrics.take(&local.pod, self.ground.users.gives_range(&local.pod));
-                self.ground.images.reserve(&PodUid::from(meta.uid.as_str()), local.image_names().collect());
+                self.metrics.add_pod(&local.pod, self.services.users.assigns_range(&local.pod));
+                self.services.images.reserve(&PodUid::from(meta.uid.as_str()), local.image_names().collect());
                 match self.pods.entry(PodUid::from(meta.uid.as_str())) {
                     Entry::Occupied(known) => {
                         let known = known.into_mut();
@@ -267,7 +267,7 @@ impl Driver {
                         known.update(*local);
                         if let Some(file) = file {
                             let pod = PodUid::from(meta.uid.as_str());
-                            self.tell(Notice::Moved { at: self.now(), pod, file });
+                            self.notify(NodeUpdate::Moved { at: self.now(), pod, file });
                         }
                         // Downward API volumes may contain the labels and annotations.
                         self.update_volumes();
@@ -277,16 +277,16 @@ impl Driver {
                         self.restore_deferred(&PodUid::from(meta.uid.as_str()));
                     }
                 }
-                self.fact(Input::Applied { meta, spec: Box::new(spec) });
+                self.handle_input(Input::Applied { meta, spec: Box::new(spec) });
             }
-            Command::Delete { pod, grace_seconds } => self.fact(Input::DeleteRequested { pod, grace_seconds }),
-            Command::Tell(input) => self.fact(*input),
+            Command::Delete { pod, grace_seconds } => self.handle_input(Input::DeleteRequested { pod, grace_seconds }),
+            Command::Send(input) => self.handle_input(*input),
             Command::CollectImages => self.collect_images(),
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
             // The caller may have stopped waiting.
             Command::Answer(reply) => drop(reply.send(())),
-            Command::Look(reply) => {
+            Command::ListPods(reply) => {
                 // The caller may have stopped waiting.
                 let _ = reply.send(self.states());
             }
@@ -295,9 +295,9 @@ impl Driver {
         }
     }
 
-    fn answered(&mut self, answer: Answer) {
+    fn handle_task_result(&mut self, answer: TaskResult) {
         match answer {
-            Answer::Fact(input) => {
+            TaskResult::Input(input) => {
                 if let Input::Exited { instance, .. } = &input {
                     self.logs.ended(instance);
                     self.instances.remove(instance);
@@ -307,35 +307,35 @@ impl Driver {
                 {
                     local.work = Work::None;
                 }
-                self.fact(input);
+                self.handle_input(input);
             }
-            Answer::Image { instance, found } => {
+            TaskResult::Image { instance, found } => {
                 let (image_id, pulled) = (found.id.clone(), found.pulled);
                 if let Some(local) = self.pods.get_mut(&instance.pod) {
                     local.images.insert(instance.container.to_string(), found);
                 }
-                self.fact(Input::ImageReady { instance, image_id, pulled });
+                self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }
-            Answer::SetUp { pod, attempt, version, result } => self.was_set_up(pod, attempt, version, result),
-            Answer::Created { instance, version, result } => self.created(instance, version, result),
-            Answer::SawDisk(seen) => self.saw_disk(seen),
-            Answer::Collected(wrong) => {
-                if let Some((reason, message)) = wrong {
-                    self.tell(Notice::Node { at: self.now(), kind: EventKind::Warning, reason, message });
+            TaskResult::SetUp { pod, attempt, version, result } => self.handle_setup_result(pod, attempt, version, result),
+            TaskResult::Created { instance, version, result } => self.created(instance, version, result),
+            TaskResult::DiskMeasured(seen) => self.handle_disk_check(seen),
+            TaskResult::Collected(warning) => {
+                if let Some((reason, message)) = warning {
+                    self.notify(NodeUpdate::Node { at: self.now(), kind: EventKind::Warning, reason, message });
                 }
             }
-            Answer::Updated => {
+            TaskResult::Updated => {
                 if std::mem::take(&mut self.updating) == Updating::AndAgain {
                     self.update_volumes();
                 }
             }
-            Answer::Hook { instance, hook, result } => {
+            TaskResult::Hook { instance, hook, result } => {
                 self.hooks.remove(&(instance.clone(), hook));
-                if let Ok(Some(Remark { reason, message })) = &result {
+                if let Ok(Some(HookWarning { reason, message })) = &result {
                     let (instance, message) = (instance.clone(), message.clone());
-                    self.fact(Input::Remark { instance, reason: (*reason).into(), message });
+                    self.handle_input(Input::Remark { instance, reason: (*reason).into(), message });
                 }
-                self.fact(Input::HookDone { instance, hook, result: result.map(|_| ()) });
+                self.handle_input(Input::HookDone { instance, hook, result: result.map(|_| ()) });
             }
         }
     }
@@ -351,10 +351,10 @@ impl Driver {
             Ok(created) => created,
             Err(StartError { reason, message, .. }) => {
                 if let Some(local) = self.pods.get_mut(&instance.pod) {
-                    local.wants = true;
+                    local.retry_on_reference_change = true;
                 }
-                self.fact(Input::StartFailed { instance, reason: reason.into(), message });
-                if version != self.ground.version() {
+                self.handle_input(Input::StartFailed { instance, reason: reason.into(), message });
+                if version != self.services.version() {
                     self.references_changed();
                 }
                 return;
@@ -369,55 +369,55 @@ impl Driver {
         if let Some(local) = self.pods.get_mut(&instance.pod) {
             local.users.insert(instance.container.to_string(), user);
         }
-        self.fact(Input::Started { instance: instance.clone(), id });
+        self.handle_input(Input::Started { instance: instance.clone(), id });
         let checkpoint = self.checkpoint_before_start(&instance);
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
-        let policy = definition.map(MessagePolicy::of).unwrap_or_default();
-        let answer = self.answer.clone();
+        let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
+        let answer = self.result_sender.clone();
         husk_engine::task::spawn(async move {
             tokio::select! {
                 () = checkpoint => container.start(),
                 _ = container.wait() => {}
             }
             let outcome = container.wait().await;
-            let message = instance::last_words(&container, outcome, policy);
-            let _ = answer.send(Answer::Fact(Input::Exited { instance, outcome, message }));
+            let message = instance::exit_message(&container, outcome, policy);
+            let _ = answer.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
         });
     }
 
     /// Executes the core's pending actions. Returns `false` if there were none.
-    fn carry_out_all(&mut self) -> bool {
-        let mut orders = Vec::new();
+    fn execute_pending(&mut self) -> bool {
+        let mut steps = Vec::new();
         while let Some(action) = self.node.poll_action() {
             self.histories.action(self.now(), &action);
             match action {
                 // Persist before publishing, so that a status that was observed is not lost.
                 Action::Persist { pod, urgency } => self.persist(&pod, urgency),
                 Action::StatusChanged { pod } => {
-                    self.grant(&pod);
-                    orders.extend(self.status_of(pod).map(Order::Tell));
+                    self.apply_pod_resources(&pod);
+                    steps.extend(self.status_of(pod).map(Step::Send));
                 }
-                other => orders.push(Order::Do(other)),
+                other => steps.push(Step::Execute(other)),
             }
         }
         self.histories.settled(self.now(), &self.node);
-        let some = !orders.is_empty();
-        for order in orders {
-            match order {
-                Order::Do(action) => self.carry_out(action),
-                Order::Tell(notice) => self.tell(notice),
+        let any_steps = !steps.is_empty();
+        for step in steps {
+            match step {
+                Step::Execute(action) => self.execute(action),
+                Step::Send(notice) => self.notify(notice),
             }
         }
-        some
+        any_steps
     }
 
     fn persist(&self, pod: &PodUid, urgency: Urgency) {
-        if let (Some(keeper), Some(record)) = (&self.keeper, self.node.record(pod)) {
-            keeper.persist(self.now(), &record, urgency);
+        if let (Some(checkpointer), Some(record)) = (&self.checkpointer, self.node.record(pod)) {
+            checkpointer.persist(self.now(), &record, urgency);
         }
     }
 
-    fn carry_out(&mut self, action: Action) {
+    fn execute(&mut self, action: Action) {
         match action {
             Action::SetUp { pod, attempt } => self.set_up(pod, attempt),
             Action::PullImage { instance } => self.pull(instance),
@@ -446,33 +446,33 @@ impl Driver {
             Action::Teardown { pod, attempt } => self.tear_down(pod, attempt),
             Action::StatusChanged { .. } | Action::Persist { .. } => {}
             // Only the object is gone. The pod's containers may still be running and are torn down afterwards.
-            Action::Gone { pod } => self.tell(Notice::Gone { at: self.now(), pod }),
+            Action::Gone { pod } => self.notify(NodeUpdate::Gone { at: self.now(), pod }),
             Action::Forget { pod } => {
                 self.pods.remove(&pod);
-                self.ground.images.release(&pod);
+                self.services.images.release(&pod);
                 self.logs.forget(&pod);
-                self.tell(Notice::Forgotten { at: self.now(), pod });
+                self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
             }
-            Action::Record { event } => self.tell(Notice::Event { at: self.now(), event: Arc::new(event) }),
+            Action::Record { event } => self.notify(NodeUpdate::Event { at: self.now(), event: Arc::new(event) }),
         }
     }
 
-    fn tell(&self, notice: Notice) {
+    fn notify(&self, notice: NodeUpdate) {
         self.metrics.observe(&notice);
         // There may be no subscribers.
         let _ = self.notices.send(notice);
     }
 
-    fn answer_async(&self, work: impl Future<Output = Answer> + Send + 'static) -> AbortHandle {
-        let answer = self.answer.clone();
+    fn spawn_task(&self, work: impl Future<Output = TaskResult> + Send + 'static) -> AbortHandle {
+        let answer = self.result_sender.clone();
         let task = husk_engine::task::spawn(async move {
             let _ = answer.send(work.await);
         });
         task.abort_handle()
     }
 
-    fn answer_blocking(&self, work: impl FnOnce() -> Answer + Send + 'static) {
-        let answer = self.answer.clone();
+    fn spawn_blocking_task(&self, work: impl FnOnce() -> TaskResult + Send + 'static) {
+        let answer = self.result_sender.clone();
         husk_engine::task::detach(move || {
             let _ = answer.send(work());
         });
@@ -488,20 +488,20 @@ impl Driver {
                 Slot::Running(running) => running.kill(),
             }
         }
-        let quiet = async {
+        let idle = async {
             while self.is_busy() {
                 // Actions that the core returns from here on are not executed.
-                let Some(answer) = self.answers.recv().await else { break };
-                self.answered(answer);
+                let Some(answer) = self.results.recv().await else { break };
+                self.handle_task_result(answer);
             }
         };
-        if tokio::time::timeout(SHUTDOWN, quiet).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, idle).await.is_err() {
             tracing::warn!("guests are still running after being killed");
         }
         // Keep the volumes if the pods will be restored.
-        if self.keeper.is_none() {
+        if self.checkpointer.is_none() {
             for pod in self.pods.keys() {
-                remove(&pod_folder(&self.config.data_dir, pod));
+                remove(&pod_dir(&self.config.data_dir, pod));
             }
         }
     }

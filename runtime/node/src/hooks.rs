@@ -4,14 +4,14 @@ use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
 
 use crate::container::instance::{ExecFailure, exec};
 use crate::probes::http::{self, Caller, GetError};
-use crate::probes::{ConnectionError, Endpoint, Reach, Target};
+use crate::probes::{ConnectionError, Endpoint, AddressMap, Target};
 
 /// The result of a hook that ran, with an optional warning.
-pub(crate) type Done = Option<Remark>;
+pub(crate) type Done = Option<HookWarning>;
 
 /// A warning about a hook, to be recorded as an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Remark {
+pub(crate) struct HookWarning {
     /// The event's reason.
     pub(crate) reason: &'static str,
     /// The event's message.
@@ -26,14 +26,14 @@ pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Resul
             done.map(|()| None).map_err(|(ExecFailure::Failed(message) | ExecFailure::NotRun(message))| message)
         }
         (None, Some(action)) => {
-            get(action, &target.endpoint(action.host.as_deref(), &action.port)?, &target.reach()).await
+            get(action, &target.endpoint(action.host.as_deref(), &action.port)?, &target.address_map()).await
         }
         (None, None) => Err("this kind of hook is not supported yet: use exec, httpGet or sleep".into()),
     }
 }
 
 /// Runs an HTTP hook. Any response status counts as delivered (HOOK-03).
-async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) -> Result<Done, String> {
+async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMap) -> Result<Done, String> {
     let error = match deliver(action, endpoint, reach).await {
         Ok(()) => return Ok(None),
         Err(error) => error,
@@ -42,24 +42,24 @@ async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) ->
         return Err(error.to_string());
     }
     // Fall back to HTTP, because older kubelets ignored a hook's scheme and some manifests rely on that.
-    match deliver(&in_the_clear(action), endpoint, reach).await {
+    match deliver(&plain_http(action), endpoint, reach).await {
         Ok(()) => {
             let message =
                 format!("request to HTTPS lifecycle hook {endpoint} got HTTP response, retry with HTTP succeeded");
-            Ok(Some(Remark { reason: "LifecycleHTTPFallback", message }))
+            Ok(Some(HookWarning { reason: "LifecycleHTTPFallback", message }))
         }
         Err(_) => Err(error.to_string()),
     }
 }
 
 /// Sends the request and waits for the body of the response, because a handler may send its headers before it has finished.
-async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl Reach) -> Result<(), GetError> {
+async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMap) -> Result<(), GetError> {
     http::get(action, endpoint, Caller::Hook, reach).await?.discard_body().await;
     Ok(())
 }
 
 /// Returns the same request over plain HTTP, without the `Authorization` header.
-fn in_the_clear(action: &HTTPGetAction) -> HTTPGetAction {
+fn plain_http(action: &HTTPGetAction) -> HTTPGetAction {
     let mut action = HTTPGetAction { scheme: Some("HTTP".into()), ..action.clone() };
     if let Some(headers) = &mut action.http_headers {
         headers.retain(|header| !header.name.eq_ignore_ascii_case("authorization"));

@@ -15,34 +15,34 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::checkpoint::Continuation;
-use crate::config::AgentConfig;
+use crate::checkpoint::RestoredState;
+use crate::config::KubeletConfig;
 use crate::container::logs::Logs;
-use crate::driver::{Command, Driver, Tools};
+use crate::driver::{Command, Driver, DriverDeps};
 use crate::host::clock::Clock;
 use crate::host::machine::ThisMachine;
-use crate::host::peripherals::Devices;
+use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Addresses;
 use crate::pod::LocalPod;
-use crate::pod::preflight::{self, Trouble};
-use crate::pod::sandbox::Ground;
+use crate::pod::preflight::{self, PreflightError};
+use crate::pod::sandbox::NodeServices;
 use crate::security::users::Users;
 use crate::stats::histories::Histories;
-use crate::stats::measures::Measures;
+use crate::stats::usage::UsageSampler;
 use crate::stats::metrics::Metrics;
-use crate::updates::Notice;
+use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
-use crate::volumes::Memory;
+use crate::volumes::MemoryVolumes;
 
 /// Delay after startup before the files left by the containers of a killed agent are removed.
 const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
 
 /// Maximum number of updates that are buffered for a subscriber.
-const MOST_NOTICES: usize = 8192;
+const MAX_BUFFERED_UPDATES: usize = 8192;
 
 /// An error from starting or stopping an agent.
 #[derive(Debug, thiserror::Error)]
-pub enum AgentError {
+pub enum KubeletError {
     /// The Wasm engine cannot start.
     #[error("the Wasm engine can't start: {0}")]
     Engine(#[from] EngineError),
@@ -66,17 +66,17 @@ pub enum AgentError {
 pub struct Kubelet {
     commands: mpsc::UnboundedSender<Command>,
     /// A weak sender, so that subscribers see the channel close however the driver ends.
-    notices: broadcast::WeakSender<Notice>,
+    notices: broadcast::WeakSender<NodeUpdate>,
     driver: JoinHandle<()>,
     logs: Logs,
     metrics: Metrics,
-    measures: Measures,
-    short_of: watch::Sender<BTreeSet<&'static str>>,
+    measures: UsageSampler,
+    pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     histories: Histories,
     engine: Engine,
-    ground: Ground,
+    services: NodeServices,
     node_name: String,
-    began: SystemTime,
+    epoch: SystemTime,
 }
 
 /// A handle to an applied pod.
@@ -91,23 +91,23 @@ pub struct PodHandle {
 impl Kubelet {
     /// Starts an agent on the current runtime. Dropping the handle stops the agent and its containers;
     /// [`shutdown`](Self::shutdown) also waits for them to stop.
-    pub fn start(config: AgentConfig) -> Result<Self, AgentError> {
+    pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
         Self::start_with(config, None)
     }
 
     /// Starts an agent that restores the pods of the previous run. Their state is kept when the agent stops, so that
     /// the next run can resume them.
-    pub fn go_on(config: AgentConfig, continuation: Continuation) -> Result<Self, AgentError> {
-        Self::start_with(config, Some(continuation))
+    pub fn restore(config: KubeletConfig, restored: RestoredState) -> Result<Self, KubeletError> {
+        Self::start_with(config, Some(restored))
     }
 
-    fn start_with(config: AgentConfig, continuation: Option<Continuation>) -> Result<Self, AgentError> {
+    fn start_with(config: KubeletConfig, restored: Option<RestoredState>) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
-        std::fs::create_dir_all(path).map_err(|error| AgentError::Data { path: path.clone(), error })?;
-        let own = EngineConfig::default();
+        std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
+        let defaults = EngineConfig::default();
         let number = |set: Option<NonZeroU32>| set.and_then(|number| usize::try_from(number.get()).ok());
         let engine = Engine::new(EngineConfig {
-            workers: number(config.limits.guest_threads).unwrap_or(own.workers),
+            workers: number(config.limits.guest_threads).unwrap_or(defaults.workers),
             metering: config.limits.metering,
             bounds: config.limits.bounds,
             cache_dir: config.cache_dir.clone(),
@@ -115,27 +115,27 @@ impl Kubelet {
             compiler: config.images_config.compiler.clone(),
             scratch_dir: Some(path.join("containers")),
             leftovers_after: LEFTOVERS_AFTER,
-            ..own
+            ..defaults
         })?;
-        let addresses = Addresses::of_this_user().map_err(AgentError::Addresses)?;
-        let (commands, orders) = mpsc::unbounded_channel();
-        let (notices, _) = broadcast::channel(MOST_NOTICES);
+        let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
+        let (commands, command_receiver) = mpsc::unbounded_channel();
+        let (notices, _) = broadcast::channel(MAX_BUFFERED_UPDATES);
         let images =
             Images::new(config.images.clone(), config.images_config.clone(), &config.data_dir, config.limits.metering);
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
         let users = Users::new(path, config.limits.ids_per_pod);
-        let memory = continuation.as_ref().map_or_else(Memory::none, |before| before.memory.clone());
-        let (references, devices) = (config.references.clone(), config.devices.clone());
-        let ground = Ground { images, references, machine, devices, users, memory };
+        let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
+        let (references, peripherals) = (config.references.clone(), config.devices.clone());
+        let services = NodeServices { images, references, machine, devices: peripherals, users, memory };
         let node_name = config.node_name.clone();
-        let clock = Clock::starting_at(continuation.as_ref().map_or(Instant::ZERO, |before| before.now));
-        let began = SystemTime::now() - clock.now().since_epoch();
-        let (logs, watched) = (Logs::new(config.limits.log), notices.downgrade());
-        let (measures, histories) = (Measures::new(clock.now()), Histories::new(clock));
-        let metrics = Metrics::new(&node_name, began, measures.clone());
-        let short_of = watch::Sender::new(BTreeSet::new());
-        let tools = Tools {
-            ground: ground.clone(),
+        let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
+        let epoch = SystemTime::now() - clock.now().since_epoch();
+        let (logs, weak_sender) = (Logs::new(config.limits.log), notices.downgrade());
+        let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock));
+        let metrics = Metrics::new(&node_name, epoch, measures.clone());
+        let pressure_conditions = watch::Sender::new(BTreeSet::new());
+        let deps = DriverDeps {
+            services: services.clone(),
             engine: engine.clone(),
             addresses,
             clock,
@@ -143,33 +143,33 @@ impl Kubelet {
             metrics: metrics.clone(),
             measures: measures.clone(),
             histories: histories.clone(),
-            short_of: short_of.clone(),
+            pressure_conditions: pressure_conditions.clone(),
         };
-        let mut driver = Driver::new(config, tools, notices);
-        if let Some(before) = continuation {
-            driver.go_on(before);
+        let mut driver = Driver::new(config, deps, notices);
+        if let Some(state) = restored {
+            driver.restore(state);
         }
-        let driver = husk_engine::task::spawn(driver.run(orders));
+        let driver = husk_engine::task::spawn(driver.run(command_receiver));
         Ok(Self {
             commands,
-            notices: watched,
+            notices: weak_sender,
             driver,
             logs,
             metrics,
             measures,
-            short_of,
+            pressure_conditions,
             histories,
             engine,
-            ground,
+            services,
             node_name,
-            began,
+            epoch,
         })
     }
 
     /// Returns all problems that are known to prevent a pod from running on this node. `base` is the directory of its
     /// manifest.
-    pub async fn preflight(&self, pod: &Pod, base: &Path) -> Vec<Trouble> {
-        preflight::check(pod, base, &self.ground, &self.engine).await
+    pub async fn preflight(&self, pod: &Pod, base: &Path) -> Vec<PreflightError> {
+        preflight::check(pod, base, &self.services, &self.engine).await
     }
 
     /// Returns the node's Prometheus metrics.
@@ -178,13 +178,13 @@ impl Kubelet {
     }
 
     /// Returns the resource usage samples.
-    pub fn measures(&self) -> &Measures {
+    pub fn measures(&self) -> &UsageSampler {
         &self.measures
     }
 
     /// Returns a receiver for the node's pressure conditions that are true (RES-09).
-    pub fn short_of(&self) -> watch::Receiver<BTreeSet<&'static str>> {
-        self.short_of.subscribe()
+    pub fn pressure_conditions(&self) -> watch::Receiver<BTreeSet<&'static str>> {
+        self.pressure_conditions.subscribe()
     }
 
     /// Sets the eviction thresholds. No pod is evicted before the first call.
@@ -194,17 +194,17 @@ impl Kubelet {
 
     /// Returns the machine's capacity and allocatable resources.
     pub fn machine(&self) -> &ThisMachine {
-        &self.ground.machine
+        &self.services.machine
     }
 
     /// Returns the peripherals that pods can claim.
-    pub fn devices(&self) -> &Devices {
-        &self.ground.devices
+    pub fn peripherals(&self) -> &Peripherals {
+        &self.services.devices
     }
 
     /// Returns the node's image manager.
     pub fn images(&self) -> &Images {
-        &self.ground.images
+        &self.services.images
     }
 
     /// Returns the output and the running instances of all containers.
@@ -220,7 +220,7 @@ impl Kubelet {
     /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID.
     pub fn apply(&self, pod: Pod, base: PathBuf) -> PodHandle {
         let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
-        let logs = self.logs.of(&uid, &pod);
+        let logs = self.logs.for_pod(&uid, &pod);
         let local = LocalPod::new(pod, base, &self.node_name, logs.clone());
         let handle = PodHandle { uid, logs };
         // If the driver is gone, subscribers see their channel close.
@@ -235,8 +235,8 @@ impl Kubelet {
 
     /// Passes the core an input that is not about a container, such as a node change, a shutdown or a condition set by
     /// a client.
-    pub fn tell(&self, fact: Input) {
-        let _ = self.commands.send(Command::Tell(Box::new(fact)));
+    pub fn send_input(&self, input: Input) {
+        let _ = self.commands.send(Command::Send(Box::new(input)));
     }
 
     /// Runs image garbage collection immediately.
@@ -252,20 +252,20 @@ impl Kubelet {
     /// Returns the current state of all pods, or `None` if the agent has stopped.
     pub async fn pods(&self) -> Option<Vec<PodState>> {
         let (reply, pods) = oneshot::channel();
-        let _ = self.commands.send(Command::Look(reply));
+        let _ = self.commands.send(Command::ListPods(reply));
         pods.await.ok()
     }
 
     /// Checks that the agent's task responds. It replies between any two steps of its work, so no reply means that it
     /// is hung or has stopped.
-    pub fn answers(&self) -> impl Future<Output = bool> + use<> {
-        let (reply, answer) = oneshot::channel();
+    pub fn is_responsive(&self) -> impl Future<Output = bool> + use<> {
+        let (reply, response) = oneshot::channel();
         let _ = self.commands.send(Command::Answer(reply));
-        async { answer.await.is_ok() }
+        async { response.await.is_ok() }
     }
 
     /// Subscribes to updates. The channel closes when the agent stops, through [`shutdown`](Self::shutdown) or a panic.
-    pub fn watch(&self) -> broadcast::Receiver<Notice> {
+    pub fn watch(&self) -> broadcast::Receiver<NodeUpdate> {
         match self.notices.upgrade() {
             Some(notices) => notices.subscribe(),
             None => broadcast::channel(1).1,
@@ -273,10 +273,10 @@ impl Kubelet {
     }
 
     /// Stops the agent: kills all running containers and waits briefly until the pods are cleaned up.
-    pub async fn shutdown(self) -> Result<(), AgentError> {
+    pub async fn shutdown(self) -> Result<(), KubeletError> {
         let Self { commands, driver, .. } = self;
         drop(commands);
-        driver.await.map_err(|error| AgentError::Lost(error.to_string()))
+        driver.await.map_err(|error| KubeletError::Lost(error.to_string()))
     }
 
     /// Stops the agent like `shutdown`, but through a shared reference.
@@ -292,6 +292,6 @@ impl Kubelet {
 
     /// Returns the wall-clock time of [`husk_core::Instant::ZERO`], according to the clock when the agent started.
     pub fn epoch(&self) -> SystemTime {
-        self.began
+        self.epoch
     }
 }

@@ -19,7 +19,7 @@ use husk_core::io::{Hook, InstanceRef};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
 use husk_engine::Log;
-use husk_images::Found;
+use husk_images::ResolvedImage;
 use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, Probe};
 use tokio::sync::Notify;
 
@@ -27,7 +27,7 @@ use crate::container::ephemeral::ephemeral_containers;
 use crate::net::addresses::Address;
 use crate::pod::sandbox::Sandbox;
 use crate::pod::start::{Start, Target};
-use crate::pod::upkeep::Kept;
+use crate::pod::upkeep::RefreshTarget;
 
 /// A pod on this node.
 pub(crate) struct LocalPod {
@@ -40,7 +40,7 @@ pub(crate) struct LocalPod {
     /// One log per container, shared by all its instances.
     pub(crate) logs: BTreeMap<String, Log>,
     /// The resolved images, by container.
-    pub(crate) images: BTreeMap<String, Found>,
+    pub(crate) images: BTreeMap<String, ResolvedImage>,
     /// The user of each container that this run of the agent has started.
     pub(crate) users: BTreeMap<String, LinuxContainerUser>,
     /// The address that the pod had in the agent's previous run.
@@ -50,7 +50,7 @@ pub(crate) struct LocalPod {
     /// The pod-level CPU and memory account in the engine. It exists for as long as the sandbox does.
     pub(crate) share: Option<husk_engine::Pod>,
     /// Whether a setup or start failed, possibly because a referenced object is missing.
-    pub(crate) wants: bool,
+    pub(crate) retry_on_reference_change: bool,
     /// The sandbox operation in progress.
     pub(crate) work: Work,
 }
@@ -66,7 +66,7 @@ pub(crate) enum Work {
         /// The attempt number of the requested teardown.
         then_tear_down: Option<u32>,
         /// Notified when a teardown is requested, to cancel the pulls of image volumes.
-        unwanted: Arc<Notify>,
+        cancelled: Arc<Notify>,
     },
     /// The sandbox is being torn down.
     TearingDown,
@@ -89,7 +89,7 @@ impl LocalPod {
             reserved: None,
             sandbox: None,
             share: None,
-            wants: false,
+            retry_on_reference_change: false,
             work: Work::None,
         }
     }
@@ -128,8 +128,8 @@ impl LocalPod {
     }
 
     /// Returns the pod and its sandbox if it has volumes that must be kept up to date.
-    pub(crate) fn kept(&self) -> Option<Kept> {
-        let sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.volumes.follow_objects())?;
+    pub(crate) fn refresh_target(&self) -> Option<RefreshTarget> {
+        let sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.volumes.need_updates())?;
         Some((self.pod.clone(), sandbox.clone()))
     }
 

@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext};
 
 /// The user and group that a container requests. Its own security context overrides the pod's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct RequestedUser {
     /// `runAsUser`.
     pub(crate) user: Option<i64>,
     /// `runAsGroup`.
@@ -22,9 +22,9 @@ pub(crate) struct Wanted {
 }
 
 /// Returns the user and group that the manifest specifies.
-pub(crate) fn wanted_user(pod: &Pod, container: &Container) -> Wanted {
-    let (own, shared) = (container.security_context.as_ref(), of_pod(pod));
-    Wanted {
+pub(crate) fn requested_user(pod: &Pod, container: &Container) -> RequestedUser {
+    let (own, shared) = (container.security_context.as_ref(), pod_context(pod));
+    RequestedUser {
         user: own.and_then(|own| own.run_as_user).or(shared.and_then(|shared| shared.run_as_user)),
         group: own.and_then(|own| own.run_as_group).or(shared.and_then(|shared| shared.run_as_group)),
     }
@@ -33,26 +33,26 @@ pub(crate) fn wanted_user(pod: &Pod, container: &Container) -> Wanted {
 /// Returns the effective `runAsNonRoot`.
 pub(crate) fn must_not_be_root(pod: &Pod, container: &Container) -> bool {
     let own = container.security_context.as_ref().and_then(|own| own.run_as_non_root);
-    own.or(of_pod(pod).and_then(|shared| shared.run_as_non_root)).unwrap_or(false)
+    own.or(pod_context(pod).and_then(|shared| shared.run_as_non_root)).unwrap_or(false)
 }
 
 /// Returns the supplementary groups of all of a pod's containers, each with the field that specifies it.
-pub(crate) fn more_groups(pod: &Pod) -> impl Iterator<Item = (&'static str, i64)> {
-    of_pod(pod).into_iter().flat_map(|shared| {
+pub(crate) fn supplementary_groups(pod: &Pod) -> impl Iterator<Item = (&'static str, i64)> {
+    pod_context(pod).into_iter().flat_map(|shared| {
         let supplemental = shared.supplemental_groups.iter().flatten().map(|id| ("supplementalGroups", *id));
         shared.fs_group.map(|id| ("fsGroup", id)).into_iter().chain(supplemental)
     })
 }
 
 /// Formats a container's name as upstream does in messages.
-pub(crate) fn named(pod: &Pod, container: &Container) -> String {
+pub(crate) fn describe_container(pod: &Pod, container: &Container) -> String {
     let meta = &pod.metadata;
     let part = |part: &Option<String>| part.clone().unwrap_or_default();
     let (name, namespace, uid) = (part(&meta.name), part(&meta.namespace), part(&meta.uid));
     format!("(pod: \"{name}_{namespace}({uid})\", container: {})", container.name)
 }
 
-fn of_pod(pod: &Pod) -> Option<&PodSecurityContext> {
+fn pod_context(pod: &Pod) -> Option<&PodSecurityContext> {
     pod.spec.as_ref()?.security_context.as_ref()
 }
 

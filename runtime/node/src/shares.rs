@@ -27,7 +27,7 @@ pub fn of_pod(spec: &PodSpec) -> CpuShare {
 
 /// Returns the pod-level memory limit in bytes, if the pod specifies one (RES-12). Without one, the containers' own
 /// limits already cap the total.
-pub(crate) fn memory_of_pod(spec: &PodSpec) -> Option<u64> {
+pub(crate) fn pod_memory_limit(spec: &PodSpec) -> Option<u64> {
     spec.resources.as_ref().and_then(memory_limit)
 }
 
@@ -117,18 +117,18 @@ mod tests {
     #[test]
     fn pod_is_limited_by_own_or_all_container_limits() {
         let share = |request, limit| CpuShare { request, limit };
-        let of = |own, containers: &[_]| of_pod(&pod(own, containers));
-        assert_eq!(of(None, &[("100m", "200m"), ("50m", "100m")]), share(150, Some(300)));
-        assert_eq!(of(None, &[("100m", "200m"), ("50m", "")]), share(150, None));
-        assert_eq!(of(None, &[("", "")]), share(0, None));
-        assert_eq!(of(Some(cpu("1", "2")), &[("100m", ""), ("", "")]), share(1000, Some(2000)));
-        assert_eq!(of(Some(cpu("1", "")), &[("100m", "200m"), ("", "100m")]), share(1000, Some(300)));
-        assert_eq!(of(Some(cpu("1", "")), &[("100m", "200m"), ("", "")]), share(1000, None));
+        let share_of = |own, containers: &[_]| of_pod(&pod(own, containers));
+        assert_eq!(share_of(None, &[("100m", "200m"), ("50m", "100m")]), share(150, Some(300)));
+        assert_eq!(share_of(None, &[("100m", "200m"), ("50m", "")]), share(150, None));
+        assert_eq!(share_of(None, &[("", "")]), share(0, None));
+        assert_eq!(share_of(Some(cpu("1", "2")), &[("100m", ""), ("", "")]), share(1000, Some(2000)));
+        assert_eq!(share_of(Some(cpu("1", "")), &[("100m", "200m"), ("", "100m")]), share(1000, Some(300)));
+        assert_eq!(share_of(Some(cpu("1", "")), &[("100m", "200m"), ("", "")]), share(1000, None));
         let memory = |own: &str, containers: &[&str]| {
             let limited = |amount: &&str| Resources { limits: list("memory", amount), ..Resources::default() };
             let container = |amount: &&str| ContainerSpec { resources: limited(amount), ..ContainerSpec::default() };
             let containers = containers.iter().map(container).collect();
-            memory_of_pod(&PodSpec { resources: Some(limited(&own)), containers, ..PodSpec::default() })
+            pod_memory_limit(&PodSpec { resources: Some(limited(&own)), containers, ..PodSpec::default() })
         };
         assert_eq!(memory("1Mi", &["", "2Mi"]), Some(1 << 20));
         assert_eq!(memory("", &["1Mi", "2Mi"]), None);

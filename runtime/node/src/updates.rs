@@ -15,7 +15,7 @@ use crate::updates::view::ContainerView;
 
 /// An update about a pod or the node.
 #[derive(Clone, Debug)]
-pub enum Notice {
+pub enum NodeUpdate {
     /// An event was recorded.
     Event {
         /// Node time of the update.

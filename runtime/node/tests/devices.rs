@@ -14,19 +14,19 @@ use husk_core::io::PodUid;
 use husk_core::status::ConditionStatus;
 use husk_engine::OutputWiring;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits, PodHandle};
+use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, PodHandle};
 use k8s_openapi::api::core::v1::Pod;
 use tempfile::TempDir;
 
 use crate::fakes::{Line, Sensor};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The sensor's temperature register.
 const TEMPERATURE: u8 = 0;
 
 struct Board {
     node: Kubelet,
-    folder: TempDir,
+    dir: TempDir,
     sensor: Sensor,
     relay: Line,
     light: Line,
@@ -35,15 +35,15 @@ struct Board {
 impl Board {
     /// Creates the board with all peripherals in their safe state.
     async fn new() -> Self {
-        let folder = tempfile::tempdir().expect("temp dir");
+        let dir = tempfile::tempdir().expect("temp dir");
         let (sensor, relay, light) = (Sensor::default(), Line::default(), Line::default());
-        let devices = Devices::new([
+        let devices = Peripherals::new([
             sensor.bus("bus0", None),
             relay.output("relay-1", OutputWiring { active_low: true, safe: false }),
             light.output("led", OutputWiring::default()),
         ]);
-        let config = AgentConfig {
-            data_dir: folder.path().join("data"),
+        let config = KubeletConfig {
+            data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
             images: ImageTable::new(["edge-gateway", "blinky"].map(|name| (name.into(), guest(name)))),
             images_config: ImagesConfig::default(),
@@ -53,17 +53,17 @@ impl Board {
             limits: NodeLimits::default(),
         };
         let node = Kubelet::start(config).expect("an agent");
-        node.devices().look().await;
-        Self { node, folder, sensor, relay, light }
+        node.peripherals().check().await;
+        Self { node, dir, sensor, relay, light }
     }
 
     fn apply(&self, example: &str) -> PodHandle {
         let pod = pod(example);
-        self.node.apply(pod, self.folder.path().to_owned())
+        self.node.apply(pod, self.dir.path().to_owned())
     }
 
     /// Sets the temperature, at the sensor's resolution of half a degree.
-    fn warm(&self, celsius: f32) {
+    fn set_temperature(&self, celsius: f32) {
         self.sensor.set(TEMPERATURE, (((celsius * 2.0) as i16) << 7).cast_unsigned());
     }
 
@@ -90,7 +90,7 @@ impl Board {
 
     /// Returns the contents of the pod's current readings file.
     fn shipped(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("data/pods/u-1/volumes/data/readings.log")).unwrap_or_default()
+        std::fs::read_to_string(self.dir.path().join("data/pods/u-1/volumes/data/readings.log")).unwrap_or_default()
     }
 }
 
@@ -112,13 +112,13 @@ fn guest(name: &str) -> PathBuf {
     file
 }
 
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let wait = async {
-        while !is_so().await {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
 fn get(ip: &str, path: &str) -> String {
@@ -135,12 +135,12 @@ fn get(ip: &str, path: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn gateway_switches_relay_by_temperature() {
     let board = Board::new().await;
-    board.warm(20.5);
+    board.set_temperature(20.5);
     let pod = board.apply("edge-gateway.yaml").uid;
     until("it is ready", async || board.ready(&pod).await).await;
     assert!(!board.is_on());
     for (celsius, is_on) in [(27.0, true), (25.0, true), (23.0, false), (26.5, true)] {
-        board.warm(celsius);
+        board.set_temperature(celsius);
         until(&format!("{celsius} degrees"), async || board.is_on() == is_on).await;
         let line = format!("\"celsius\":{celsius:.2},\"relay\":\"{}\"", if is_on { "on" } else { "off" });
         until(&line, async || board.shipped().contains(&line)).await;
@@ -182,7 +182,7 @@ async fn led_blinks_and_is_off_after_deletion() {
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_releases_peripherals() {
     let board = Board::new().await;
-    board.warm(30.0);
+    board.set_temperature(30.0);
     board.apply("edge-gateway.yaml");
     until("it is on", async || board.is_on()).await;
     let Board { node, relay, .. } = board;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use husk_core::status::Phase;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits, Notice};
+use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -23,14 +23,14 @@ spec:
 
 const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
 
-fn node(folder: &Path) -> Kubelet {
-    std::fs::write(folder.join("endless.wat"), GUEST).expect("written");
-    let config = AgentConfig {
-        data_dir: folder.join("data"),
+fn node(dir: &Path) -> Kubelet {
+    std::fs::write(dir.join("endless.wat"), GUEST).expect("written");
+    let config = KubeletConfig {
+        data_dir: dir.join("data"),
         cache_dir: None,
         images: ImageTable::new([]),
         images_config: ImagesConfig::default(),
-        devices: Devices::default(),
+        devices: Peripherals::default(),
         references: Arc::new(MemoryReferences::default()),
         node_name: "test".into(),
         limits: NodeLimits::default(),
@@ -47,57 +47,57 @@ fn pod() -> Pod {
 }
 
 /// Waits for a matching notice, and panics on timeout.
-async fn until(notices: &mut Receiver<Notice>, wanted: impl Fn(&Notice) -> bool) {
+async fn until(notices: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) -> bool) {
     let wait = async { while !wanted(&notices.recv().await.expect("the agent is running")) {} };
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time");
 }
 
-async fn until_running(notices: &mut Receiver<Notice>) {
-    until(notices, |notice| matches!(notice, Notice::Status { status, .. } if status.phase == Phase::Running)).await;
+async fn until_running(notices: &mut Receiver<NodeUpdate>) {
+    until(notices, |notice| matches!(notice, NodeUpdate::Status { status, .. } if status.phase == Phase::Running)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn force_deleted_pod_leaves_no_files() {
-    let folder = tempfile::tempdir().expect("temp dir");
-    let node = node(folder.path());
+    let dir = tempfile::tempdir().expect("temp dir");
+    let node = node(dir.path());
     let mut notices = node.watch();
-    let handle = node.apply(pod(), folder.path().to_owned());
+    let handle = node.apply(pod(), dir.path().to_owned());
     until_running(&mut notices).await;
-    assert!(folder.path().join("data/pods/u-1/volumes/data/a/b").is_dir());
+    assert!(dir.path().join("data/pods/u-1/volumes/data/a/b").is_dir());
     node.delete(&handle.uid, Some(0));
-    until(&mut notices, |notice| matches!(notice, Notice::Gone { .. })).await;
+    until(&mut notices, |notice| matches!(notice, NodeUpdate::Gone { .. })).await;
     node.shutdown().await.expect("clean shutdown");
-    assert!(!folder.path().join("data/pods/u-1").exists());
+    assert!(!dir.path().join("data/pods/u-1").exists());
     while notices.try_recv().is_ok() {}
     assert!(matches!(notices.recv().await, Err(RecvError::Closed)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn immediately_deleted_pod_leaves_no_files() {
-    let folder = tempfile::tempdir().expect("temp dir");
-    let node = node(folder.path());
-    let handle = node.apply(pod(), folder.path().to_owned());
+    let dir = tempfile::tempdir().expect("temp dir");
+    let node = node(dir.path());
+    let handle = node.apply(pod(), dir.path().to_owned());
     node.delete(&handle.uid, Some(0));
     node.shutdown().await.expect("clean shutdown");
-    assert!(!folder.path().join("data/pods/u-1").exists());
+    assert!(!dir.path().join("data/pods/u-1").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_update_keeps_the_sandbox() {
-    let folder = tempfile::tempdir().expect("temp dir");
-    let node = node(folder.path());
+    let dir = tempfile::tempdir().expect("temp dir");
+    let node = node(dir.path());
     let mut notices = node.watch();
-    node.apply(pod(), folder.path().to_owned());
+    node.apply(pod(), dir.path().to_owned());
     until_running(&mut notices).await;
     let mut changed = pod();
     changed.spec.as_mut().expect("a spec").containers[0].image = Some("./endless.wat".into());
-    node.apply(changed, folder.path().to_owned());
+    node.apply(changed, dir.path().to_owned());
     // The container is stopped and restarted with the new image, in the existing sandbox.
     until(&mut notices, |notice| match notice {
-        Notice::Event { event, .. } => &*event.reason == "Started" && event.count == 2,
+        NodeUpdate::Event { event, .. } => &*event.reason == "Started" && event.count == 2,
         _ => false,
     })
     .await;
     node.shutdown().await.expect("clean shutdown");
-    assert!(!folder.path().join("data/pods/u-1").exists());
+    assert!(!dir.path().join("data/pods/u-1").exists());
 }

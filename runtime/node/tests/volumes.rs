@@ -8,43 +8,43 @@ use husk_api::k8s::{ConfigMap, Pod, Secret};
 use husk_core::status::{ContainerState, Phase, PodStatus};
 use husk_engine::Log;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits, Notice, PodHandle};
+use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate, PodHandle};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 
 /// Timeout after which a test is considered stuck.
-const STUCK: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-struct World {
-    folder: TempDir,
+struct Fixture {
+    dir: TempDir,
     node: Kubelet,
     references: Arc<MemoryReferences>,
-    notices: Receiver<Notice>,
+    notices: Receiver<NodeUpdate>,
     /// The most recent status.
     last: Option<Arc<PodStatus>>,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
         let references = Arc::new(MemoryReferences::default());
-        let config = AgentConfig {
-            data_dir: folder.path().join("data"),
+        let config = KubeletConfig {
+            data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
             images: ImageTable::new([]),
             images_config: ImagesConfig::default(),
-            devices: Devices::default(),
+            devices: Peripherals::default(),
             references: references.clone(),
             node_name: "test".into(),
             limits: NodeLimits::default(),
         };
         let node = Kubelet::start(config).expect("an agent");
         let notices = node.watch();
-        Self { folder, node, references, notices, last: None }
+        Self { dir, node, references, notices, last: None }
     }
 
     fn apply(&self, pod: Pod) -> PodHandle {
-        self.node.apply(pod, self.folder.path().to_owned())
+        self.node.apply(pod, self.dir.path().to_owned())
     }
 
     /// Waits for a matching status, unless the most recent one already matches.
@@ -53,7 +53,7 @@ impl World {
             return status;
         }
         self.notice(|notice| match notice {
-            Notice::Status { status, .. } if wanted(&status) => Some(status),
+            NodeUpdate::Status { status, .. } if wanted(&status) => Some(status),
             _ => None,
         })
         .await
@@ -61,17 +61,17 @@ impl World {
 
     async fn event(&mut self, reason: &str) -> String {
         self.notice(|notice| match notice {
-            Notice::Event { event, .. } if event.reason == reason => Some(event.message.clone()),
+            NodeUpdate::Event { event, .. } if event.reason == reason => Some(event.message.clone()),
             _ => None,
         })
         .await
     }
 
-    async fn notice<T>(&mut self, wanted: impl Fn(Notice) -> Option<T>) -> T {
+    async fn notice<T>(&mut self, wanted: impl Fn(NodeUpdate) -> Option<T>) -> T {
         let wait = async {
             loop {
                 let notice = self.notices.recv().await.expect("the agent is running");
-                if let Notice::Status { status, .. } = &notice {
+                if let NodeUpdate::Status { status, .. } = &notice {
                     self.last = Some(status.clone());
                 }
                 if let Some(found) = wanted(notice) {
@@ -79,12 +79,12 @@ impl World {
                 }
             }
         };
-        tokio::time::timeout(STUCK, wait).await.expect("in time")
+        tokio::time::timeout(TIMEOUT, wait).await.expect("in time")
     }
 
     async fn end(self) {
         self.node.shutdown().await.expect("clean shutdown");
-        assert!(!self.folder.path().join("data/pods/u-1").exists(), "nothing is left of the pod");
+        assert!(!self.dir.path().join("data/pods/u-1").exists(), "nothing is left of the pod");
     }
 }
 
@@ -121,7 +121,7 @@ fn secret(name: &str, data: &[(&str, &str)]) -> Secret {
 async fn line(log: &Log, wanted: &str) {
     let mut follower = log.follow();
     let wait = async { while &*follower.next().await.expect("a line").text != wanted {} };
-    tokio::time::timeout(STUCK, wait).await.unwrap_or_else(|_| panic!("no {wanted:?} in {:?}", log.lines()));
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no {wanted:?} in {:?}", log.lines()));
 }
 
 fn reason(status: &PodStatus) -> Option<&str> {
@@ -135,7 +135,7 @@ fn reason(status: &PodStatus) -> Option<&str> {
 // spec: META-02
 #[tokio::test(flavor = "multi_thread")]
 async fn volume_files_follow_their_sources() {
-    let world = World::new();
+    let world = Fixture::new();
     world.references.put_config_map(config_map("conf", &[("a", "1"), ("gone", "x")]));
     world.references.put_secret(secret("key", &[("key", "k1")]));
     let spec = "  volumes:
@@ -179,7 +179,7 @@ async fn volume_files_follow_their_sources() {
 // spec: META-05
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_waits_for_missing_volume_sources() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let spec = "  volumes: [{name: v, projected: {sources: [{configMap: {name: conf, items: [{key: k, path: p}]}}, {secret: {name: key}}]}}]\n";
     let handle = world.apply(pod("cat /v/p /v/key", "    volumeMounts: [{name: v, mountPath: /v}]\n", spec));
     let message = world.event("FailedMount").await;
@@ -201,7 +201,7 @@ async fn pod_waits_for_missing_volume_sources() {
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn container_waits_for_missing_env_sources() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let container = "    env:
     - {name: A, valueFrom: {configMapKeyRef: {name: conf, key: a}}}
     - {name: B, valueFrom: {secretKeyRef: {name: key, key: b}}}
@@ -228,7 +228,7 @@ async fn container_waits_for_missing_env_sources() {
 // spec: META-05
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_exceeding_empty_dir_limit_is_evicted() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let spec = "  volumes: [{name: data, emptyDir: {sizeLimit: 1Mi}}, {name: more, emptyDir: {}}]\n";
     let container = "    volumeMounts: [{name: data, mountPath: /data}, {name: more, mountPath: /more}]\n";
     let much = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done; mkdir /data/deep";
@@ -245,7 +245,7 @@ async fn pod_exceeding_empty_dir_limit_is_evicted() {
 // spec: META-04
 #[tokio::test(flavor = "multi_thread")]
 async fn env_var_is_read_from_init_container_file() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let spec = "  volumes: [{name: data, emptyDir: {}}]
   initContainers:
   - name: write
@@ -266,12 +266,12 @@ async fn env_var_is_read_from_init_container_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_are_private_to_the_agent_user() {
     use std::os::unix::fs::PermissionsExt as _;
-    let mut world = World::new();
+    let mut world = Fixture::new();
     world.references.put_secret(secret("key", &[("key", "k1")]));
     let spec = "  volumes: [{name: key, secret: {secretName: key, defaultMode: 0400}}]\n";
     world.apply(pod("sleep 1000", "    volumeMounts: [{name: key, mountPath: /key}]\n", spec));
     world.status(|status| status.phase == Phase::Running).await;
-    let volumes = world.folder.path().join("data/pods/u-1/volumes");
+    let volumes = world.dir.path().join("data/pods/u-1/volumes");
     let mode = |path: &Path| std::fs::metadata(path).expect("there").permissions().mode() & 0o777;
     assert_eq!((mode(&volumes), mode(&volumes.join("key/key"))), (0o700, 0o400));
     world.end().await;

@@ -6,7 +6,7 @@ use husk_core::Instant;
 
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct Violation {
     /// Short, stable name of the invariant.
     pub rule: &'static str,
     /// Virtual time of the violation.
@@ -15,7 +15,7 @@ pub struct Broken {
     pub seen: String,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -27,13 +27,13 @@ impl fmt::Display for Broken {
     }
 }
 
-impl std::error::Error for Broken {}
+impl std::error::Error for Violation {}
 
 /// Returns early with a violation if the condition is false.
 macro_rules! rule {
     ($holds:expr, $at:expr, $rule:literal, $($seen:tt)+) => {
         if !$holds {
-            return Err($crate::broken::Broken { rule: $rule, at: $at, seen: format!($($seen)+) });
+            return Err($crate::broken::Violation { rule: $rule, at: $at, seen: format!($($seen)+) });
         }
     };
 }

@@ -50,12 +50,12 @@ impl Counts {
 impl Watch for Counts {
     fn input(&mut self, _now: Instant, input: &Input) {
         self.facts += 1;
-        self.count(fact(input));
+        self.count(input_name(input));
     }
 
     fn action(&mut self, _now: Instant, action: &Action) {
         self.orders += 1;
-        self.count(order(action));
+        self.count(action_name(action));
         if let Action::Record { event } = action {
             match self.by_reason.get_mut(&*event.reason) {
                 Some(count) => *count += 1,
@@ -85,7 +85,7 @@ impl fmt::Display for Counts {
     }
 }
 
-fn fact(input: &Input) -> &'static str {
+fn input_name(input: &Input) -> &'static str {
     match input {
         Input::Applied { .. } => "Applied",
         Input::Restored { .. } => "Restored",
@@ -116,7 +116,7 @@ fn fact(input: &Input) -> &'static str {
     }
 }
 
-fn order(action: &Action) -> &'static str {
+fn action_name(action: &Action) -> &'static str {
     match action {
         Action::SetUp { .. } => "SetUp",
         Action::PullImage { .. } => "PullImage",

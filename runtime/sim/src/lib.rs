@@ -9,13 +9,13 @@ pub mod counts;
 pub mod manifest;
 pub mod play;
 pub mod random;
-mod referee;
+mod invariants;
 pub mod report;
 pub mod run;
 pub mod scenario;
 pub mod shrink;
 mod world;
 
-pub use broken::Broken;
+pub use broken::Violation;
 pub use play::{Watch, play};
 pub use scenario::{Scenario, Subject};

@@ -140,13 +140,13 @@ const fn policy(policy: RestartPolicy) -> &'static str {
 
 /// Builds an object, omitting null and empty values.
 fn sparse<const N: usize>(entries: [(&str, Value); N]) -> Value {
-    let says_something = |value: &Value| match value {
+    let is_present = |value: &Value| match value {
         Value::Null => false,
         Value::Array(list) => !list.is_empty(),
         Value::Object(map) => !map.is_empty(),
         Value::String(text) => !text.is_empty(),
         Value::Bool(_) | Value::Number(_) => true,
     };
-    let entries = entries.into_iter().filter(|(_, value)| says_something(value));
+    let entries = entries.into_iter().filter(|(_, value)| is_present(value));
     Value::Object(entries.map(|(key, value)| (key.to_owned(), value)).collect::<Map<_, _>>())
 }

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::broken::Broken;
+use crate::broken::Violation;
 use crate::counts::Counts;
 use crate::manifest::manifest;
 use crate::random::{self, Case};
-use crate::run::judge;
+use crate::run::check_case;
 use crate::shrink::shrink;
 
 /// A minimized failure.
@@ -16,14 +16,14 @@ pub struct Report {
     /// The pods and their scenario.
     pub case: Case,
     /// The violation that the case causes.
-    pub broken: Broken,
+    pub broken: Violation,
 }
 
 impl Report {
     /// Minimizes the case of a failing seed.
-    pub fn of(seed: u64, broken: Broken) -> Self {
-        let judge = |case: &Case| judge(case, &mut Counts::default());
-        let (case, broken) = shrink(random::case(seed), broken, judge);
+    pub fn of(seed: u64, broken: Violation) -> Self {
+        let check = |case: &Case| check_case(case, &mut Counts::default());
+        let (case, broken) = shrink(random::case(seed), broken, check);
         Self { case, broken }
     }
 
@@ -31,9 +31,9 @@ impl Report {
     ///
     /// # Errors
     /// Fails if the directory or its files cannot be written.
-    pub fn write(&self, folder: &Path) -> io::Result<(PathBuf, PathBuf)> {
-        fs::create_dir_all(folder)?;
-        let (pods, scenario) = (folder.join("pods.yaml"), folder.join("scenario.yaml"));
+    pub fn write(&self, dir: &Path) -> io::Result<(PathBuf, PathBuf)> {
+        fs::create_dir_all(dir)?;
+        let (pods, scenario) = (dir.join("pods.yaml"), dir.join("scenario.yaml"));
         let heading = format!("# {}\n", self.broken.to_string().replace('\n', "\n# "));
         fs::write(&pods, heading.clone() + &manifest(&self.case.subjects))?;
         fs::write(&scenario, heading + &self.case.scenario.to_yaml())?;

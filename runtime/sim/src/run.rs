@@ -9,7 +9,7 @@ use std::thread;
 use husk_core::Instant;
 use husk_core::duration::HumanDuration;
 
-use crate::broken::Broken;
+use crate::broken::Violation;
 use crate::counts::Counts;
 use crate::play::{End, play_out};
 use crate::random::{self, Case};
@@ -20,7 +20,7 @@ pub struct Outcome {
     /// Coverage counters.
     pub counts: Counts,
     /// The lowest failing seed and its violation.
-    pub failed: Option<(u64, Broken)>,
+    pub failed: Option<(u64, Violation)>,
 }
 
 /// Runs the cases for consecutive seeds from `first`, until `steps` steps have been simulated or one fails.
@@ -33,7 +33,7 @@ pub fn run(first: u64, steps: u64, threads: usize, progress: impl Fn(&Counts) + 
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     let mut counts = Counts::default();
-                    let result = judge(&random::case(seed), &mut counts);
+                    let result = check_case(&random::case(seed), &mut counts);
                     let Ok(mut outcome) = outcome.lock() else { return };
                     outcome.counts.add(counts);
                     outcome.counts.cases += 1;
@@ -57,32 +57,32 @@ pub fn run(first: u64, steps: u64, threads: usize, progress: impl Fn(&Counts) + 
 ///
 /// # Errors
 /// Returns the violated invariant.
-pub fn judge(case: &Case, counts: &mut Counts) -> Result<(), Broken> {
+pub fn check_case(case: &Case, counts: &mut Counts) -> Result<(), Violation> {
     let until = case.scenario.until.unwrap_or(HumanDuration::secs(600));
     let played = panic::catch_unwind(AssertUnwindSafe(|| {
-        play_out(&case.subjects, &case.scenario, until.0, counts).map(drop_end(until))
+        play_out(&case.subjects, &case.scenario, until.0, counts).map(check_end(until))
     }));
     match played {
         Ok(played) => played?,
         Err(panic) => {
-            let seen = said(&*panic);
-            Err(Broken { rule: "the core does not panic", at: Instant::ZERO, seen })
+            let seen = panic_message(&*panic);
+            Err(Violation { rule: "the core does not panic", at: Instant::ZERO, seen })
         }
     }
 }
 
 /// Checks that the simulation ended before `until`. All pods are deleted well before then.
-fn drop_end(until: HumanDuration) -> impl Fn(End) -> Result<(), Broken> {
+fn check_end(until: HumanDuration) -> impl Fn(End) -> Result<(), Violation> {
     move |end| match end {
         End::Over(_) => Ok(()),
         End::Cut(at) => {
             let seen = format!("work is still pending after {until}");
-            Err(Broken { rule: "the node becomes idle", at, seen })
+            Err(Violation { rule: "the node becomes idle", at, seen })
         }
     }
 }
 
-fn said(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no panic message").to_owned()
 }

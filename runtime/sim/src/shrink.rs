@@ -11,41 +11,41 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::broken::Broken;
+use crate::broken::Violation;
 use crate::random::Case;
 use crate::scenario::Subject;
 
 /// Maximum number of candidate cases tried.
-const MOST_TRIES: u32 = 20_000;
+const MAX_TRIES: u32 = 20_000;
 
 /// Returns a minimal case that still violates the same invariant, according to the given check.
-pub fn shrink(case: Case, broken: Broken, judge: impl Fn(&Case) -> Result<(), Broken>) -> (Case, Broken) {
-    let mut shrinking = Shrinking { case, broken, judge, tries: 0 };
-    shrinking.cut();
+pub fn shrink(case: Case, broken: Violation, check: impl Fn(&Case) -> Result<(), Violation>) -> (Case, Violation) {
+    let mut shrinker = Shrinker { case, broken, check, tries: 0 };
+    shrinker.cut();
     loop {
-        let before = shrinking.tries;
-        let smaller = shrinking.pods() | shrinking.facts() | shrinking.scenario() | shrinking.specs();
-        if !smaller || before >= MOST_TRIES {
-            return (shrinking.case, shrinking.broken);
+        let before = shrinker.tries;
+        let smaller = shrinker.pods() | shrinker.facts() | shrinker.scenario() | shrinker.specs();
+        if !smaller || before >= MAX_TRIES {
+            return (shrinker.case, shrinker.broken);
         }
     }
 }
 
-struct Shrinking<J> {
+struct Shrinker<J> {
     case: Case,
-    broken: Broken,
-    judge: J,
+    broken: Violation,
+    check: J,
     tries: u32,
 }
 
-impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
+impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
     /// Adopts a smaller case if it violates the same invariant.
-    fn take(&mut self, smaller: Case) -> bool {
+    fn try_case(&mut self, smaller: Case) -> bool {
         self.tries += 1;
-        if self.tries > MOST_TRIES || !is_valid(&smaller.subjects) {
+        if self.tries > MAX_TRIES || !is_valid(&smaller.subjects) {
             return false;
         }
-        match (self.judge)(&smaller) {
+        match (self.check)(&smaller) {
             Err(broken) if broken.rule == self.broken.rule => {
                 (self.case, self.broken) = (smaller, broken);
                 true
@@ -59,7 +59,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
         let mut smaller = self.case.clone();
         let at = HumanDuration(self.broken.at.since_epoch());
         smaller.scenario.facts.retain(|fact| fact.at <= at);
-        self.take(smaller);
+        self.try_case(smaller);
     }
 
     fn pods(&mut self) -> bool {
@@ -95,7 +95,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
             while from < count(&self.case) {
                 let mut smaller = self.case.clone();
                 take_out(&mut smaller, from, (from + size).min(count(&self.case)));
-                if self.take(smaller) {
+                if self.try_case(smaller) {
                     any = true;
                 } else {
                     from += size;
@@ -112,12 +112,12 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
 
     fn specs(&mut self) -> bool {
         let mut any = false;
-        for place in 0..self.case.subjects.len() {
+        for index in 0..self.case.subjects.len() {
             any |= self.within(
-                |case| &case.subjects[place].spec,
+                |case| &case.subjects[index].spec,
                 |case, spec| {
-                    case.subjects[place].spec = spec;
-                    drop_unknown_containers(case, place);
+                    case.subjects[index].spec = spec;
+                    drop_unknown_containers(case, index);
                 },
             );
         }
@@ -143,7 +143,7 @@ impl<J: Fn(&Case) -> Result<(), Broken>> Shrinking<J> {
                 smaller
             });
             // Skip removals that change nothing, which would otherwise be retried forever.
-            match smaller.filter(|smaller| *smaller != self.case).map(|smaller| self.take(smaller)) {
+            match smaller.filter(|smaller| *smaller != self.case).map(|smaller| self.try_case(smaller)) {
                 Some(true) => any = true,
                 Some(false) | None => nth += 1,
             }
@@ -184,8 +184,8 @@ fn take_out(value: &mut Value, left: &mut usize) -> bool {
 }
 
 /// Removes scripts and events that refer to containers that the pod does not have.
-fn drop_unknown_containers(case: &mut Case, place: usize) {
-    let subject = &case.subjects[place];
+fn drop_unknown_containers(case: &mut Case, index: usize) {
+    let subject = &case.subjects[index];
     let knows = |name: &str| subject.spec.container(name).is_some();
     if let Some(pod) = case.scenario.pods.get_mut(&subject.id) {
         pod.containers.retain(|name, _| knows(name));

@@ -13,12 +13,12 @@ use husk_core::{Action, Input, Instant};
 
 use crate::scenario::{Clock, NodeScript, Scenario, Script, SetUp, Subject, TearDown, Window};
 
-pub(crate) use self::facts::Told;
+pub(crate) use self::facts::Effect;
 
 /// Time from SIGKILL to the exit.
-const KILL_TAKES: Duration = Duration::from_millis(1);
+const KILL_DURATION: Duration = Duration::from_millis(1);
 /// Default duration of a probe.
-const PROBE_TAKES: HumanDuration = HumanDuration::millis(10);
+const PROBE_DURATION: HumanDuration = HumanDuration::millis(10);
 
 /// The simulated runtime. It responds to each action by scheduling an input.
 pub(crate) struct World<'a> {
@@ -27,7 +27,7 @@ pub(crate) struct World<'a> {
     by_uid: HashMap<PodUid, usize>,
     /// Scheduled events, ordered by time and then by insertion.
     due: BTreeMap<Key, Due>,
-    made: u64,
+    next_sequence: u64,
     pulled: BTreeSet<String>,
     /// Current state of the node.
     node: &'a NodeScript,
@@ -39,15 +39,15 @@ type Key = (Instant, u64);
 /// A scheduled event.
 pub(crate) enum Due {
     /// The input that results from an action.
-    Answer(Input),
+    Response(Input),
     /// A full invariant check, just before the last deletion.
-    Look,
+    CheckAll,
     /// Creation of the pod with this index.
     Apply(usize),
     /// Deletion of a pod by an entry of the scenario's `delete` list.
     Delete {
         /// Index of the pod.
-        place: usize,
+        index: usize,
         /// Index in the `delete` list.
         number: usize,
     },
@@ -103,17 +103,17 @@ impl<'a> World<'a> {
         let pods: Vec<_> = subjects.iter().map(|subject| Pod::new(scenario, subject)).collect();
         let by_uid = pods.iter().enumerate().map(|(n, pod)| (PodUid::from(pod.subject.id.as_str()), n)).collect();
         let (due, pulled, groups) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        let mut world = Self { scenario, pods, by_uid, due, made: 0, pulled, node: &scenario.node, groups };
+        let mut world = Self { scenario, pods, by_uid, due, next_sequence: 0, pulled, node: &scenario.node, groups };
         if let Some(at) = scenario.last_deletion() {
-            world.plan(Instant::ZERO + at.0, Due::Look);
+            world.schedule(Instant::ZERO + at.0, Due::CheckAll);
         }
         for (n, subject) in subjects.iter().enumerate() {
             let applied = scenario.pods.get(&subject.id).map_or(HumanDuration::default(), |pod| pod.applied);
-            world.plan(Instant::ZERO + applied.0, Due::Apply(n));
+            world.schedule(Instant::ZERO + applied.0, Due::Apply(n));
         }
-        world.plan_deletions();
+        world.schedule_deletions();
         for (n, fact) in scenario.facts.iter().enumerate() {
-            world.plan(Instant::ZERO + fact.at.0, Due::Fact(n));
+            world.schedule(Instant::ZERO + fact.at.0, Due::Fact(n));
         }
         world
     }
@@ -121,7 +121,7 @@ impl<'a> World<'a> {
     /// Returns the longest time that the runtime's own operations can add to a pod's removal.
     pub(crate) fn slack(scenario: &Scenario) -> Duration {
         let takes = |of_pod| scenario.set_up(of_pod).takes.0 + scenario.tear_down(of_pod).takes.0;
-        scenario.pods.values().map(Some).chain([None]).map(takes).max().unwrap_or_default() + KILL_TAKES * 100
+        scenario.pods.values().map(Some).chain([None]).map(takes).max().unwrap_or_default() + KILL_DURATION * 100
     }
 
     /// Returns the time of the next scheduled event.
@@ -133,7 +133,7 @@ impl<'a> World<'a> {
     pub(crate) fn pop_due(&mut self, now: Instant) -> Option<Due> {
         let entry = self.due.first_entry().filter(|entry| entry.key().0 <= now)?;
         let due = entry.remove();
-        if let Due::Answer(input) = &due {
+        if let Due::Response(input) = &due {
             self.note(now, input);
         }
         Some(due)
@@ -141,11 +141,11 @@ impl<'a> World<'a> {
 
     /// Discards all instances and operations in flight. Scenario events are moved earlier by `behind`, the time that
     /// the node's clock has lost.
-    pub(crate) fn lose_everything(&mut self, behind: Duration) {
+    pub(crate) fn drop_in_flight(&mut self, behind: Duration) {
         for container in self.pods.iter_mut().flat_map(|pod| &mut pod.containers) {
             container.live = None;
         }
-        let due = std::mem::take(&mut self.due).into_iter().filter(|(_, due)| !matches!(due, Due::Answer(_)));
+        let due = std::mem::take(&mut self.due).into_iter().filter(|(_, due)| !matches!(due, Due::Response(_)));
         let earlier = |at: Instant| Instant::ZERO + at.since_epoch().saturating_sub(behind);
         self.due = due.map(|((at, made), due)| ((earlier(at), made), due)).collect();
     }
@@ -160,7 +160,7 @@ impl<'a> World<'a> {
                     let (outcome, message) = (run.outcome(), run.message.clone());
                     (now + duration.0, Input::Exited { instance: instance.clone(), outcome, message })
                 });
-                let next = end.map(|(at, input)| self.plan(at, Due::Answer(input)));
+                let next = end.map(|(at, input)| self.schedule(at, Due::Response(input)));
                 if let Some(live) = self.live(instance) {
                     (live.since, live.next) = (Some(now), next);
                 }
@@ -178,13 +178,13 @@ impl<'a> World<'a> {
     }
 
     /// Performs an action.
-    pub(crate) fn carry_out(&mut self, now: Instant, action: &Action) {
+    pub(crate) fn perform(&mut self, now: Instant, action: &Action) {
         match action {
             Action::SetUp { pod, attempt } => self.set_up(now, pod, *attempt),
             Action::PullImage { instance } => self.pull(now, instance),
             Action::Start { instance } => self.start(now, instance),
             Action::Signal { instance, signal } => self.signal(now, instance, signal),
-            Action::Kill { instance } => self.end(now + KILL_TAKES, instance, Outcome::Signal(9)),
+            Action::Kill { instance } => self.end(now + KILL_DURATION, instance, Outcome::Signal(9)),
             Action::RunProbe { instance, kind, run, timeout } => self.probe(now, instance, *kind, *run, *timeout),
             Action::RunHook { instance, hook } => self.hook(now, instance, *hook),
             Action::CancelHook { instance, hook } => {
@@ -196,7 +196,7 @@ impl<'a> World<'a> {
             Action::Teardown { pod, attempt } => {
                 let Some(known) = self.pod(pod) else { return };
                 let at = now + known.tear_down.takes.0;
-                self.plan(at, Due::Answer(Input::TornDown { pod: pod.clone(), attempt: *attempt }));
+                self.schedule(at, Due::Response(Input::TornDown { pod: pod.clone(), attempt: *attempt }));
             }
             Action::Gone { pod } => {
                 if let Some(pod) = self.pod(pod) {
@@ -208,18 +208,18 @@ impl<'a> World<'a> {
     }
 
     fn set_up(&mut self, now: Instant, pod: &PodUid, attempt: u32) {
-        let Some(place) = self.by_uid.get(pod).copied() else { return };
-        let known = &mut self.pods[place];
+        let Some(index) = self.by_uid.get(pod).copied() else { return };
+        let known = &mut self.pods[index];
         let at = now + known.set_up.takes.0;
         let input = if fails(&mut known.failed_set_ups, known.set_up.fails) {
             let message = "the pod's address is not free yet".into();
             Input::SandboxFailed { pod: pod.clone(), attempt, reason: "FailedCreatePodSandBox".into(), message }
         } else {
             // Addresses are assigned sequentially.
-            let (high, low) = (1 + place / 250, 1 + place % 250);
+            let (high, low) = (1 + index / 250, 1 + index % 250);
             Input::SandboxReady { pod: pod.clone(), attempt, ips: vec![format!("127.{high}.0.{low}")] }
         };
-        self.plan(at, Due::Answer(input));
+        self.schedule(at, Due::Response(input));
     }
 
     fn pull(&mut self, now: Instant, instance: &InstanceRef) {
@@ -236,7 +236,7 @@ impl<'a> World<'a> {
             self.pulled.insert(image);
             (script.takes.0, Input::ImageReady { instance, image_id, pulled: Some(0) })
         };
-        self.plan(now + after, Due::Answer(input));
+        self.schedule(now + after, Due::Response(input));
     }
 
     fn start(&mut self, now: Instant, instance: &InstanceRef) {
@@ -250,7 +250,7 @@ impl<'a> World<'a> {
             Input::Started { instance: instance.clone(), id }
         };
         container.live = Some(Live { attempt: instance.attempt, ..Live::default() });
-        let next = Some(self.plan(now + script.takes.0, Due::Answer(input)));
+        let next = Some(self.schedule(now + script.takes.0, Due::Response(input)));
         if let Some(live) = self.live(instance) {
             live.next = next;
         }
@@ -269,7 +269,7 @@ impl<'a> World<'a> {
             return;
         }
         let outcome = if handles { Outcome::Code(script.exit.unwrap_or(0)) } else { Outcome::Signal(number) };
-        let at = now + script.takes.map_or(KILL_TAKES, |takes| takes.0);
+        let at = now + script.takes.map_or(KILL_DURATION, |takes| takes.0);
         // An exit that is already scheduled earlier still happens.
         if self.live(instance).is_some_and(|live| live.next.is_none_or(|(due, _)| due > at)) {
             self.end(at, instance, outcome);
@@ -283,7 +283,7 @@ impl<'a> World<'a> {
             self.due.remove(&key);
         }
         let input = Input::Exited { instance: instance.clone(), outcome, message: String::new() };
-        let next = Some(self.plan(at, Due::Answer(input)));
+        let next = Some(self.schedule(at, Due::Response(input)));
         if let Some(live) = self.live(instance) {
             live.next = next;
         }
@@ -294,7 +294,7 @@ impl<'a> World<'a> {
         let script = container.script.probes.of(kind);
         let started = container.live.as_ref().and_then(|live| live.since).unwrap_or(now);
         let fails = script.fails.iter().find(|window| window_holds(window, now, started, instance.attempt));
-        let takes = script.takes.unwrap_or(PROBE_TAKES).0;
+        let takes = script.takes.unwrap_or(PROBE_DURATION).0;
         let message = || script.message.clone().unwrap_or_else(|| "as the scenario says".into());
         let (result, message) = match (takes > timeout, fails) {
             (true, _) => (ProbeOutcome::Failure, format!("timed out after {}", HumanDuration(timeout))),
@@ -302,7 +302,7 @@ impl<'a> World<'a> {
             (false, None) => (ProbeOutcome::Success, String::new()),
         };
         let input = Input::ProbeResult { instance: instance.clone(), kind, run, result, message };
-        let key = Some(self.plan(now + takes.min(timeout), Due::Answer(input)));
+        let key = Some(self.schedule(now + takes.min(timeout), Due::Response(input)));
         if let Some(live) = self.live(instance) {
             live.probes[kind as usize] = key;
         }
@@ -317,7 +317,7 @@ impl<'a> World<'a> {
         };
         let (takes, result) = (script.takes.0, script.fails.clone().map_or(Ok(()), Err));
         let input = Input::HookDone { instance: instance.clone(), hook, result };
-        let key = Some(self.plan(now + takes, Due::Answer(input)));
+        let key = Some(self.schedule(now + takes, Due::Response(input)));
         if let Some(live) = self.live(instance) {
             live.hooks[hook as usize] = key;
         }
@@ -332,18 +332,18 @@ impl<'a> World<'a> {
         } else {
             Input::ResourcesUpdated { instance, revision }
         };
-        self.plan(now + takes, Due::Answer(input));
+        self.schedule(now + takes, Due::Response(input));
     }
 
-    fn plan(&mut self, at: Instant, due: Due) -> Key {
-        let key = (at, self.made);
+    fn schedule(&mut self, at: Instant, due: Due) -> Key {
+        let key = (at, self.next_sequence);
         self.due.insert(key, due);
-        self.made += 1;
+        self.next_sequence += 1;
         key
     }
 
     fn pod(&mut self, uid: &PodUid) -> Option<&mut Pod<'a>> {
-        self.by_uid.get(uid).map(|place| &mut self.pods[*place])
+        self.by_uid.get(uid).map(|index| &mut self.pods[*index])
     }
 
     fn container(&mut self, instance: &InstanceRef) -> Option<&mut Container> {

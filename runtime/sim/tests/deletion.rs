@@ -40,7 +40,7 @@ fn pods_are_deleted_in_order_after_restart() {
         (meta, PodSpec { containers: vec![app], ..PodSpec::default() })
     };
     let names = ["web", "db", "cache", "mail"];
-    let subjects = Subject::cast(names.map(pod));
+    let subjects = Subject::from_pods(names.map(pod));
     let text = "
 delete: [{at: 60s, gracePeriodSeconds: 3}]
 pods: {mail: {applied: 70s}}

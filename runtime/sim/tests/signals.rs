@@ -3,7 +3,7 @@
 use husk_core::signal::number;
 
 /// Returns the validation errors for a container with the given stop signal.
-fn said_of(signal: &str) -> Vec<String> {
+fn validation_errors(signal: &str) -> Vec<String> {
     let manifest = format!(
         "apiVersion: v1
 kind: Pod
@@ -19,12 +19,12 @@ spec:
 
 #[test]
 fn every_valid_stop_signal_has_a_number() {
-    let said = said_of("SIGNOTHING").concat();
-    let (_, listed) = said.split_once("supported values: ").expect("the error lists the supported values");
+    let message = validation_errors("SIGNOTHING").concat();
+    let (_, listed) = message.split_once("supported values: ").expect("the error lists the supported values");
     let accepted: Vec<&str> = listed.split('"').filter(|part| part.starts_with("SIG")).collect();
-    assert!(accepted.len() > 60, "{said}");
+    assert!(accepted.len() > 60, "{message}");
     for signal in accepted {
-        assert_eq!(said_of(signal), Vec::<String>::new(), "{signal}");
+        assert_eq!(validation_errors(signal), Vec::<String>::new(), "{signal}");
         assert!(number(signal).is_some(), "{signal} has no number");
     }
 }

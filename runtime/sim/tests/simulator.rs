@@ -9,10 +9,10 @@ use husk_sim::counts::Counts;
 use husk_sim::play::{End, play_out};
 use husk_sim::random::{Case, case};
 use husk_sim::report::Report;
-use husk_sim::run::{judge, run};
+use husk_sim::run::{check_case, run};
 use husk_sim::scenario::What;
 use husk_sim::shrink::shrink;
-use husk_sim::{Broken, Scenario, Subject, Watch};
+use husk_sim::{Violation, Scenario, Subject, Watch};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -38,10 +38,10 @@ impl Watch for Artificial {
     fn settled(&mut self, _now: Instant, _node: &Node) {}
 }
 
-fn artificial(case: &Case) -> Result<(), Broken> {
+fn artificial(case: &Case) -> Result<(), Violation> {
     let mut watch = Artificial::default();
     play_out(&case.subjects, &case.scenario, DAY, &mut watch)?;
-    let broken = |at| Broken { rule: "nothing runs after it was out of memory", at, seen: String::new() };
+    let broken = |at| Violation { rule: "nothing runs after it was out of memory", at, seen: String::new() };
     watch.broken.map_or(Ok(()), |at| Err(broken(at)))
 }
 
@@ -61,8 +61,8 @@ fn failing_case_is_minimized() {
 fn written_report_reproduces_violation() {
     let (seed, broken) = (0..).find_map(|seed| Some((seed, artificial(&case(seed)).err()?))).expect("one");
     let (small, broken) = shrink(case(seed), broken, artificial);
-    let folder = tempfile::tempdir().expect("temp dir");
-    let (pods, scenario) = Report { case: small, broken: broken.clone() }.write(folder.path()).expect("written");
+    let dir = tempfile::tempdir().expect("temp dir");
+    let (pods, scenario) = Report { case: small, broken: broken.clone() }.write(dir.path()).expect("written");
 
     let subjects = read(&fs::read_to_string(pods).expect("a manifest"));
     let scenario = Scenario::read(&scenario, &subjects).expect("a scenario");
@@ -80,7 +80,7 @@ fn read(manifest: &str) -> Vec<Subject> {
         husk_api::default_pod(&mut pod);
         (husk_api::core_meta(&pod), husk_api::core_spec(&pod))
     });
-    Subject::cast(pods)
+    Subject::from_pods(pods)
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn random_scenarios_round_trip() {
 fn same_seed_gives_same_run() {
     let played = |seed| {
         let mut counts = Counts::default();
-        judge(&case(seed), &mut counts).expect("no invariant is violated");
+        check_case(&case(seed), &mut counts).expect("no invariant is violated");
         (counts.steps, counts.facts, counts.to_string())
     };
     for seed in 1..20 {
@@ -170,8 +170,8 @@ fn run_stops_at_limit_and_scenario_deletes_all() {
     assert_eq!(end, Ok(End::Cut(Instant::from_secs(1))));
     let last = scenario.facts.iter().map(|fact| fact.at).max();
     for subject in &subjects {
-        let goes = |what: &What| matches!(what, What::Delete { pod, .. } if *pod == subject.id);
-        let deleted = scenario.facts.iter().any(|fact| Some(fact.at) == last && goes(&fact.what));
+        let is_deletion = |what: &What| matches!(what, What::Delete { pod, .. } if *pod == subject.id);
+        let deleted = scenario.facts.iter().any(|fact| Some(fact.at) == last && is_deletion(&fact.what));
         assert!(deleted, "{} is not deleted at the end", subject.id);
     }
 }
@@ -193,6 +193,6 @@ fn regression_seeds_keep_invariants() {
         (173_295, "two containers triggered RestartAllContainers alternately without back-off"),
     ];
     for (seed, what) in found {
-        assert_eq!(judge(&case(seed), &mut Counts::default()), Ok(()), "{what}");
+        assert_eq!(check_case(&case(seed), &mut Counts::default()), Ok(()), "{what}");
     }
 }

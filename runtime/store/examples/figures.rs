@@ -105,7 +105,7 @@ fn transactions(
     }
     times.sort();
     let after = store.written();
-    let each = |figure: fn(&Written) -> u64| (figure(&after) - figure(&before)) / COUNT as u64;
+    let each = |metric: fn(&Written) -> u64| (metric(&after) - metric(&before)) / COUNT as u64;
     println!(
         "  {what:<24} {:>7} bytes on flash, {:>7} written; {:>6.2} ms, p99 {:>6.2} ms",
         each(|w| w.flash_bytes),
@@ -120,9 +120,9 @@ fn reopen(path: &Path) -> Result<String, Box<dyn std::error::Error>> {
     let start = Clock::now();
     let opened = open(path, Limits::default())?;
     let time = start.elapsed();
-    let there = opened.records.len();
+    let record_count = opened.records.len();
     let none = io::Error::other("records are missing");
-    let opened = if there == PODS && opened.set_aside.is_none() { opened } else { return Err(none.into()) };
+    let opened = if record_count == PODS && opened.set_aside.is_none() { opened } else { return Err(none.into()) };
     Ok(format!("{:.1} ms, {}", time.as_secs_f64() * 1e3, diff(Written::default(), opened.store.written())))
 }
 

@@ -82,12 +82,12 @@ impl Loaded {
 
 /// The store's file is unusable because of its contents. Holds a human-readable reason.
 #[derive(Debug)]
-pub(crate) struct Damage(pub(crate) String);
+pub(crate) struct Corruption(pub(crate) String);
 
 /// The reason why a file could not be loaded.
 #[derive(Debug)]
-enum Refusal {
-    Damaged(Damage),
+enum LoadError {
+    Damaged(Corruption),
     Disk(io::Error),
 }
 
@@ -110,7 +110,7 @@ impl Disk {
     }
 
     /// Opens the existing file and reads all of it. Returns `None` if there is no file.
-    pub(crate) fn load(&mut self) -> Result<Result<Option<Loaded>, Damage>, OpenError> {
+    pub(crate) fn load(&mut self) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
         let file = match self.medium.open() {
             Ok(Some(file)) => file,
             Ok(None) => return Ok(Ok(None)),
@@ -121,20 +121,20 @@ impl Disk {
                 self.database = Some(database);
                 Ok(Ok(Some(loaded)))
             }
-            Err(Refusal::Damaged(damage)) => Ok(Err(damage)),
-            Err(Refusal::Disk(error)) if is_full(&error) => self.load_without_writing(),
-            Err(Refusal::Disk(error)) => Err(self.open_error("open it", error)),
+            Err(LoadError::Damaged(damage)) => Ok(Err(damage)),
+            Err(LoadError::Disk(error)) if is_full(&error) => self.load_without_writing(),
+            Err(LoadError::Disk(error)) => Err(self.open_error("open it", error)),
         }
     }
 
     /// Loads from a full disk, because pods must still run. redb's recovery writes go to memory, and the database stays
     /// closed.
-    fn load_without_writing(&self) -> Result<Result<Option<Loaded>, Damage>, OpenError> {
+    fn load_without_writing(&self) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
         let file = self.medium.open().map_err(|error| self.open_error("open it", error))?;
         match file.map(|file| self.load_file(Box::new(Overlay::new(file)))).transpose() {
             Ok(loaded) => Ok(Ok(loaded.map(|(_, loaded)| loaded))),
-            Err(Refusal::Damaged(damage)) => Ok(Err(damage)),
-            Err(Refusal::Disk(error)) => Err(self.open_error("open it", error)),
+            Err(LoadError::Damaged(damage)) => Ok(Err(damage)),
+            Err(LoadError::Disk(error)) => Err(self.open_error("open it", error)),
         }
     }
 
@@ -213,25 +213,25 @@ impl Disk {
         }
     }
 
-    pub(crate) fn open_error(&self, doing: &'static str, error: io::Error) -> OpenError {
-        OpenError::Io { name: self.medium.name(), doing, error }
+    pub(crate) fn open_error(&self, operation: &'static str, error: io::Error) -> OpenError {
+        OpenError::Io { name: self.medium.name(), doing: operation, error }
     }
 
-    fn load_file(&self, file: Box<dyn RawFile>) -> Result<(Database, Loaded), Refusal> {
+    fn load_file(&self, file: Box<dyn RawFile>) -> Result<(Database, Loaded), LoadError> {
         let size = check_magic(&*file)?;
-        let database = self.database_of(file)?;
+        let database = self.open_database(file)?;
         let loaded = Loaded { size, ..read(&database)? };
         Ok((database, loaded))
     }
 
     fn build(&self, rows: &[Row]) -> Result<Database, redb::Error> {
-        let database = self.database_of(self.medium.create()?)?;
+        let database = self.open_database(self.medium.create()?)?;
         write(&database, rows)?;
         self.medium.publish()?;
         Ok(database)
     }
 
-    fn database_of(&self, file: Box<dyn RawFile>) -> Result<Database, DatabaseError> {
+    fn open_database(&self, file: Box<dyn RawFile>) -> Result<Database, DatabaseError> {
         Database::builder()
             .set_cache_size(CACHE)
             // Without this, a cleanly closed file is trusted, and redb may panic if it is corrupt.
@@ -249,8 +249,8 @@ impl Disk {
 }
 
 /// Checks that the file is a redb file, and returns its size.
-fn check_magic(file: &dyn RawFile) -> Result<u64, Refusal> {
-    let len = file.size().map_err(Refusal::Disk)?;
+fn check_magic(file: &dyn RawFile) -> Result<u64, LoadError> {
+    let len = file.size().map_err(LoadError::Disk)?;
     if len == 0 {
         return Err(damaged("it is empty"));
     }
@@ -266,10 +266,10 @@ fn check_magic(file: &dyn RawFile) -> Result<u64, Refusal> {
     }
 }
 
-fn read(database: &Database) -> Result<Loaded, Refusal> {
+fn read(database: &Database) -> Result<Loaded, LoadError> {
     let transaction = database.begin_read().map_err(redb::Error::from)?;
     let meta = transaction.open_table(META).map_err(|error| match error {
-        TableError::Storage(error) => Refusal::from(redb::Error::from(error)),
+        TableError::Storage(error) => LoadError::from(redb::Error::from(error)),
         _ => damaged("it is a database of another application"),
     })?;
     let format = meta.get(FORMAT_FACT).map_err(redb::Error::from)?.map(|value| value.value().to_vec());
@@ -327,17 +327,17 @@ pub(crate) fn format_row() -> Row {
     Row::Fact(FORMAT_FACT.into(), Some([FORMAT].into()))
 }
 
-fn damaged(why: impl Into<String>) -> Refusal {
-    Refusal::Damaged(Damage(why.into()))
+fn damaged(why: impl Into<String>) -> LoadError {
+    LoadError::Damaged(Corruption(why.into()))
 }
 
-impl From<DatabaseError> for Refusal {
+impl From<DatabaseError> for LoadError {
     fn from(error: DatabaseError) -> Self {
         redb::Error::from(error).into()
     }
 }
 
-impl From<redb::Error> for Refusal {
+impl From<redb::Error> for LoadError {
     fn from(error: redb::Error) -> Self {
         match error {
             // This error kind comes from redb itself or from a failed read: see `Metered`.
@@ -349,7 +349,7 @@ impl From<redb::Error> for Refusal {
     }
 }
 
-impl From<StorageError> for Refusal {
+impl From<StorageError> for LoadError {
     fn from(error: StorageError) -> Self {
         redb::Error::from(error).into()
     }

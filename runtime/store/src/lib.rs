@@ -81,6 +81,6 @@ pub use key::ObjectKey;
 pub use medium::{Medium, RawFile};
 pub use meter::Written;
 pub use object::{Change, ChangeKind, Object};
-pub use opening::{Boot, Opened, Options, SetAside, Unreadable};
+pub use opening::{Boot, Opened, Options, Quarantined, Unreadable};
 pub use pending::Limits;
 pub use store::{Changes, Committed, List, Scope, Store};

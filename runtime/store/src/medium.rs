@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use crate::error::OpenError;
 
 /// Number of quarantined stores to keep. The newest are kept.
-const KEPT_ASIDE: usize = 3;
+const MAX_QUARANTINED: usize = 3;
 
 /// Bytes that are reserved in addition to twice the length of the file.
 const RESERVE_MARGIN: u64 = 1 << 20;
@@ -69,9 +69,9 @@ impl FileMedium {
             Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
             _ => PathBuf::from("."),
         };
-        let failed = |doing| move |error| OpenError::Io { name: path.display().to_string(), doing, error };
+        let failed = |operation| move |error| OpenError::Io { name: path.display().to_string(), doing: operation, error };
         // Lock a separate file, because the store's file can be replaced while it is in use.
-        let mut lock = options().open(beside(path, ".lock")).map_err(failed("create its lock file"))?;
+        let mut lock = options().open(with_suffix(path, ".lock")).map_err(failed("create its lock file"))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -88,7 +88,7 @@ impl FileMedium {
 
     /// Returns whether any process holds the lock. Creates and writes nothing.
     pub(crate) fn is_locked(path: &Path) -> bool {
-        let Ok(lock) = File::open(beside(path, ".lock")) else { return false };
+        let Ok(lock) = File::open(with_suffix(path, ".lock")) else { return false };
         let is_locked = matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
         // Unlock explicitly, for the same reason as in `drop`.
         let _ = lock.unlock();
@@ -100,8 +100,8 @@ impl FileMedium {
     }
 
     /// Returns the numbers of the quarantined files in ascending order.
-    fn numbers(&self) -> io::Result<Vec<u64>> {
-        let prefix = beside(&self.path, ".corrupt-");
+    fn quarantine_numbers(&self) -> io::Result<Vec<u64>> {
+        let prefix = with_suffix(&self.path, ".corrupt-");
         let prefix = prefix.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let names = fs::read_dir(&self.directory)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut numbers: Vec<u64> = names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
@@ -109,8 +109,8 @@ impl FileMedium {
         Ok(numbers)
     }
 
-    fn aside(&self, number: u64) -> PathBuf {
-        beside(&self.path, &format!(".corrupt-{number}"))
+    fn quarantine_path(&self, number: u64) -> PathBuf {
+        with_suffix(&self.path, &format!(".corrupt-{number}"))
     }
 }
 
@@ -136,34 +136,34 @@ impl Medium for FileMedium {
     }
 
     fn create(&self) -> io::Result<Box<dyn RawFile>> {
-        let file = options().truncate(true).open(beside(&self.path, ".new"))?;
+        let file = options().truncate(true).open(with_suffix(&self.path, ".new"))?;
         Ok(Box::new(PlainFile(file)))
     }
 
     fn publish(&self) -> io::Result<()> {
-        fs::rename(beside(&self.path, ".new"), &self.path)?;
+        fs::rename(with_suffix(&self.path, ".new"), &self.path)?;
         self.sync_directory()
     }
 
     fn discard(&self) {
-        let _ = fs::remove_file(beside(&self.path, ".new"));
+        let _ = fs::remove_file(with_suffix(&self.path, ".new"));
     }
 
     fn set_aside(&self) -> io::Result<String> {
-        let mut numbers = self.numbers()?;
+        let mut numbers = self.quarantine_numbers()?;
         let next = numbers.last().map_or(1, |last| last.saturating_add(1));
-        let path = self.aside(next);
+        let path = self.quarantine_path(next);
         fs::rename(&self.path, &path)?;
         self.sync_directory()?;
         numbers.push(next);
-        for old in &numbers[..numbers.len().saturating_sub(KEPT_ASIDE)] {
-            let _ = fs::remove_file(self.aside(*old));
+        for old in &numbers[..numbers.len().saturating_sub(MAX_QUARANTINED)] {
+            let _ = fs::remove_file(self.quarantine_path(*old));
         }
         Ok(path.display().to_string())
     }
 
     fn set_aside_number(&self) -> io::Result<u64> {
-        Ok(self.numbers()?.last().copied().unwrap_or(0))
+        Ok(self.quarantine_numbers()?.last().copied().unwrap_or(0))
     }
 
     /// redb grows its file by doubling it, as a sparse file. The blocks are allocated beyond the end of the file instead of in a
@@ -214,7 +214,7 @@ fn options() -> OpenOptions {
     options
 }
 
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()

@@ -9,7 +9,7 @@ use fnv::FnvHasher;
 use husk_core::Instant;
 use husk_core::record::{Interruption, PodRecord, RecordError};
 
-use crate::disk::{Damage, Disk, Loaded, Row};
+use crate::disk::{Corruption, Disk, Loaded, Row};
 use crate::error::{DiskError, OpenError};
 use crate::history::History;
 use crate::medium::Medium;
@@ -75,7 +75,7 @@ pub struct Opened {
     /// Records that could not be decoded. They are kept until the pod is persisted again or forgotten.
     pub unreadable: Vec<Unreadable>,
     /// Set if the existing file was unusable and an empty store was created. Log it and report it as a node event.
-    pub set_aside: Option<SetAside>,
+    pub set_aside: Option<Quarantined>,
     /// Set if the disk is full. All state is then only in memory, and is written as soon as there is space.
     pub degraded: Option<DiskError>,
 }
@@ -93,7 +93,7 @@ pub struct Unreadable {
 
 /// A store that was quarantined because it was unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SetAside {
+pub struct Quarantined {
     /// Original name of the file.
     pub name: String,
     /// New name of the file.
@@ -102,7 +102,7 @@ pub struct SetAside {
     pub why: String,
 }
 
-impl std::fmt::Display for SetAside {
+impl std::fmt::Display for Quarantined {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { name, kept_as, why } = self;
         write!(
@@ -124,10 +124,10 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
     let mut disk = Disk::new(medium, meter.clone());
     let (loaded, set_aside) = match disk.load()? {
         Ok(loaded) => (loaded, None),
-        Err(Damage(why)) => {
+        Err(Corruption(why)) => {
             let name = disk.medium().name();
             let kept_as = disk.medium().set_aside().map_err(|error| disk.open_error("set it aside", error))?;
-            (None, Some(SetAside { name, kept_as, why }))
+            (None, Some(Quarantined { name, kept_as, why }))
         }
     };
     let first_version = match &loaded {
@@ -139,16 +139,16 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
     };
     let unwritten = unwritten_versions(&options.boot);
     let limits = options.limits;
-    let begun = Begun::new(loaded.as_ref(), options.boot);
+    let startup = Startup::new(loaded.as_ref(), options.boot);
     let rewrite = loaded.as_ref().is_none_or(Loaded::is_sparse);
     let Loaded { objects, records, facts, .. } = loaded.unwrap_or_default();
-    let own = begun.facts.iter().cloned();
+    let own = startup.facts.iter().cloned();
     let mut state = State {
         objects: objects.into_iter().map(|object| (object.key.clone(), object)).collect(),
         records: records.into_iter().collect(),
         facts: facts.into_iter().filter(|(name, _)| !name.starts_with("store.")).chain(own).collect(),
         history: History::new(first_version, limits.history_changes, limits.history_bytes),
-        pending: Pending::new(begun.now, limits.clone()),
+        pending: Pending::new(startup.now, limits.clone()),
         version: first_version,
         reserved: first_version.saturating_add(RESERVE),
         volatile: options.volatile,
@@ -158,8 +158,8 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
         deferred: VecDeque::new(),
     };
     let written = match (disk.is_open(), rewrite) {
-        (true, false) => disk.write(&begun.rows(state.reserved)),
-        (true, true) => disk.compact(&state.all_rows(), &begun.rows(state.reserved)),
+        (true, false) => disk.write(&startup.rows(state.reserved)),
+        (true, true) => disk.compact(&state.all_rows(), &startup.rows(state.reserved)),
         (false, _) => disk.rebuild(&state.all_rows()),
     };
     let degraded = match written {
@@ -170,12 +170,12 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
             state.version = first_version.saturating_add(unwritten);
             state.reserved = state.version;
             state.history = History::new(state.version, limits.history_changes, limits.history_bytes);
-            state.pending.failed(begun.now, Vec::new());
+            state.pending.failed(startup.now, Vec::new());
             Some(error)
         }
         Err(error) => return Err(disk.open_error("write to it", error.error)),
     };
-    let Begun { now, interruption, records, unreadable, .. } = begun;
+    let Startup { now, interruption, records, unreadable, .. } = startup;
     let store = Store::new(disk, state, meter, options.on_change);
     Ok(Opened { store, now, interruption, records, unreadable, set_aside, degraded })
 }
@@ -185,13 +185,13 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
 fn unwritten_versions(boot: &Boot) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(boot.id.as_bytes());
-    let of_boot = 1 + hasher.finish() % UNWRITTEN_BOOTS;
-    let of_time = u64::try_from(boot.uptime.as_micros() / MICROS_PER_VERSION).unwrap_or(u64::MAX);
-    of_boot.saturating_mul(GENERATION).saturating_add(of_time)
+    let boot_range = 1 + hasher.finish() % UNWRITTEN_BOOTS;
+    let time_offset = u64::try_from(boot.uptime.as_micros() / MICROS_PER_VERSION).unwrap_or(u64::MAX);
+    boot_range.saturating_mul(GENERATION).saturating_add(time_offset)
 }
 
 /// Startup state derived from the loaded contents.
-struct Begun {
+struct Startup {
     now: Instant,
     interruption: Option<Interruption>,
     records: Vec<PodRecord>,
@@ -199,7 +199,7 @@ struct Begun {
     facts: [(Arc<str>, Arc<[u8]>); 2],
 }
 
-impl Begun {
+impl Startup {
     fn new(loaded: Option<&Loaded>, boot: Boot) -> Self {
         let mut records = Vec::new();
         let mut unreadable = Vec::new();

@@ -37,9 +37,9 @@ impl Overlay {
     /// Reads a block of the underlying file, padded with zeros past its end.
     fn read_below(&self, block: u64) -> io::Result<Box<[u8; BLOCK]>> {
         let start = block * BLOCK as u64;
-        let there = usize::try_from(self.below.size()?.saturating_sub(start)).unwrap_or(BLOCK).min(BLOCK);
+        let available = usize::try_from(self.below.size()?.saturating_sub(start)).unwrap_or(BLOCK).min(BLOCK);
         let mut bytes = Box::new([0; BLOCK]);
-        self.below.read(start, &mut bytes[..there])?;
+        self.below.read(start, &mut bytes[..available])?;
         Ok(bytes)
     }
 }

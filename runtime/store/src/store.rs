@@ -109,7 +109,7 @@ impl Store {
     pub fn list(&self, scope: Scope<'_>) -> List {
         let state = self.read();
         let first = ObjectKey::new(scope.resource, scope.namespace.unwrap_or_default(), "");
-        let range = state.objects.range(first..).take_while(|(key, _)| scope.has(key));
+        let range = state.objects.range(first..).take_while(|(key, _)| scope.contains(key));
         List { version: state.version, objects: range.map(|(_, object)| object.clone()).collect() }
     }
 
@@ -128,7 +128,7 @@ impl Store {
         let mut all = state.history.since(since)?;
         for change in all.by_ref().take(limit) {
             version = change.version();
-            if scope.has(&change.object.key) {
+            if scope.contains(&change.object.key) {
                 changes.push(change.clone());
             }
         }
@@ -359,7 +359,7 @@ impl Store {
 }
 
 impl Scope<'_> {
-    fn has(&self, key: &ObjectKey) -> bool {
+    fn contains(&self, key: &ObjectKey) -> bool {
         key.resource() == self.resource && self.namespace.is_none_or(|namespace| key.namespace() == namespace)
     }
 }

@@ -1,7 +1,7 @@
 //! The changes that a timeline records.
 
 use husk_core::spec::{ContainerKind, ContainerSpec, ProbeKind};
-use husk_core::status::{ConditionStatus, Phase, Word};
+use husk_core::status::{ConditionStatus, Phase, CowStr};
 use serde::{Deserialize, Serialize};
 
 use crate::words;
@@ -12,10 +12,10 @@ pub(crate) enum Change {
     Phase(Phase),
     Condition {
         #[serde(with = "words")]
-        kind: Word,
+        kind: CowStr,
         status: ConditionStatus,
         #[serde(with = "words")]
-        reason: Word,
+        reason: CowStr,
         message: String,
     },
     State {
@@ -26,7 +26,7 @@ pub(crate) enum Change {
         lane: u16,
         code: i32,
         #[serde(with = "words")]
-        reason: Word,
+        reason: CowStr,
     },
     /// `count` identical probe results, spread evenly over `micros` microseconds from the time of the change.
     Probes {
@@ -40,7 +40,7 @@ pub(crate) enum Change {
         container: Option<String>,
         warning: bool,
         #[serde(with = "words")]
-        reason: Word,
+        reason: CowStr,
         message: String,
         count: u32,
     },
@@ -68,7 +68,7 @@ impl Interruption {
     }
 
     /// Returns a human-readable description.
-    pub const fn words(self) -> &'static str {
+    pub const fn description(self) -> &'static str {
         match self {
             Self::AgentRestarted => "agent restarted",
             Self::NodeRebooted => "node rebooted",
@@ -101,7 +101,7 @@ impl Role {
         }
     }
 
-    pub(crate) fn of(kind: ContainerKind, container: &ContainerSpec) -> Self {
+    pub(crate) fn from_spec(kind: ContainerKind, container: &ContainerSpec) -> Self {
         match kind {
             ContainerKind::Init if container.is_sidecar() => Self::Sidecar,
             ContainerKind::Init => Self::Init,
@@ -115,11 +115,11 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LaneState {
     /// Waiting to start, with the reason.
-    Waiting(#[serde(with = "words")] Word),
+    Waiting(#[serde(with = "words")] CowStr),
     /// Its image is being pulled.
     Pulling,
     /// Backing off before another attempt, with the reason.
-    BackOff(#[serde(with = "words")] Word),
+    BackOff(#[serde(with = "words")] CowStr),
     /// Being started, or running its postStart hook.
     Starting,
     /// Running but not ready.
@@ -129,9 +129,9 @@ pub enum LaneState {
     /// Being terminated.
     Stopping,
     /// Exited with code 0, with the reason.
-    Succeeded(#[serde(with = "words")] Word),
+    Succeeded(#[serde(with = "words")] CowStr),
     /// Exited with an error, with the exit code and the reason.
-    Failed(i32, #[serde(with = "words")] Word),
+    Failed(i32, #[serde(with = "words")] CowStr),
 }
 
 impl LaneState {
@@ -160,9 +160,9 @@ impl LaneState {
     }
 
     /// Parses a state from its name and detail.
-    pub(crate) fn read(word: &str, detail: &str) -> Option<Self> {
+    pub(crate) fn read(name: &str, detail: &str) -> Option<Self> {
         let reason = || detail.to_owned().into();
-        Some(match word {
+        Some(match name {
             "waiting" => Self::Waiting(reason()),
             "pulling" => Self::Pulling,
             "back-off" => Self::BackOff(reason()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::spec::ProbeKind;
-use husk_core::status::{ConditionStatus, Phase, Word};
+use husk_core::status::{ConditionStatus, Phase, CowStr};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -234,7 +234,7 @@ fn condition(what: &str, detail: &str) -> Option<Change> {
         _ => return None,
     };
     let (reason, message) = detail.split_once(": ").unwrap_or((detail, ""));
-    let word = |text: &str| Word::Owned(text.to_owned());
+    let word = |text: &str| CowStr::Owned(text.to_owned());
     Some(Change::Condition { kind: word(kind), status, reason: word(reason), message: message.into() })
 }
 

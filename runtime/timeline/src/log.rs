@@ -28,7 +28,7 @@ impl Log {
     pub(crate) fn push(&mut self, at: Instant, change: &Change) {
         self.write(micros(at), change);
         if self.limit.is_some_and(|limit| self.bytes.len() > limit) {
-            self.forget();
+            self.compact();
         }
     }
 
@@ -38,7 +38,7 @@ impl Log {
     }
 
     pub(crate) fn set_complete_since(&mut self, at: Instant) {
-        self.complete_since = self.complete_since.max(Some(noted(at)));
+        self.complete_since = self.complete_since.max(Some(truncate_to_micros(at)));
     }
 
     /// Returns the allocated size in bytes.
@@ -86,7 +86,7 @@ impl Log {
 
     /// Compacts the log. Keeps the newest entries up to half of the limit, and older ones that are still in effect up
     /// to an eighth.
-    fn forget(&mut self) {
+    fn compact(&mut self) {
         let Some(limit) = self.limit else { return };
         let all: Vec<_> = self.sized().collect();
         let mut size = 0;
@@ -98,8 +98,8 @@ impl Log {
         let mut kept = Vec::new();
         let mut size = 0;
         for (n, (at, change, bytes)) in older.iter().enumerate().rev() {
-            let is_over = older[n + 1..].iter().any(|(_, later, _)| replaces(later, change));
-            if lasts(change) && !is_over && size + bytes <= limit / 8 {
+            let is_superseded = older[n + 1..].iter().any(|(_, later, _)| replaces(later, change));
+            if is_persistent(change) && !is_superseded && size + bytes <= limit / 8 {
                 size += bytes;
                 kept.push((*at, change));
             } else {
@@ -114,7 +114,7 @@ impl Log {
 }
 
 /// Returns whether a change stays in effect until it is superseded.
-fn lasts(change: &Change) -> bool {
+fn is_persistent(change: &Change) -> bool {
     matches!(change, Change::Phase(_) | Change::State { .. } | Change::Condition { .. } | Change::Deleted)
 }
 
@@ -128,7 +128,7 @@ fn replaces(later: &Change, change: &Change) -> bool {
 }
 
 /// Truncates an instant to the log's microsecond resolution, so that it can be compared with logged times.
-pub(crate) fn noted(at: Instant) -> Instant {
+pub(crate) fn truncate_to_micros(at: Instant) -> Instant {
     Instant::from_nanos(micros(at) * 1_000)
 }
 

@@ -3,20 +3,20 @@
 use husk_core::event::{Event, EventKind};
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{PodMeta, PodSpec, ProbeKind};
-use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated, Word};
+use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated, CowStr};
 use husk_core::{Action, Input, Instant};
 
 use crate::change::{Change, LaneState, Role};
-use crate::log::{Log, noted};
+use crate::log::{Log, truncate_to_micros};
 use crate::stretches::Stretches;
 use crate::timeline::{Lane, Timeline};
 
 /// Probe kinds, in the order in which they become active.
 const PROBES: [ProbeKind; 3] = [ProbeKind::Startup, ProbeKind::Liveness, ProbeKind::Readiness];
 /// Maximum number of containers recorded. No real pod reaches it.
-const MOST_LANES: usize = u16::MAX as usize;
+const MAX_LANES: usize = u16::MAX as usize;
 /// Maximum length of a message in a bounded recorder. Longer ones are truncated.
-const LONGEST_MESSAGE: usize = 512;
+const MAX_MESSAGE_LENGTH: usize = 512;
 
 /// Records the timeline of one pod.
 #[derive(Clone, Debug)]
@@ -24,9 +24,9 @@ pub struct Recorder {
     /// `namespace/name`.
     name: Box<str>,
     pub(crate) origin: Instant,
-    lanes: Vec<LaneNow>,
+    lanes: Vec<LaneTracker>,
     phase: Option<Phase>,
-    conditions: Vec<(Word, ConditionStatus)>,
+    conditions: Vec<(CowStr, ConditionStatus)>,
     stretches: Stretches,
     pub(crate) log: Log,
     gone: Option<Instant>,
@@ -35,7 +35,7 @@ pub struct Recorder {
 
 /// The current state of a container, including pending actions that its status does not show.
 #[derive(Clone, Debug)]
-struct LaneNow {
+struct LaneTracker {
     name: Box<str>,
     state: Option<LaneState>,
     last_exit: Option<Instant>,
@@ -63,7 +63,7 @@ impl Recorder {
         let namespace = if meta.namespace.is_empty() { "default" } else { &meta.namespace };
         let mut recorder = Self {
             name: format!("{namespace}/{}", meta.name).into(),
-            origin: noted(origin),
+            origin: truncate_to_micros(origin),
             lanes: Vec::new(),
             phase: None,
             conditions: Vec::new(),
@@ -94,8 +94,8 @@ impl Recorder {
     /// Returns the approximate memory use in bytes.
     pub fn size(&self) -> usize {
         let lanes =
-            self.lanes.capacity() * size_of::<LaneNow>() + self.lanes.iter().map(|l| l.name.len()).sum::<usize>();
-        let conditions = self.conditions.capacity() * size_of::<(Word, ConditionStatus)>();
+            self.lanes.capacity() * size_of::<LaneTracker>() + self.lanes.iter().map(|l| l.name.len()).sum::<usize>();
+        let conditions = self.conditions.capacity() * size_of::<(CowStr, ConditionStatus)>();
         size_of::<Self>() + self.name.len() + lanes + conditions + self.stretches.size() + self.log.size()
     }
 
@@ -106,7 +106,7 @@ impl Recorder {
 
     /// Returns the timeline recorded up to `now`.
     pub fn timeline(&self, now: Instant) -> Timeline {
-        let lane = |lane: &LaneNow| Lane {
+        let lane = |lane: &LaneTracker| Lane {
             name: lane.name.to_string(),
             role: lane.role,
             probe_kinds: PROBES.into_iter().zip(lane.probes).filter(|(_, has)| *has).map(|(kind, _)| kind).collect(),
@@ -124,12 +124,12 @@ impl Recorder {
             ..Timeline::default()
         };
         let mut changes = self.log.changes();
-        changes.extend(self.stretches.going_on().map(|(at, change)| (noted(at), change)));
+        changes.extend(self.stretches.open().map(|(at, change)| (truncate_to_micros(at), change)));
         changes.sort_by_key(|(at, _)| *at);
         changes.into_iter().for_each(|(at, change)| timeline.put(at, change));
         match self.gone {
             Some(gone) => timeline.finished(gone),
-            None => timeline.cut(noted(now)),
+            None => timeline.cut(truncate_to_micros(now)),
         }
     }
 
@@ -179,7 +179,7 @@ impl Recorder {
                 self.event(now, event);
             }
             Action::Gone { .. } => {
-                self.gone = Some(noted(now));
+                self.gone = Some(truncate_to_micros(now));
                 self.log.push(now, &Change::Gone);
                 return false;
             }
@@ -208,13 +208,13 @@ impl Recorder {
                 kind: condition.kind.clone(),
                 status: condition.status,
                 reason: condition.reason.clone(),
-                message: self.cut(&condition.message),
+                message: self.truncate(&condition.message),
             };
             self.log.push(now, &change);
         }
         for container in containers(status) {
             let Some(lane) = self.lane(&container.name) else { continue };
-            self.see(now, lane, container);
+            self.observe_container(now, lane, container);
         }
     }
 
@@ -227,20 +227,20 @@ impl Recorder {
             let Some(lane) = self.lanes.iter_mut().find(|lane| *lane.name == *container.name) else { continue };
             lane.restarts = container.restart_count;
             lane.state = Some(lane.state_of(container));
-            lane.last_exit = last_end(container).and_then(|end| end.finished_at);
+            lane.last_exit = last_termination(container).and_then(|end| end.finished_at);
         }
     }
 
     /// Adds a lane for each new container. Ephemeral containers can be added to a running pod.
     fn applied(&mut self, spec: &PodSpec) {
         for (kind, container) in spec.all_containers() {
-            if self.lanes.len() < MOST_LANES && self.lane(&container.name).is_none() {
-                self.lanes.push(LaneNow {
+            if self.lanes.len() < MAX_LANES && self.lane(&container.name).is_none() {
+                self.lanes.push(LaneTracker {
                     name: container.name.as_str().into(),
                     state: None,
                     last_exit: None,
                     restarts: 0,
-                    role: Role::of(kind, container),
+                    role: Role::from_spec(kind, container),
                     probes: PROBES.map(|kind| container.probe(kind).is_some()),
                     is_pulling: false,
                     is_starting: false,
@@ -256,7 +256,7 @@ impl Recorder {
             container: event.container().map(str::to_owned),
             warning: event.kind == EventKind::Warning,
             reason: event.reason.clone(),
-            message: self.cut(&event.message),
+            message: self.truncate(&event.message),
             count: event.count,
         };
         self.log.push(now, &change);
@@ -272,7 +272,7 @@ impl Recorder {
         }
     }
 
-    fn see(&mut self, now: Instant, number: u16, container: &ContainerStatus) {
+    fn observe_container(&mut self, now: Instant, number: u16, container: &ContainerStatus) {
         let Some(lane) = self.lanes.get_mut(usize::from(number)) else { return };
         if matches!(container.state, ContainerState::Running { .. }) {
             lane.is_starting = false;
@@ -284,7 +284,7 @@ impl Recorder {
             self.log.push(now, &Change::State { lane: number, state });
         }
         // The latest exit is in either the state or the last state. Record each exit only once.
-        if let Some(end) = last_end(container) {
+        if let Some(end) = last_termination(container) {
             let at = end.finished_at.unwrap_or(now);
             if lane.last_exit.is_none_or(|last| last < at) {
                 lane.last_exit = Some(at);
@@ -295,26 +295,26 @@ impl Recorder {
     }
 
     pub(crate) fn lane(&self, name: &str) -> Option<u16> {
-        let place = self.lanes.iter().position(|lane| *lane.name == *name)?;
-        u16::try_from(place).ok()
+        let index = self.lanes.iter().position(|lane| *lane.name == *name)?;
+        u16::try_from(index).ok()
     }
 
-    fn change_lane(&mut self, name: &str, change: impl FnOnce(&mut LaneNow)) {
+    fn change_lane(&mut self, name: &str, change: impl FnOnce(&mut LaneTracker)) {
         if let Some(lane) = self.lanes.iter_mut().find(|lane| *lane.name == *name) {
             change(lane);
         }
     }
 
-    fn cut(&self, message: &str) -> String {
-        if !self.is_bounded || message.len() <= LONGEST_MESSAGE {
+    fn truncate(&self, message: &str) -> String {
+        if !self.is_bounded || message.len() <= MAX_MESSAGE_LENGTH {
             return message.to_owned();
         }
-        let end = (0..=LONGEST_MESSAGE).rev().find(|end| message.is_char_boundary(*end)).unwrap_or(0);
+        let end = (0..=MAX_MESSAGE_LENGTH).rev().find(|end| message.is_char_boundary(*end)).unwrap_or(0);
         format!("{}…", &message[..end])
     }
 }
 
-impl LaneNow {
+impl LaneTracker {
     fn state_of(&self, container: &ContainerStatus) -> LaneState {
         match &container.state {
             ContainerState::Waiting { reason, .. } if reason.ends_with("BackOff") || reason.starts_with("Err") => {
@@ -345,7 +345,7 @@ pub(crate) fn containers(status: &PodStatus) -> impl Iterator<Item = &ContainerS
     lists.into_iter().flatten()
 }
 
-fn last_end(container: &ContainerStatus) -> Option<&Terminated> {
+fn last_termination(container: &ContainerStatus) -> Option<&Terminated> {
     match &container.state {
         ContainerState::Terminated(end) => Some(end),
         _ => container.last_state.as_ref(),

@@ -14,11 +14,11 @@ impl Recorder {
     pub fn restored(now: Instant, record: &PodRecord, after: After, bytes: usize) -> Self {
         let status = record.status();
         let conditions = status.conditions.iter();
-        let begun = conditions.filter_map(|condition| condition.last_transition_time).chain(status.start_time).min();
+        let first_seen = conditions.filter_map(|condition| condition.last_transition_time).chain(status.start_time).min();
         let mut recorder =
-            Self::bounded(begun.unwrap_or_else(|| record.saved_at()).min(now), record.meta(), record.spec(), bytes);
+            Self::bounded(first_seen.unwrap_or_else(|| record.saved_at()).min(now), record.meta(), record.spec(), bytes);
         // Push in chronological order, because the log discards entries from its front.
-        let mut known = recorder.what_is_known(record);
+        let mut known = recorder.recorded_changes(record);
         known.sort_by_key(|(at, _)| *at);
         known.iter().for_each(|(at, change)| recorder.log.push(*at, change));
         let mut events: Vec<_> = record.events().collect();
@@ -26,16 +26,16 @@ impl Recorder {
         events.into_iter().for_each(|event| recorder.event(event.last_seen, event));
         recorder.assume(record.status());
         recorder.log.set_complete_since(now);
-        let what = match after {
+        let interruption = match after {
             After::Handover => return recorder,
             After::AgentRestart => Interruption::AgentRestarted,
             After::Reboot => Interruption::NodeRebooted,
         };
-        recorder.log.push(now, &Change::Interrupted(what));
+        recorder.log.push(now, &Change::Interrupted(interruption));
         recorder
     }
 
-    fn what_is_known(&self, record: &PodRecord) -> Vec<(Instant, Change)> {
+    fn recorded_changes(&self, record: &PodRecord) -> Vec<(Instant, Change)> {
         let status = record.status();
         let begins = |container: &ContainerStatus| match &container.state {
             ContainerState::Running { started_at } => Some(*started_at),
@@ -65,8 +65,8 @@ impl Recorder {
         }
         if let Some(deletion) = record.deletion() {
             let grace = std::time::Duration::from_secs(deletion.grace_seconds.unsigned_abs());
-            let asked = Instant::ZERO + deletion.timestamp.since_epoch().saturating_sub(grace);
-            known.push((asked, Change::Deleted));
+            let requested_at = Instant::ZERO + deletion.timestamp.since_epoch().saturating_sub(grace);
+            known.push((requested_at, Change::Deleted));
         }
         for container in containers(status) {
             let Some(lane) = self.lane(&container.name) else { continue };

@@ -81,7 +81,7 @@ pub fn rows(timeline: &Timeline) -> Vec<Row> {
         }
     }
     for change in &timeline.conditions {
-        let what = format!("{}={}", change.kind, written(change.status));
+        let what = format!("{}={}", change.kind, status_name(change.status));
         let detail = match (change.reason.as_str(), change.message.as_str()) {
             (reason, "") => reason.to_owned(),
             (reason, message) => format!("{reason}: {message}"),
@@ -95,7 +95,7 @@ pub fn rows(timeline: &Timeline) -> Vec<Row> {
     rows
 }
 
-const fn written(status: ConditionStatus) -> &'static str {
+const fn status_name(status: ConditionStatus) -> &'static str {
     match status {
         ConditionStatus::True => "True",
         ConditionStatus::False => "False",

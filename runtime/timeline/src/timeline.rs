@@ -123,15 +123,15 @@ pub struct Exit {
 
 impl Probed {
     /// Returns the times of the results, thinned out so that they are at least the given duration apart.
-    pub fn times(&self, room: Duration) -> impl Iterator<Item = Instant> {
+    pub fn times(&self, min_gap: Duration) -> impl Iterator<Item = Instant> {
         let span = self.until - self.at;
         let runs = self.count.max(1);
         let gaps = runs - 1;
-        let step = if gaps == 0 || room.is_zero() {
+        let step = if gaps == 0 || min_gap.is_zero() {
             1
         } else {
             let gap = (span / gaps).max(Duration::from_nanos(1));
-            u32::try_from(room.as_nanos().div_ceil(gap.as_nanos())).unwrap_or(u32::MAX).clamp(1, runs)
+            u32::try_from(min_gap.as_nanos().div_ceil(gap.as_nanos())).unwrap_or(u32::MAX).clamp(1, runs)
         };
         let at = self.at;
         (0..runs).step_by(step as usize).map(move |n| at + span.mul_f64(f64::from(n) / f64::from(gaps.max(1))))
@@ -142,7 +142,7 @@ impl Timeline {
     /// Converts changes to spans of start, end and value.
     pub fn spans<'a, T>(&self, changes: &'a [(Instant, T)]) -> Vec<(Instant, Instant, &'a T)> {
         let ends = changes.iter().skip(1).map(|(at, _)| *at).chain([self.end]);
-        changes.iter().zip(ends).map(|((from, what), to)| (*from, to, what)).collect()
+        changes.iter().zip(ends).map(|((from, value), to)| (*from, to, value)).collect()
     }
 
     /// Returns the time from the origin to the end.
@@ -224,7 +224,7 @@ impl Timeline {
             }
             Change::Deleted => self.deleted.push(at),
             Change::Gone => self.gone = Some(at),
-            Change::Interrupted(what) => self.interruptions.push((at, what)),
+            Change::Interrupted(value) => self.interruptions.push((at, value)),
         }
     }
 
@@ -238,7 +238,7 @@ impl Timeline {
 /// Drops the changes superseded before `begin`, and moves the one in effect to `begin`.
 fn from<T>(changes: Vec<(Instant, T)>, begin: Instant) -> Vec<(Instant, T)> {
     let first = changes.partition_point(|(at, _)| *at <= begin).saturating_sub(1);
-    changes.into_iter().skip(first).map(|(at, what)| (at.max(begin), what)).collect()
+    changes.into_iter().skip(first).map(|(at, value)| (at.max(begin), value)).collect()
 }
 
 /// Drops the condition changes superseded before `begin`, and moves the one in effect for each type to `begin`.
@@ -252,16 +252,16 @@ fn conditions_from(changes: Vec<ConditionChange>, begin: Instant) -> Vec<Conditi
     last.chain(after.iter().cloned()).collect()
 }
 
-fn push_change<T: PartialEq>(changes: &mut Vec<(Instant, T)>, now: Instant, what: T) {
+fn push_change<T: PartialEq>(changes: &mut Vec<(Instant, T)>, now: Instant, value: T) {
     match changes.last_mut() {
-        Some((_, last)) if *last == what => {}
+        Some((_, last)) if *last == value => {}
         // Of several changes at the same instant, only the last is kept.
         Some((at, last)) if *at == now => {
-            *last = what;
+            *last = value;
             if changes.len() > 1 && changes[changes.len() - 2].1 == changes[changes.len() - 1].1 {
                 changes.pop();
             }
         }
-        _ => changes.push((now, what)),
+        _ => changes.push((now, value)),
     }
 }

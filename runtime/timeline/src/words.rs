@@ -1,11 +1,11 @@
 //! Compact serialization of common reasons and condition types as one-byte indices.
 
 use husk_core::reasons as known;
-use husk_core::status::Word;
+use husk_core::status::CowStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Common reasons and condition types. The order is arbitrary, because the indices never leave this process.
-const WORDS: &[&str] = &[
+const COMMON_STRINGS: &[&str] = &[
     known::POD_SCHEDULED,
     known::POD_READY_TO_START_CONTAINERS,
     known::INITIALIZED,
@@ -46,15 +46,15 @@ enum Written<'a> {
 }
 
 /// Serializes a string as its index if it has one, for `#[serde(with = "words")]`.
-pub(crate) fn serialize<S: Serializer>(word: &Word, serializer: S) -> Result<S::Ok, S::Error> {
-    let known = WORDS.iter().position(|known| known == word).and_then(|place| u8::try_from(place).ok());
+pub(crate) fn serialize<S: Serializer>(word: &CowStr, serializer: S) -> Result<S::Ok, S::Error> {
+    let known = COMMON_STRINGS.iter().position(|known| known == word).and_then(|index| u8::try_from(index).ok());
     known.map_or(Written::Other(word), Written::Known).serialize(serializer)
 }
 
 /// Deserializes an index or a string, for `#[serde(with = "words")]`.
-pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Word, D::Error> {
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<CowStr, D::Error> {
     Ok(match Written::deserialize(deserializer)? {
-        Written::Known(place) => WORDS.get(usize::from(place)).copied().unwrap_or_default().into(),
+        Written::Known(index) => COMMON_STRINGS.get(usize::from(index)).copied().unwrap_or_default().into(),
         Written::Other(word) => word.to_owned().into(),
     })
 }

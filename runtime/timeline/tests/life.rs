@@ -20,7 +20,7 @@ struct World {
     /// Run time and exit code of each instance, if instances exit by themselves.
     runs: Option<(Duration, i32)>,
     ends: Vec<(Instant, InstanceRef)>,
-    are_well: bool,
+    probes_succeed: bool,
 }
 
 impl World {
@@ -38,13 +38,13 @@ impl World {
         let (meta, now) = (meta(), Instant::from_nanos(1_000_000_000_777));
         let recorder = Recorder::bounded(now, &meta, spec, BYTES);
         let node = Node::new(NodeConfig { node_name: "edge-7".into(), ..NodeConfig::default() });
-        let mut world = Self { node, now, recorder, runs, ends: Vec::new(), are_well: true };
-        world.tell(Input::NodeChanged { state: Box::new(NodeState { os: "linux".into(), ..NodeState::default() }) });
-        world.tell(Input::Applied { meta, spec: Box::new(spec.clone()) });
+        let mut world = Self { node, now, recorder, runs, ends: Vec::new(), probes_succeed: true };
+        world.send(Input::NodeChanged { state: Box::new(NodeState { os: "linux".into(), ..NodeState::default() }) });
+        world.send(Input::Applied { meta, spec: Box::new(spec.clone()) });
         world
     }
 
-    fn tell(&mut self, input: Input) {
+    fn send(&mut self, input: Input) {
         self.recorder.input(self.now, &input);
         self.node.handle(self.now, input);
         self.settle();
@@ -61,7 +61,7 @@ impl World {
         }
         for answer in answers {
             self.now = self.now + Duration::from_micros(1500);
-            self.tell(answer);
+            self.send(answer);
         }
     }
 
@@ -80,7 +80,7 @@ impl World {
                 Input::Exited { instance, outcome: Outcome::Signal(15), message: String::new() }
             }
             Action::RunProbe { instance, kind, run, .. } => {
-                let result = if self.are_well { ProbeOutcome::Success } else { ProbeOutcome::Failure };
+                let result = if self.probes_succeed { ProbeOutcome::Success } else { ProbeOutcome::Failure };
                 Input::ProbeResult { instance, kind, run, result, message: "it doesn't answer".into() }
             }
             Action::Teardown { pod, attempt } => Input::TornDown { pod, attempt },
@@ -97,11 +97,11 @@ impl World {
             let Some(next) = next.filter(|next| *next <= until) else { break };
             self.now = self.now.max(next);
             if end == Some(next)
-                && let Some(place) = self.ends.iter().position(|(at, _)| *at == next)
+                && let Some(index) = self.ends.iter().position(|(at, _)| *at == next)
             {
-                let (_, instance) = self.ends.remove(place);
+                let (_, instance) = self.ends.remove(index);
                 let code = self.runs.map_or(0, |(_, code)| code);
-                self.tell(Input::Exited { instance, outcome: Outcome::Code(code), message: String::new() });
+                self.send(Input::Exited { instance, outcome: Outcome::Code(code), message: String::new() });
             } else {
                 self.node.advance(self.now);
                 self.settle();
@@ -144,7 +144,7 @@ fn probed(kind: ProbeKind) -> PodSpec {
 }
 
 /// Round-trips a timeline through JSON, as between an agent and a client.
-fn sent(timeline: &Timeline) -> Timeline {
+fn round_trip(timeline: &Timeline) -> Timeline {
     let json = serde_json::to_string(&Document::of(timeline)).expect("JSON");
     let document: Document = serde_json::from_str(&json).expect("a document");
     document.timeline().expect("a timeline")
@@ -190,17 +190,17 @@ fn month_of_crashes_keeps_newest_within_limit() {
 fn document_round_trips() {
     let mut world = World::ending(&probed(ProbeKind::Readiness), 50, 3);
     world.wait(Duration::from_secs(300));
-    world.are_well = false;
+    world.probes_succeed = false;
     world.wait(Duration::from_secs(60));
-    world.tell(Input::DeleteRequested { pod: PodUid::from(UID), grace_seconds: None });
+    world.send(Input::DeleteRequested { pod: PodUid::from(UID), grace_seconds: None });
     world.wait(Duration::from_secs(60));
     let timeline = world.timeline();
     assert!(timeline.gone.is_some());
-    let received = sent(&timeline);
+    let received = round_trip(&timeline);
     let json = |timeline: &Timeline| serde_json::to_value(Document::of(timeline)).expect("JSON");
     assert_eq!(json(&received), json(&timeline));
     // A second round trip changes no field.
-    assert_eq!(sent(&received), received);
+    assert_eq!(round_trip(&received), received);
     let lane = (&timeline.lanes[0], &received.lanes[0]);
     assert_eq!(
         (lane.0.states.len(), lane.0.probes.len(), lane.0.exits.len()),
@@ -219,18 +219,18 @@ fn restored_timeline_starts_from_the_record() {
     let record = world.node.record(&UID.into()).expect("a record");
     let before = world.timeline();
     let now = Instant::from_nanos((world.now + Duration::from_secs(30)).as_nanos() / 1_000 * 1_000);
-    for (after, what) in
+    for (after, interruption) in
         [(After::AgentRestart, Interruption::AgentRestarted), (After::Reboot, Interruption::NodeRebooted)]
     {
         let since = now + Duration::from_nanos(700);
         let timeline = Recorder::restored(since, &record, after, BYTES).timeline(since);
-        let received = sent(&timeline);
+        let received = round_trip(&timeline);
         assert_eq!(
             received.complete_since,
             Some(received.interruptions[0].0),
             "the two instants are equal after the round trip"
         );
-        assert_eq!(timeline.interruptions, [(now, what)]);
+        assert_eq!(timeline.interruptions, [(now, interruption)]);
         assert_eq!((timeline.complete_since, timeline.origin), (Some(now), before.origin));
         let (known, all) = (&timeline.lanes[0], &before.lanes[0]);
         assert_eq!(known.restarts, all.restarts);

@@ -12,15 +12,15 @@ pub fn frames(bytes: &[u8]) {
     }
     let frame = Frame { version: VERSION, sequence: bytes.len() as u16, message: bytes };
     let Some(sent) = frame.write(&mut line) else { return assert!(bytes.len() > 246) };
-    assert_eq!(arrived(&mut reader, sent), frame);
+    assert_eq!(receive(&mut reader, sent), frame);
     let _ = frame.read::<Response<'_>>();
     if let Some(request) = frame.read::<Request<'_>>() {
         let sent = frame::write(0, &request, &mut line).expect("a re-encoded request fits in a frame");
-        assert_eq!(arrived(&mut reader, sent).read(), Some(request));
+        assert_eq!(receive(&mut reader, sent).read(), Some(request));
     }
 }
 
-fn arrived<'a>(reader: &'a mut Reader, sent: &[u8]) -> Frame<'a> {
+fn receive<'a>(reader: &'a mut Reader, sent: &[u8]) -> Frame<'a> {
     let (last, before) = sent.split_last().expect("bytes");
     before.iter().for_each(|byte| _ = reader.feed(*byte));
     reader.feed(*last).expect("a frame")

@@ -5,29 +5,29 @@ use arbitrary::{Arbitrary, Unstructured};
 use crate::shape::{Change, PodShape};
 
 /// Maximum length of a sequence. Longer sequences reveal nothing that shorter ones do not.
-const MOST_OPERATIONS: usize = 500;
+const MAX_OPERATIONS: usize = 500;
 
 /// A sequence of operations on one node.
 #[derive(Clone, Debug)]
 pub struct Life {
     /// Whether updates may be arbitrary specs, including ones that validation would reject. The node is then only
     /// expected to survive them.
-    pub(crate) wild: bool,
+    pub(crate) unvalidated: bool,
     /// Whether `terminated-pod-gc-threshold` is small.
-    pub(crate) collects: bool,
+    pub(crate) low_gc_threshold: bool,
     pub(crate) operations: Vec<Operation>,
 }
 
 impl<'a> Arbitrary<'a> for Life {
     /// Generates operations until the input is exhausted. A derived implementation would end each list after one or two
     /// elements.
-    fn arbitrary(drawn: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
-        let (wild, collects) = (drawn.ratio(1, 8)?, drawn.ratio(1, 4)?);
+    fn arbitrary(input: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
+        let (unvalidated, low_gc_threshold) = (input.ratio(1, 8)?, input.ratio(1, 4)?);
         let mut operations = Vec::new();
-        while !drawn.is_empty() && operations.len() < MOST_OPERATIONS {
-            operations.push(Operation::arbitrary(drawn)?);
+        while !input.is_empty() && operations.len() < MAX_OPERATIONS {
+            operations.push(Operation::arbitrary(input)?);
         }
-        Ok(Self { wild, collects, operations })
+        Ok(Self { unvalidated, low_gc_threshold, operations })
     }
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum Operation {
     /// Creates a pod. An existing pod is updated or, with `again`, replaced by a new pod of the same name.
     Apply {
         pod: u8,
-        again: bool,
+        recreate: bool,
         shape: PodShape,
     },
     /// Updates a pod.
@@ -47,14 +47,14 @@ pub(crate) enum Operation {
     },
     /// Completes a pending action with success or failure.
     Answer {
-        order: u8,
-        well: bool,
+        action: u8,
+        succeeds: bool,
     },
     /// Completes all pending actions and all actions that result from them.
     AnswerAll,
     /// Responds to an action with a stale attempt number.
     Stale {
-        order: u8,
+        action: u8,
         attempt: u8,
     },
     /// An instance exits on its own.
@@ -82,7 +82,7 @@ pub(crate) enum Operation {
     },
     Evict {
         pod: u8,
-        why: u8,
+        cause: u8,
         grace: Option<u8>,
     },
     LimitExceeded {
@@ -96,7 +96,7 @@ pub(crate) enum Operation {
     NodeChanged(NodeShape),
     Pressure {
         resource: u8,
-        lasts: bool,
+        persists: bool,
         grace: u8,
         known: u8,
     },

@@ -2,24 +2,24 @@
 
 use std::fmt::Debug;
 
-use husk_api::{Decoded, Document, Gates, Object, PodRow, Subresource, Wall, k8s};
+use husk_api::{Decoded, Document, Gates, Object, PodRow, Subresource, WallClockEpoch, k8s};
 use husk_core::io::{Action, Input};
 use husk_core::node::Node;
 use husk_core::time::Instant;
 use jiff::Timestamp;
 
-use crate::answer::answer;
+use crate::answer::respond;
 
 const FILE: &str = "fuzz.yaml";
 /// Limit on the length of a diagnostic, several times what any real one needs.
-const LONGEST_MESSAGE: usize = 20_000;
+const MAX_MESSAGE_LEN: usize = 20_000;
 
 /// Decodes, checks and runs arbitrary text as a manifest.
 pub fn manifest(text: &str) {
     let decoded = husk_api::decode(text, FILE);
-    said(&decoded, text);
+    check_diagnostics(&decoded, text);
     let checked = husk_api::check(text, FILE);
-    said(&checked, text);
+    check_diagnostics(&checked, text);
     assert_eq!(checked.documents.len(), decoded.documents.len());
     assert!(checked.errors.len() >= decoded.errors.len(), "`check` reports fewer errors than `decode`");
     for document in &decoded.documents {
@@ -32,12 +32,12 @@ pub fn manifest(text: &str) {
 }
 
 /// Checks that every diagnostic has a one-line message and, if it has a line number, one within the file.
-fn said(decoded: &Decoded, text: &str) {
+fn check_diagnostics(decoded: &Decoded, text: &str) {
     // YAML treats both characters as line breaks.
     let lines = text.matches(['\n', '\r']).count() + 2;
     for problem in decoded.errors.iter().chain(&decoded.warnings) {
         assert!(!problem.message.is_empty() && !problem.message.contains('\n'), "{problem:?}");
-        assert!(problem.message.len() < LONGEST_MESSAGE + text.len(), "{} bytes", problem.message.len());
+        assert!(problem.message.len() < MAX_MESSAGE_LEN + text.len(), "{} bytes", problem.message.len());
         assert!(problem.line.is_none_or(|line| (1..=lines).contains(&line)), "{problem:?} of {lines} lines");
         let _ = problem.to_string();
     }
@@ -45,12 +45,12 @@ fn said(decoded: &Decoded, text: &str) {
 
 fn object(document: &Document, valid: bool) {
     let object = &document.object;
-    written_and_read_again(object);
+    check_round_trip(object);
     let Some(mut pod) = husk_api::pod_of(object) else { return };
     husk_api::default_pod(&mut pod);
     let once = pod.clone();
     husk_api::default_pod(&mut pod);
-    same(&once, &pod, "a pod defaulted twice");
+    assert_same(&once, &pod, "a pod defaulted twice");
     for gates in [Gates::default(), Gates::UPSTREAM] {
         let errors = husk_api::validate_pod_with(&pod, &gates);
         assert!(!valid || gates != Gates::default() || errors.is_empty(), "a checked pod has {errors:?}");
@@ -60,12 +60,12 @@ fn object(document: &Document, valid: bool) {
     }
     let mut known = pod.clone();
     known.metadata.resource_version = Some("1".into());
-    let doors = [Subresource::None, Subresource::EphemeralContainers, Subresource::Resize];
-    for door in doors {
-        let errors = husk_api::validate_pod_update(&known, &known, door, &Gates::default());
-        assert!(!valid || door != Subresource::None || errors.is_empty(), "no-op update rejected: {errors:?}");
+    let subresources = [Subresource::None, Subresource::EphemeralContainers, Subresource::Resize];
+    for subresource in subresources {
+        let errors = husk_api::validate_pod_update(&known, &known, subresource, &Gates::default());
+        assert!(!valid || subresource != Subresource::None || errors.is_empty(), "no-op update rejected: {errors:?}");
     }
-    look_at(&pod);
+    compute_derived_values(&pod);
     if valid {
         run(&pod);
     } else {
@@ -74,21 +74,21 @@ fn object(document: &Document, valid: bool) {
 }
 
 /// Checks that an object survives a JSON round trip.
-fn written_and_read_again(object: &Object) {
+fn check_round_trip(object: &Object) {
     let Object::Pod(pod) = object else { return };
     let json = serde_json::to_value(pod).unwrap_or_else(|error| panic!("cannot serialize: {error}"));
     match husk_api::pod_from_json(&json) {
-        Ok(again) => same(&**pod, &again, "a pod after a JSON round trip"),
+        Ok(again) => assert_same(&**pod, &again, "a pod after a JSON round trip"),
         Err(problem) => panic!("cannot decode {json}: {problem}"),
     }
 }
 
-fn same<T: PartialEq + Debug>(before: &T, after: &T, what: &str) {
+fn assert_same<T: PartialEq + Debug>(before: &T, after: &T, what: &str) {
     assert!(before == after, "{what} differs: {before:?} {after:?}");
 }
 
 /// Computes everything that is derived from a pod, whether or not the pod is valid.
-fn look_at(pod: &k8s::Pod) {
+fn compute_derived_values(pod: &k8s::Pod) {
     let _ = husk_api::hostname(pod, "cluster.local");
     let _ = PodRow::of(pod, Timestamp::UNIX_EPOCH);
     let Some(spec) = &pod.spec else { return };
@@ -110,14 +110,14 @@ fn run(pod: &k8s::Pod) {
     node.handle(now, Input::Applied { meta, spec: Box::new(spec) });
     let mut gone = false;
     for step in 0..40 {
-        let orders: Vec<_> = std::iter::from_fn(|| node.poll_action()).collect();
-        gone |= orders.iter().any(|order| matches!(order, Action::Gone { .. }));
+        let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).collect();
+        gone |= actions.iter().any(|order| matches!(order, Action::Gone { .. }));
         if let Some(status) = node.status(&uid) {
-            let _ = husk_api::status_object(status, &Wall(Timestamp::UNIX_EPOCH));
+            let _ = husk_api::status_object(status, &WallClockEpoch(Timestamp::UNIX_EPOCH));
         }
-        let answers: Vec<_> = orders.into_iter().filter_map(|order| answer(order, true)).collect();
-        let idle = answers.is_empty();
-        for input in answers {
+        let responses: Vec<_> = actions.into_iter().filter_map(|order| respond(order, true)).collect();
+        let idle = responses.is_empty();
+        for input in responses {
             node.handle(now, input);
         }
         if step == 15 {

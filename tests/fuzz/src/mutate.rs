@@ -3,7 +3,7 @@
 use serde_json::{Map, Value as Json};
 
 /// String values that are meaningful in some field.
-const WORDS: &[&str] = &[
+const STRINGS: &[&str] = &[
     "",
     "a",
     "app",
@@ -162,16 +162,16 @@ const FIELDS: &[&str] = &[
 ];
 
 /// A small pseudo-random number generator. A mutation must depend on the seed alone.
-struct Drawn(u64);
+struct Rng(u64);
 
-impl Drawn {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % bound.max(1)
     }
 
-    fn word(&mut self) -> String {
-        WORDS[self.below(WORDS.len())].into()
+    fn string(&mut self) -> String {
+        STRINGS[self.below(STRINGS.len())].into()
     }
 
     fn value(&mut self) -> Json {
@@ -181,11 +181,11 @@ impl Drawn {
             2 => false.into(),
             3 => i64::try_from(self.below(300)).unwrap_or(0).into(),
             4 => [-1, i64::from(i32::MAX), i64::MAX, i64::MIN, 65_536][self.below(5)].into(),
-            5 => Json::Array(vec![self.word().into()]),
+            5 => Json::Array(vec![self.string().into()]),
             6 => Json::Object(Map::new()),
-            7 => Json::Object(Map::from_iter([(self.word(), self.word().into())])),
-            8 => Json::Array(vec![Json::Object(Map::from_iter([("name".into(), self.word().into())]))]),
-            _ => self.word().into(),
+            7 => Json::Object(Map::from_iter([(self.string(), self.string().into())])),
+            8 => Json::Array(vec![Json::Object(Map::from_iter([("name".into(), self.string().into())]))]),
+            _ => self.string().into(),
         }
     }
 }
@@ -193,12 +193,12 @@ impl Drawn {
 /// Returns the text with a few mutations applied, or `None` if it is not JSON.
 pub fn mutated(text: &[u8], seed: u32) -> Option<Vec<u8>> {
     let mut json: Json = serde_json::from_slice(text).ok()?;
-    let mut drawn = Drawn(seed.into());
-    for _ in 0..=drawn.below(4) {
-        let place = drawn.below(count(&json));
-        let other = drawn.below(count(&json));
+    let mut rng = Rng(seed.into());
+    for _ in 0..=rng.below(4) {
+        let place = rng.below(count(&json));
+        let other = rng.below(count(&json));
         let other = nth(&mut json, other).clone();
-        change(nth(&mut json, place), other, &mut drawn);
+        change(nth(&mut json, place), other, &mut rng);
     }
     serde_json::to_vec(&json).ok()
 }
@@ -207,11 +207,11 @@ pub fn mutated(text: &[u8], seed: u32) -> Option<Vec<u8>> {
 pub fn crossed(first: &[u8], second: &[u8], seed: u32) -> Option<Vec<u8>> {
     let mut first: Json = serde_json::from_slice(first).ok()?;
     let mut second: Json = serde_json::from_slice(second).ok()?;
-    let mut drawn = Drawn(seed.into());
+    let mut rng = Rng(seed.into());
     for _ in 0..8 {
-        let (from, to) = (drawn.below(count(&second)), drawn.below(count(&first)));
+        let (from, to) = (rng.below(count(&second)), rng.below(count(&first)));
         if let (Json::Object(given), Json::Object(taken)) = (nth(&mut second, from), nth(&mut first, to))
-            && let Some(key) = given.keys().nth(drawn.below(given.len())).cloned()
+            && let Some(key) = given.keys().nth(rng.below(given.len())).cloned()
             && let Some(value) = given.get(&key)
         {
             taken.insert(key, value.clone());
@@ -220,31 +220,31 @@ pub fn crossed(first: &[u8], second: &[u8], seed: u32) -> Option<Vec<u8>> {
     serde_json::to_vec(&first).ok()
 }
 
-fn change(place: &mut Json, other: Json, drawn: &mut Drawn) {
+fn change(place: &mut Json, other: Json, rng: &mut Rng) {
     match place {
         Json::Object(entries) => {
-            let key = entries.keys().nth(drawn.below(entries.len())).cloned();
-            match (drawn.below(5), key) {
+            let key = entries.keys().nth(rng.below(entries.len())).cloned();
+            match (rng.below(5), key) {
                 (0, Some(key)) => drop(entries.remove(&key)),
                 (1, Some(key)) => drop(entries.insert(key, other)),
-                (2, Some(key)) => drop(entries.insert(key, drawn.value())),
+                (2, Some(key)) => drop(entries.insert(key, rng.value())),
                 (3, Some(key)) => {
                     let value = entries.remove(&key).unwrap_or_default();
-                    entries.insert(FIELDS[drawn.below(FIELDS.len())].into(), value);
+                    entries.insert(FIELDS[rng.below(FIELDS.len())].into(), value);
                 }
-                _ => drop(entries.insert(FIELDS[drawn.below(FIELDS.len())].into(), drawn.value())),
+                _ => drop(entries.insert(FIELDS[rng.below(FIELDS.len())].into(), rng.value())),
             }
         }
         Json::Array(items) => {
-            let at = drawn.below(items.len());
-            match drawn.below(4) {
+            let at = rng.below(items.len());
+            match rng.below(4) {
                 0 if !items.is_empty() => drop(items.remove(at)),
                 1 if !items.is_empty() => items.push(items[at].clone()),
                 2 => items.push(other),
-                _ => items.push(drawn.value()),
+                _ => items.push(rng.value()),
             }
         }
-        value => *value = drawn.value(),
+        value => *value = rng.value(),
     }
 }
 

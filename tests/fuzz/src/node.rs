@@ -8,7 +8,7 @@ use world::World;
 
 /// Performs all operations, then deletes all pods and checks that nothing remains.
 pub fn operations(life: Life) {
-    let mut world = World::new(life.wild, life.collects);
+    let mut world = World::new(life.unvalidated, life.low_gc_threshold);
     for operation in life.operations {
         world.perform(operation);
     }
@@ -17,7 +17,7 @@ pub fn operations(life: Life) {
 
 /// Performs all operations and returns the persisted pod records, without deleting the pods.
 pub(crate) fn records(life: Life) -> Vec<Vec<u8>> {
-    let mut world = World::new(life.wild, life.collects);
+    let mut world = World::new(life.unvalidated, life.low_gc_threshold);
     for operation in life.operations {
         world.perform(operation);
     }

@@ -8,33 +8,33 @@ pub fn quantity(text: &str) {
     let (Some(first), Some(second)) = (read(first), read(second)) else { return };
     let larger = first.clone().max(second.clone());
     if let Some(sum) = first.checked_add(&second) {
-        shown(&sum);
+        check_and_format(&sum);
         assert_eq!(Some(first.cmp(&sum)), second.checked_sub(&second).map(|zero| zero.cmp(&second)));
         if let Some(back) = sum.checked_sub(&second) {
             assert_eq!(back, first);
         }
     }
     if let Some(difference) = first.checked_sub(&second) {
-        shown(&difference);
+        check_and_format(&difference);
         assert_eq!(difference.signum() >= 0, larger == first);
     }
-    let mut most = first;
+    let mut saturated = first;
     for _ in 0..3 {
-        most.add_saturating(&second);
+        saturated.add_saturating(&second);
     }
-    shown(&most);
+    check_and_format(&saturated);
 }
 
 fn read(text: &str) -> Option<Quantity> {
     let quantity = Quantity::parse(text).ok()?;
-    let printed = shown(&quantity);
+    let printed = check_and_format(&quantity);
     let again = Quantity::parse(&printed).unwrap_or_else(|error| panic!("{text:?} is printed as {printed:?}: {error}"));
     assert_eq!(again.to_string(), printed, "formatting is not stable across a round trip");
     Some(quantity)
 }
 
 /// Exercises every accessor of a quantity and returns its formatted form.
-fn shown(quantity: &Quantity) -> String {
+fn check_and_format(quantity: &Quantity) -> String {
     let (whole, milli) = (quantity.value(), quantity.milli_value());
     if !quantity.is_negative() {
         assert!(whole >= 0 && milli >= whole, "{quantity}: {whole} units and {milli} thousandths");

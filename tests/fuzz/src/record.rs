@@ -9,20 +9,20 @@ use husk_core::node::Node;
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::time::Instant;
 
-use crate::answer::answer;
+use crate::answer::respond;
 use crate::life::Life;
 
 /// Marker for an input whose remaining bytes are a raw record.
 const RAW: u8 = 0xff;
 /// Number of operation sequences that supply the base records.
-const LIVES: u32 = 24;
+const SEQUENCES: u32 = 24;
 /// Number of actions at one instant above which the node is assumed to loop forever.
-const MOST_ORDERS: usize = 10_000;
+const MAX_ACTIONS: usize = 10_000;
 
 /// Decodes and restores a record. The first three bytes select the interruption, the driver's responses and a base
 /// record; the rest are mutations of that record. If the third byte is [`RAW`], the rest is the record itself.
 pub fn record(bytes: &[u8]) {
-    let [choice, answers, base, rest @ ..] = bytes else { return };
+    let [choice, responses, base, rest @ ..] = bytes else { return };
     let changed = match *base {
         RAW => rest.to_vec(),
         base => {
@@ -42,7 +42,7 @@ pub fn record(bytes: &[u8]) {
     assert_eq!(again.to_bytes(), written, "encoding is not stable across a round trip");
     let after = [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot][usize::from(choice % 3)];
     let now = if choice & 0x80 == 0 { record.saved_at() } else { Instant::from_secs(1_000) };
-    live_on(record, now, after, *answers);
+    restore_and_run(record, now, after, *responses);
 }
 
 /// Returns records from fixed operation sequences. They are generated instead of stored, so that they always have the
@@ -54,20 +54,20 @@ fn bases() -> &'static [Vec<u8>] {
             let next = |state: &u32| Some(state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223));
             std::iter::successors(Some(seed), next).skip(1).map(|state| (state >> 24) as u8).take(1500).collect()
         };
-        let lives = (0..LIVES).filter_map(|seed| Life::arbitrary(&mut Unstructured::new(&drawn(seed))).ok());
+        let lives = (0..SEQUENCES).filter_map(|seed| Life::arbitrary(&mut Unstructured::new(&drawn(seed))).ok());
         lives.flat_map(crate::node::records).collect()
     })
 }
 
 /// Applies one four-byte mutation: a position, a kind and two parameter bytes.
 fn changed(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
-    let [at, what, low, value] = *change else { return bytes };
+    let [at, kind, low, value] = *change else { return bytes };
     // Keep the version byte, or the rest would not be decoded.
     let at = 1 + (usize::from(at) << 3 | usize::from(low & 7)) % bytes.len().max(2);
     if at >= bytes.len() {
         return bytes;
     }
-    match what % 6 {
+    match kind % 6 {
         0 => bytes[at] = value,
         1 => bytes[at] ^= 1 << (value % 8),
         2 => drop(bytes.remove(at)),
@@ -79,27 +79,27 @@ fn changed(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
 }
 
 /// Restores the record, completes the node's actions and advances time for a while, then deletes the pod.
-fn live_on(record: PodRecord, mut now: Instant, after: Interruption, answers: u8) {
+fn restore_and_run(record: PodRecord, mut now: Instant, after: Interruption, responses: u8) {
     let uid = record.uid().clone();
     let mut node = Node::default();
     node.handle(now, Input::Restored { record: Box::new(record), after });
     for step in 0..40_u32 {
-        for order in orders(&mut node) {
+        for action in actions(&mut node) {
             // An unexpected response changes nothing and must be harmless.
-            let well = answers.rotate_left(step) & 1 == 0;
-            if let Some(input) = answer(order, well) {
+            let succeeds = responses.rotate_left(step) & 1 == 0;
+            if let Some(input) = respond(action, succeeds) {
                 node.handle(now, input);
             }
         }
         if step % 10 == 0 {
-            look_at(&node, &uid);
+            check_record_and_status(&node, &uid);
         }
         match step {
             10 => node.handle(now, Input::NodeChanged { state: Box::default() }),
             30 => node.handle(now, Input::DeleteRequested { pod: uid.clone(), grace_seconds: Some(5) }),
             _ => {}
         }
-        orders(&mut node);
+        actions(&mut node);
         if let Some(wake) = node.next_wake() {
             assert!(wake > now, "a due timer was not processed");
             now = wake.min(now + Duration::from_secs(1_000));
@@ -108,19 +108,19 @@ fn live_on(record: PodRecord, mut now: Instant, after: Interruption, answers: u8
     }
 }
 
-fn orders(node: &mut Node) -> Vec<Action> {
-    let orders: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(MOST_ORDERS).collect();
-    assert!(orders.len() < MOST_ORDERS, "endless stream of actions");
-    orders
+fn actions(node: &mut Node) -> Vec<Action> {
+    let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(MAX_ACTIONS).collect();
+    assert!(actions.len() < MAX_ACTIONS, "endless stream of actions");
+    actions
 }
 
-fn look_at(node: &Node, uid: &PodUid) {
+fn check_record_and_status(node: &Node, uid: &PodUid) {
     if let Some(record) = node.record(uid) {
         let bytes = record.to_bytes();
         let read = PodRecord::from_bytes(&bytes).unwrap_or_else(|error| panic!("invalid record: {error}"));
         assert_eq!(read.to_bytes(), bytes);
     }
     if let Some(status) = node.status(uid) {
-        let _ = husk_api::status_object(status, &husk_api::Wall(jiff::Timestamp::UNIX_EPOCH));
+        let _ = husk_api::status_object(status, &husk_api::WallClockEpoch(jiff::Timestamp::UNIX_EPOCH));
     }
 }

@@ -14,7 +14,7 @@ const MANIFESTS: [&str; 2] = [
 ];
 const UNTIL: Duration = Duration::from_secs(600);
 /// Size in bytes of the largest scenario that is simulated. Larger ones are only parsed.
-const LONGEST: usize = 4096;
+const MAX_SIMULATED_LEN: usize = 4096;
 
 /// Parses and simulates arbitrary text as a scenario.
 pub fn scenario(text: &str) {
@@ -31,8 +31,8 @@ pub fn scenario(text: &str) {
         Ok(again) => assert_eq!(again, scenario, "written as {written}"),
         Err(error) => panic!("cannot parse the serialized scenario {written}: {error:#}"),
     }
-    if text.len() <= LONGEST
-        && let Err(error) = husk_sim::play(pods, &scenario, UNTIL, &mut Nobody)
+    if text.len() <= MAX_SIMULATED_LEN
+        && let Err(error) = husk_sim::play(pods, &scenario, UNTIL, &mut NoopWatch)
     {
         panic!("simulation failed: {error:#}");
     }
@@ -47,14 +47,14 @@ fn pods() -> &'static [Subject] {
             husk_api::default_pod(&mut pod);
             Some((husk_api::core_meta(&pod), husk_api::core_spec(&pod)))
         });
-        Subject::cast(pods)
+        Subject::from_pods(pods)
     })
 }
 
 /// An observer that ignores everything.
-struct Nobody;
+struct NoopWatch;
 
-impl Watch for Nobody {
+impl Watch for NoopWatch {
     fn input(&mut self, _: Instant, _: &Input) {}
 
     fn action(&mut self, _: Instant, _: &Action) {}

@@ -13,9 +13,9 @@ use husk_core::spec::{
 };
 
 /// Maximum of every generated grace period.
-pub(crate) const MOST_GRACE_SECONDS: u8 = 60;
+pub(crate) const MAX_GRACE_SECONDS: u8 = 60;
 /// Maximum number of containers in one list.
-const MOST_CONTAINERS: usize = 3;
+const MAX_CONTAINERS: usize = 3;
 
 /// Parameters of a generated pod.
 #[derive(Clone, Debug, Arbitrary)]
@@ -27,9 +27,9 @@ pub(crate) struct PodShape {
     grace: Option<u8>,
     deadline: Option<u8>,
     priority: Option<Priority>,
-    amounts: Option<AmountsShape>,
+    amounts: Option<ResourcesShape>,
     gate: bool,
-    place: Option<Place>,
+    place: Option<PlacementShape>,
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary)]
@@ -48,9 +48,9 @@ enum Priority {
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary)]
-enum Place {
-    AwayFromItself,
-    WithItself,
+enum PlacementShape {
+    AntiAffinity,
+    Affinity,
     Tolerant(u8),
     Spread,
     Group(bool),
@@ -64,7 +64,7 @@ struct ContainerShape {
     probes: [Option<ProbeShape>; 3],
     post_start: Option<HookShape>,
     pre_stop: Option<HookShape>,
-    amounts: Option<AmountsShape>,
+    amounts: Option<ResourcesShape>,
     restarts_to_resize: bool,
 }
 
@@ -92,7 +92,7 @@ enum HookShape {
 }
 
 #[derive(Clone, Copy, Debug, Arbitrary)]
-pub(crate) struct AmountsShape {
+pub(crate) struct ResourcesShape {
     cpu: u8,
     memory: u8,
     limited: bool,
@@ -102,7 +102,7 @@ pub(crate) struct AmountsShape {
 #[derive(Clone, Debug, Arbitrary)]
 pub(crate) enum Change {
     /// Changes a container's resources.
-    Resize(u8, AmountsShape),
+    Resize(u8, ResourcesShape),
     /// Changes a container's image.
     Image(u8),
     /// Adds an ephemeral container.
@@ -118,7 +118,7 @@ pub(crate) enum Change {
 impl PodShape {
     pub(crate) fn spec(&self) -> PodSpec {
         let named = |letter: char, shapes: &[ContainerShape]| -> Vec<ContainerSpec> {
-            let numbered = shapes.iter().take(MOST_CONTAINERS).enumerate();
+            let numbered = shapes.iter().take(MAX_CONTAINERS).enumerate();
             numbered.map(|(n, shape)| shape.spec(format!("{letter}{n}"), letter == 'i')).collect()
         };
         let mut containers = named('a', &self.apps);
@@ -150,32 +150,32 @@ impl PodShape {
         let placement = &mut spec.placement;
         match self.place {
             None => {}
-            Some(Place::AwayFromItself) => placement.anti_affinity.push(term()),
-            Some(Place::WithItself) => placement.affinity.push(term()),
-            Some(Place::Tolerant(seconds)) => placement.tolerations.push(Toleration {
+            Some(PlacementShape::AntiAffinity) => placement.anti_affinity.push(term()),
+            Some(PlacementShape::Affinity) => placement.affinity.push(term()),
+            Some(PlacementShape::Tolerant(seconds)) => placement.tolerations.push(Toleration {
                 key: "k".into(),
                 operator: TolerationOperator::Exists,
                 seconds: (seconds > 100).then(|| i64::from(seconds)),
                 ..Toleration::default()
             }),
-            Some(Place::Spread) => placement.spread.push(SpreadConstraint {
+            Some(PlacementShape::Spread) => placement.spread.push(SpreadConstraint {
                 topology_key: "zone".into(),
                 selector: term().selector,
                 max_skew: 1,
                 min_domains: 2,
             }),
-            Some(Place::Group(gated)) => {
+            Some(PlacementShape::Group(gated)) => {
                 placement.group = Some("g".into());
                 placement.gates = if gated { vec!["example.com/wait".into()] } else { Vec::new() };
             }
-            Some(Place::NeverPreempts) => placement.never_preempts = true,
+            Some(PlacementShape::NeverPreempts) => placement.never_preempts = true,
         }
         spec
     }
 
     pub(crate) fn labels(&self) -> Labels {
         match self.place {
-            Some(Place::AwayFromItself | Place::WithItself | Place::Spread) => {
+            Some(PlacementShape::AntiAffinity | PlacementShape::Affinity | PlacementShape::Spread) => {
                 BTreeMap::from([("app".into(), "x".into())])
             }
             _ => Labels::new(),
@@ -188,11 +188,11 @@ impl ContainerShape {
         // For an init container without rules, only `Always` is meaningful.
         let policy = self.policy.filter(|policy| !init || matches!(policy, Policy::Always) || !self.rules.is_empty());
         let is_sidecar = init && matches!(policy, Some(Policy::Always));
-        let lives_on = !init || is_sidecar;
+        let long_running = !init || is_sidecar;
         // Rules require a container-level restart policy and are not allowed on sidecars.
         let rules = self.rules.iter().take(2).filter(|_| policy.is_some() && !is_sidecar);
         let [liveness, readiness, startup] =
-            self.probes.map(|probe| probe.filter(|_| lives_on).map(|probe| (probe, probe.spec())));
+            self.probes.map(|probe| probe.filter(|_| long_running).map(|probe| (probe, probe.spec())));
         let plain =
             |probe: Option<(ProbeShape, Probe)>| probe.map(|(_, probe)| Probe { success_threshold: 1, ..probe });
         ContainerSpec {
@@ -204,8 +204,8 @@ impl ContainerShape {
             liveness_probe: plain(liveness),
             readiness_probe: readiness.map(|(_, probe)| Probe { termination_grace_period_seconds: None, ..probe }),
             startup_probe: plain(startup),
-            post_start: self.post_start.filter(|_| lives_on).map(HookShape::handler),
-            pre_stop: self.pre_stop.filter(|_| lives_on).map(HookShape::handler),
+            post_start: self.post_start.filter(|_| long_running).map(HookShape::handler),
+            pre_stop: self.pre_stop.filter(|_| long_running).map(HookShape::handler),
             resources: self.amounts.map(|amounts| amounts.resources()).unwrap_or_default(),
             resize_policy: if self.restarts_to_resize {
                 BTreeMap::from([("memory".into(), ResizeRestartPolicy::RestartContainer)])
@@ -218,7 +218,7 @@ impl ContainerShape {
 }
 
 impl Change {
-    pub(crate) fn make(&self, spec: &mut PodSpec) {
+    pub(crate) fn apply(&self, spec: &mut PodSpec) {
         match self {
             Self::Resize(which, amounts) => {
                 let count = spec.containers.len();
@@ -230,7 +230,7 @@ impl Change {
                 container.hash += 1;
                 container.image = format!("i:{}", container.hash);
             }
-            Self::Debug if spec.ephemeral_containers.len() < MOST_CONTAINERS => {
+            Self::Debug if spec.ephemeral_containers.len() < MAX_CONTAINERS => {
                 spec.ephemeral_containers.push(ephemeral(spec.ephemeral_containers.len()));
             }
             Self::Deadline(seconds) => {
@@ -250,8 +250,8 @@ fn ephemeral(n: usize) -> ContainerSpec {
 }
 
 /// Maps a byte to a grace period of at least one second, because a grace period of 0 in a pod spec counts as 1.
-pub(crate) fn grace(drawn: u8) -> i64 {
-    i64::from(drawn % MOST_GRACE_SECONDS) + 1
+pub(crate) fn grace(byte: u8) -> i64 {
+    i64::from(byte % MAX_GRACE_SECONDS) + 1
 }
 
 impl From<Policy> for RestartPolicy {
@@ -287,7 +287,7 @@ impl RuleShape {
 
 impl ProbeShape {
     fn spec(self) -> Probe {
-        let up_to = |drawn: u8, most: u8| u32::from(drawn % most) + 1;
+        let up_to = |byte: u8, max: u8| u32::from(byte % max) + 1;
         Probe {
             handler: Handler::Exec,
             initial_delay_seconds: u32::from(self.delay % 20),
@@ -309,7 +309,7 @@ impl HookShape {
     }
 }
 
-impl AmountsShape {
+impl ResourcesShape {
     fn resources(self) -> Resources {
         let list = |cpu: u8, memory: u8| -> ResourceList {
             let amounts = [

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use husk_core::expansion::{Room, expand};
+use husk_core::expansion::{ByteBudget, expand};
 use husk_core::field_selector::FieldSelector;
 use husk_core::pdb::Share;
 use husk_core::selector::{Labels, Selector};
@@ -40,10 +40,10 @@ fn field_selector(text: &str) {
 fn expansion(text: &str) {
     let nothing = |_: &str| None;
     let dollars = text.replace('$', "$$");
-    assert_eq!(expand(&dollars, nothing, &mut Room::default()).as_deref(), Ok(text), "escaped");
+    assert_eq!(expand(&dollars, nothing, &mut ByteBudget::default()).as_deref(), Ok(text), "escaped");
     for known in [None, Some("$(A)")] {
         let lookup = |name: &str| known.filter(|_| name == "A");
-        let expanded = expand(text, lookup, &mut Room::default()).map(|expanded| expanded.len());
+        let expanded = expand(text, lookup, &mut ByteBudget::default()).map(|expanded| expanded.len());
         assert!(expanded.is_ok_and(|length| length <= text.len()));
     }
 }

@@ -40,12 +40,12 @@ fn main() -> anyhow::Result<ExitCode> {
             pack(family, dir).with_context(|| format!("packing {family}"))?;
         }
         let report = run(family, *answer, &source, &exclusions)?;
-        let figures = [report.passed, report.failed.len(), report.excluded];
-        println!("{family:<20}{:>8}{:>8}{:>10}", figures[0], figures[1], figures[2]);
+        let counts = [report.passed, report.failed.len(), report.excluded];
+        println!("{family:<20}{:>8}{:>8}{:>10}", counts[0], counts[1], counts[2]);
         for difference in report.failed.iter().take(options.show) {
             println!("{difference}");
         }
-        total = std::array::from_fn(|n| total[n] + figures[n]);
+        total = std::array::from_fn(|n| total[n] + counts[n]);
     }
     println!("{:<20}{:>8}{:>8}{:>10}", "all", total[0], total[1], total[2]);
     Ok(if total[1] == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

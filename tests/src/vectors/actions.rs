@@ -52,7 +52,7 @@ pub(super) fn answer_resize(input: &Value) -> Value {
     runtime.sandboxes = vec![Sandbox { ready: true, attempt: 0, has_ip: true, host_network: false }];
     let actuated = input["actuated"].as_object().cloned().unwrap_or_default();
     let actuated: BTreeMap<String, Resources> =
-        actuated.iter().map(|(name, resources)| (name.clone(), resources_of(resources))).collect();
+        actuated.iter().map(|(name, resources)| (name.clone(), container_resources(resources))).collect();
     let actions = actions::compute(PodView {
         spec: &spec,
         deleting: false,
@@ -71,7 +71,7 @@ pub(super) fn answer_resize(input: &Value) -> Value {
 }
 
 /// Converts resources the way Husk converts those of a container.
-fn resources_of(resources: &Value) -> Resources {
+fn container_resources(resources: &Value) -> Resources {
     let mut spec = objects::pod_spec(&json!({"containers": [{"name": "a", "resources": resources}]}));
     spec.containers.pop().unwrap_or_default().resources
 }
@@ -110,7 +110,7 @@ fn runtime(input: &Value) -> RuntimeStatus {
     RuntimeStatus { sandboxes, instances, ..RuntimeStatus::default() }
 }
 
-fn name_of(kind: ContainerKind, spec: &PodSpec, index: usize) -> &str {
+fn container_name(kind: ContainerKind, spec: &PodSpec, index: usize) -> &str {
     match kind {
         ContainerKind::Init => &spec.init_containers[index].name,
         ContainerKind::App => &spec.containers[index].name,
@@ -119,11 +119,11 @@ fn name_of(kind: ContainerKind, spec: &PodSpec, index: usize) -> &str {
 }
 
 fn names<'a>(kind: ContainerKind, spec: &'a PodSpec, indexes: &[usize]) -> Vec<&'a str> {
-    indexes.iter().map(|index| name_of(kind, spec, *index)).collect()
+    indexes.iter().map(|index| container_name(kind, spec, *index)).collect()
 }
 
 fn kills(spec: &PodSpec, kills: &[ContainerToKill]) -> Value {
-    let mut kills: Vec<_> = kills.iter().map(|kill| (name_of(kill.kind, spec, kill.index), kill)).collect();
+    let mut kills: Vec<_> = kills.iter().map(|kill| (container_name(kill.kind, spec, kill.index), kill)).collect();
     kills.sort_by_key(|(name, _)| *name);
     let described = kills.into_iter().map(|(name, kill)| {
         let mut out = Map::new();

@@ -31,17 +31,17 @@ fn delays(runs: &Value, config: &BackoffConfig) -> Vec<u64> {
 
 fn checks(checks: &Value, config: &BackoffConfig) -> Vec<Value> {
     let mut backoff = Backoff::default();
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for check in checks.as_array().into_iter().flatten() {
         let at = |field: &str| Instant::from_millis(check[field].as_u64().unwrap_or_default());
         let (finished, now) = (at("finishedMillis"), at("nowMillis"));
-        let held = backoff.release_at(finished).is_some_and(|release| now < release);
-        if !held {
+        let in_backoff = backoff.release_at(finished).is_some_and(|release| now < release);
+        if !in_backoff {
             backoff.next(finished, now, config);
         }
         let delay = backoff.delay().unwrap_or_default();
-        let text = held.then(|| message(delay, "a0", "p", "d", "u"));
-        answers.push(json!({"start": !held, "backoffMillis": delay.as_millis() as u64, "message": text}));
+        let text = in_backoff.then(|| message(delay, "a0", "p", "d", "u"));
+        results.push(json!({"start": !in_backoff, "backoffMillis": delay.as_millis() as u64, "message": text}));
     }
-    answers
+    results
 }

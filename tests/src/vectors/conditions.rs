@@ -27,20 +27,20 @@ pub(super) fn answer(input: &Value) -> Value {
         instances: objects::list(&input["runtimeContainers"], objects::instance),
         ..RuntimeStatus::default()
     };
-    let facts = ConditionInput {
+    let condition_input = ConditionInput {
         spec: &spec,
         generation: input["generation"].as_i64().unwrap_or_default(),
         phase: objects::phase(&input["phase"]),
         statuses: known.then_some(Statuses { init: &[], app: &statuses }),
         old: &old,
     };
-    let containers_ready = conditions::containers_ready(facts);
+    let containers_ready = conditions::containers_ready(condition_input);
     let all = [
-        conditions::ready_to_start_containers(facts, &runtime),
-        conditions::initialized(facts),
-        conditions::ready(facts, &containers_ready, &present),
+        conditions::ready_to_start_containers(condition_input, &runtime),
+        conditions::initialized(condition_input),
+        conditions::ready(condition_input, &containers_ready, &present),
         containers_ready,
-        conditions::all_containers_restarting(facts, &runtime),
+        conditions::all_containers_restarting(condition_input, &runtime),
     ];
     all.iter().map(objects::condition_json).collect()
 }

@@ -19,7 +19,7 @@ pub(super) fn answer(input: &Value) -> Value {
         "status": {"podIP": "10.0.0.5", "podIPs": [{"ip": "10.0.0.5"}]},
     }));
     let container: k8s::Container = read(json!({"name": "a0", "env": input["env"], "envFrom": input["envFrom"]}));
-    let world = World {
+    let sources = Sources {
         config_maps: vec![
             Arc::new(config_map("m", json!({"A": "from-m", "B": "$(A)", "bad key": "x", "1": "one"}))),
             Arc::new(config_map("n", json!({"A": "from-n"}))),
@@ -31,10 +31,10 @@ pub(super) fn answer(input: &Value) -> Value {
             "metadata": {"name": "s"},
             "data": {"A": "ZnJvbS1z", "PW": "cCQkdw=="},
         }))),
-        services: list(&input["services"], |written| service(written, &json!([{"port": 80}]))).into(),
+        services: list(&input["services"], |description| service(description, &json!([{"port": 80}]))).into(),
         allocatable: ResourceList::new(),
     };
-    match container_env(&pod, &container, &world) {
+    match container_env(&pod, &container, &sources) {
         Ok(env) => json!({"env": env.into_iter().collect::<std::collections::BTreeMap<_, _>>()}),
         Err(error) => json!({"error": error.to_string()}),
     }
@@ -48,7 +48,7 @@ pub(super) fn env_file(input: &Value) -> Value {
 }
 
 pub(super) fn service_env(input: &Value) -> Value {
-    let services = list(&input["services"], |written| service(written, &written["ports"]));
+    let services = list(&input["services"], |description| service(description, &description["ports"]));
     let lines = service_variables(&services).into_iter().map(|(name, value)| format!("{name}={value}"));
     json!(lines.collect::<Vec<_>>())
 }
@@ -82,14 +82,14 @@ pub(super) fn downward_api(input: &Value) -> Value {
     }
 }
 
-struct World {
+struct Sources {
     config_maps: Vec<Arc<k8s::ConfigMap>>,
     secret: Arc<k8s::Secret>,
     services: Arc<[k8s::Service]>,
     allocatable: ResourceList,
 }
 
-impl EnvSources for World {
+impl EnvSources for Sources {
     fn config_map(&self, name: &str) -> Option<Arc<k8s::ConfigMap>> {
         self.config_maps.iter().find(|map| map.metadata.name.as_deref() == Some(name)).cloned()
     }
@@ -115,9 +115,9 @@ fn config_map(name: &str, data: Value) -> k8s::ConfigMap {
     read(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}))
 }
 
-fn service(written: &Value, ports: &Value) -> k8s::Service {
-    let metadata = Map::from_iter(["name", "namespace"].map(|field| (field.to_owned(), written[field].clone())));
-    let spec = json!({"clusterIP": written["clusterIP"], "ports": ports});
+fn service(description: &Value, ports: &Value) -> k8s::Service {
+    let metadata = Map::from_iter(["name", "namespace"].map(|field| (field.to_owned(), description[field].clone())));
+    let spec = json!({"clusterIP": description["clusterIP"], "ports": ports});
     read(json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}))
 }
 

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use super::objects::{flag, list, quantity, text};
 
 pub(super) fn answer(input: &Value) -> Value {
-    let (pressure, resource, figures): (_, _, &[&str]) = match input["pressure"].as_str() {
+    let (pressure, resource, usage_fields): (_, _, &[&str]) = match input["pressure"].as_str() {
         Some("memory") => (Pressure::Memory, "memory", &["memoryBytes"]),
         Some("disk") => (Pressure::Disk, "ephemeral-storage", &["rootfsBytes", "logsBytes", "emptyDirBytes"]),
         _ => (Pressure::Pid, "", &["processes"]),
     };
     let candidates = list(&input["pods"], |pod| {
-        let used = figures.iter().map(|figure| pod[figure].as_i64().unwrap_or_default()).sum();
+        let used = usage_fields.iter().map(|field| pod[field].as_i64().unwrap_or_default()).sum();
         Candidate {
             pod: text(&pod["name"]),
             priority: pod["priority"].as_i64().and_then(|priority| priority.try_into().ok()).unwrap_or_default(),

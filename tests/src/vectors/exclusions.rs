@@ -22,11 +22,11 @@ impl Exclusions {
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let mut all = Self::default();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let mut words = line.splitn(3, ' ');
-            let (family, id, reason) = (words.next(), words.next(), words.next());
+            let mut fields = line.splitn(3, ' ');
+            let (family, id, reason) = (fields.next(), fields.next(), fields.next());
             ensure!(reason.is_some(), "{}: expected `family id reason`, found `{line}`", path.display());
-            let of_family = all.0.entry(family.unwrap_or_default().to_owned()).or_default();
-            of_family.insert(id.unwrap_or_default().to_owned(), reason.unwrap_or_default().to_owned());
+            let reasons = all.0.entry(family.unwrap_or_default().to_owned()).or_default();
+            reasons.insert(id.unwrap_or_default().to_owned(), reason.unwrap_or_default().to_owned());
         }
         Ok(all)
     }

@@ -80,14 +80,14 @@ pub const FAMILIES: &[(&str, Answer)] = &[
 ];
 
 /// Outputs that upstream computes but never uses. They are removed from both sides before the comparison.
-const DONT_CARE: &[(&str, Ignore)] = &[("restart_actions", actions::ignore)];
+const IGNORED_OUTPUTS: &[(&str, Ignore)] = &[("restart_actions", actions::ignore)];
 
 /// Evaluates all cases of a family and compares the results with upstream's.
 ///
 /// # Errors
 /// Fails if the cases cannot be read.
 pub fn run(family: &str, answer: Answer, source: &Source, exclusions: &Exclusions) -> anyhow::Result<Report> {
-    let ignore = DONT_CARE.iter().find(|(name, _)| *name == family).map(|(_, ignore)| *ignore);
+    let ignore = IGNORED_OUTPUTS.iter().find(|(name, _)| *name == family).map(|(_, ignore)| *ignore);
     let mut report = Report::default();
     for case in source.cases(family)? {
         let mut expected = case.out.clone();

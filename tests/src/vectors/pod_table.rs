@@ -14,7 +14,7 @@ pub(super) fn answer(input: &Value) -> Value {
     let pod: Pod = serde_json::from_value(pod).expect("a pod");
     let row = PodRow::of(&pod, Default::default());
     // Names and times are not part of the cases.
-    let asked = |column: &&str| !["Name", "Age"].contains(column);
-    let cells = PodRow::COLUMNS.into_iter().zip(row.cells()).filter(|(column, _)| asked(column));
+    let is_compared = |column: &&str| !["Name", "Age"].contains(column);
+    let cells = PodRow::COLUMNS.into_iter().zip(row.cells()).filter(|(column, _)| is_compared(column));
     cells.map(|(column, cell)| (column.to_owned(), Value::from(cell))).collect()
 }

@@ -15,16 +15,16 @@ const NOW_SECONDS: u64 = 100_000;
 
 pub(super) fn answer(input: &Value) -> Value {
     let mut worker = Worker::new(input);
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for step in input["steps"].as_array().into_iter().flatten() {
         let answer = worker.step(step);
         let stop = answer["stop"] == true;
-        answers.push(answer);
+        results.push(answer);
         if stop {
             break;
         }
     }
-    answers.into()
+    results.into()
 }
 
 struct Worker {

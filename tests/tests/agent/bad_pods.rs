@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::static_pods::{MANIFEST, write};
+use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{World, shell};
 
 #[test]
@@ -45,8 +45,8 @@ fn pod_waits_for_missing_host_path() {
     spec["containers"][0]["volumeMounts"] = json!([{"name": "usb", "mountPath": "/usb"}]);
     world.create("reader", &spec);
     world.create("web", &shell("sleep 100000"));
-    let told = world.event("reader", "FailedMount", "hostPath type check failed");
-    assert!(told.contains(&missing.display().to_string()), "{told}");
+    let message = world.event("reader", "FailedMount", "hostPath type check failed");
+    assert!(message.contains(&missing.display().to_string()), "{message}");
     world.running("web");
     std::fs::create_dir(&missing).expect("a directory");
     std::fs::write(missing.join("greeting"), "hello\n").expect("written");
@@ -75,8 +75,8 @@ fn ten_thousand_junk_files_do_not_block_pods() {
     for n in 0..10_000 {
         std::fs::write(manifests.join(format!("junk-{n}.yaml")), junk[n % junk.len()]).expect("written");
     }
-    write(&world, "beacon.yaml", MANIFEST);
-    write(&world, "zebra.yaml", &MANIFEST.replace("beacon", "zebra"));
+    write_manifest(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "zebra.yaml", &MANIFEST.replace("beacon", "zebra"));
     world.start();
     world.running("beacon-edge-7");
     world.running("zebra-edge-7");
@@ -91,5 +91,5 @@ fn ten_thousand_junk_files_do_not_block_pods() {
     world.running("late-edge-7");
     std::fs::remove_file(manifests.join("beacon.yaml")).expect("removed");
     world.gone("beacon-edge-7");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

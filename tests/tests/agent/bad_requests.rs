@@ -13,7 +13,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const GIGABYTE: u64 = 1 << 30;
 
 /// Sends a 1 GiB ConfigMap, with a content length or chunked. Returns the status line of the response, if there is one.
-fn send_long(world: &World, chunked: bool) -> String {
+fn send_huge_config_map(world: &World, chunked: bool) -> String {
     let mut stream = UnixStream::connect(world.path("husk.sock")).expect("the agent is listening");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
     let length = if chunked { "Transfer-Encoding: chunked".into() } else { format!("Content-Length: {GIGABYTE}") };
@@ -36,9 +36,9 @@ fn send_long(world: &World, chunked: bool) -> String {
         piece.clear();
     }
     assert!(sent < GIGABYTE / 4, "the server read {sent} bytes");
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    String::from_utf8_lossy(&answer).lines().next().unwrap_or_default().to_owned()
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    String::from_utf8_lossy(&response).lines().next().unwrap_or_default().to_owned()
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn gigabyte_config_map_is_rejected_in_bounded_memory() {
     world.running("web");
     let before = world.peak_memory();
     for chunked in [false, true] {
-        let answer = send_long(&world, chunked);
-        assert!(answer.contains(" 413 "), "{answer:?}");
+        let response = send_huge_config_map(&world, chunked);
+        assert!(response.contains(" 413 "), "{response:?}");
     }
     let long = world.path("manifests/long.yaml");
     let file = std::fs::File::create(&long).expect("a file");
@@ -58,11 +58,11 @@ fn gigabyte_config_map_is_rejected_in_bounded_memory() {
     let mut apply = command();
     apply.args(["apply", "-f"]).arg(&long).arg("--socket").arg(world.path("husk.sock"));
     let applied = apply.output().expect("husk starts");
-    let said = String::from_utf8_lossy(&applied.stderr);
-    assert!(matches!(applied.status.code(), Some(BAD_INPUT | FAILED)), "{said}");
-    assert!(said.contains("long.yaml") && said.contains("longer than"), "{said}");
-    let more = world.peak_memory() - before;
-    assert!(more < 64 << 20, "peak memory grew by {more} bytes");
+    let stderr = String::from_utf8_lossy(&applied.stderr);
+    assert!(matches!(applied.status.code(), Some(BAD_INPUT | FAILED)), "{stderr}");
+    assert!(stderr.contains("long.yaml") && stderr.contains("longer than"), "{stderr}");
+    let growth = world.peak_memory() - before;
+    assert!(growth < 64 << 20, "peak memory grew by {growth} bytes");
     world.running("web");
 }
 
@@ -83,9 +83,9 @@ fn names_cannot_traverse_paths() {
         ] {
             // ConfigMap keys allow more characters than names do.
             let is_key = !object["data"].is_null() && ["-", "A"].contains(&name);
-            let answer = world.send("POST", path, &object);
+            let response = world.send("POST", path, &object);
             let expected: &[u16] = if is_key { &[201, 409] } else { &[400, 422] };
-            assert!(expected.contains(&answer.code), "{path} {name:?}: {answer:?}");
+            assert!(expected.contains(&response.code), "{path} {name:?}: {response:?}");
         }
         let mut spec = shell("true");
         spec["volumes"] = json!([{"name": name, "emptyDir": {}}]);
@@ -98,9 +98,9 @@ fn names_cannot_traverse_paths() {
         for (method, body) in [("GET", None), ("DELETE", None), ("PUT", Some(())), ("PATCH", Some(()))] {
             let body = body.map(|()| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}}));
             let path = format!("{CONFIG_MAPS}/{path}");
-            let answer =
-                crate::client::ask(&world.path("husk.sock"), method, &path, body.as_ref()).expect("a response");
-            assert!((400..500).contains(&answer.code), "{method} {path}: {answer:?}");
+            let response =
+                crate::client::send_request(&world.path("husk.sock"), method, &path, body.as_ref()).expect("a response");
+            assert!((400..500).contains(&response.code), "{method} {path}: {response:?}");
         }
     }
     let log = world.get(&format!("{PODS}/..%2f..%2fstate/log?container=..%2fx")).expect("a response");

@@ -18,8 +18,8 @@ fn world(more: &str) -> World {
 }
 
 fn husk(world: &World, args: &[&str]) {
-    let said = command().current_dir(world.path(".")).args(args).output().expect("husk starts");
-    assert!(said.status.success(), "{args:?}: {}", String::from_utf8_lossy(&said.stderr));
+    let output = command().current_dir(world.path(".")).args(args).output().expect("husk starts");
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// Builds a bundle named `edge` from these pods, each with its own image and module.
@@ -33,7 +33,7 @@ fn build(world: &World, to: &str, pods: &[&str], more: &[&str]) -> PathBuf {
         fs::write(world.path(&format!("{pod}.wat")), sleeper(pod)).expect("written");
         args.extend([format!("{pod}.yaml"), "--image".into(), format!("{pod}={pod}.wat")]);
     }
-    args.extend(more.iter().map(|word| (*word).to_owned()));
+    args.extend(more.iter().map(|arg| (*arg).to_owned()));
     husk(world, &args.iter().map(String::as_str).collect::<Vec<_>>());
     world.path(to)
 }
@@ -44,19 +44,19 @@ fn sign(world: &World, bundle: &Path) {
 
 /// Copies a bundle into the bundle directory under a hidden name, then renames it.
 fn drop_in(world: &World, bundle: &Path, name: &str) {
-    let folder = world.data.join("bundles");
-    fs::create_dir_all(&folder).expect("made");
-    let hidden = folder.join(format!(".{name}"));
+    let directory = world.data.join("bundles");
+    fs::create_dir_all(&directory).expect("made");
+    let hidden = directory.join(format!(".{name}"));
     fs::copy(bundle, &hidden).expect("copied");
-    fs::rename(hidden, folder.join(name)).expect("renamed");
+    fs::rename(hidden, directory.join(name)).expect("renamed");
 }
 
-fn taken(world: &World) -> usize {
+fn import_count(world: &World) -> usize {
     world.log().matches("bundle edge (sha256:").count()
 }
 
 /// Returns the number of modules that were compiled on the node.
-fn compiled(world: &World) -> usize {
+fn compiled_count(world: &World) -> usize {
     fs::read_dir(world.data.join("modules")).map_or(0, Iterator::count)
 }
 
@@ -69,7 +69,7 @@ fn bundle_is_imported_at_startup_with_native_code() {
     world.start();
     let pod = world.running("web-edge-7");
     assert_eq!(pod["metadata"]["annotations"]["husk.dev/config.file"], "bundles/edge.yaml");
-    assert_eq!(compiled(&world), 0, "the bundled native code is used");
+    assert_eq!(compiled_count(&world), 0, "the bundled native code is used");
     let message = world.event("edge-7", "BundleTaken", "bundle edge (sha256:");
     assert!(message.contains("1 image, 1 pod; signed by key sha256:"), "{message}");
     // The bundle is imported only once, even across restarts.
@@ -77,8 +77,8 @@ fn bundle_is_imported_at_startup_with_native_code() {
     world.start();
     let again = world.running("web-edge-7");
     assert_eq!(pod["metadata"]["uid"], again["metadata"]["uid"]);
-    assert_eq!((taken(&world), compiled(&world)), (1, 0));
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!((import_count(&world), compiled_count(&world)), (1, 0));
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn unsigned_bundle_is_compiled_on_the_node() {
     drop_in(&world, &bundle, "edge.tar");
     world.start();
     world.running("web-edge-7");
-    assert_eq!(compiled(&world), 1);
+    assert_eq!(compiled_count(&world), 1);
     let message = world.event("edge-7", "BundleTaken", "not signed");
     assert!(message.contains("is ignored: only `husk bundle import` of a bundle signed by a trusted key"), "{message}");
     // A manual import also works while the agent runs.
@@ -120,7 +120,7 @@ fn later_bundle_replaces_earlier_one() {
     world.kill();
     world.start();
     world.running("three-edge-7");
-    assert_eq!(taken(&world), 2);
+    assert_eq!(import_count(&world), 2);
     assert!(world.pod("one-edge-7").is_none());
     // Removing the first bundle and adding it again imports it again.
     fs::remove_file(world.data.join("bundles/first.tar")).expect("removed");
@@ -180,18 +180,18 @@ fn new_trusted_key_applies_on_sighup() {
 #[test]
 fn usb_drive_is_scanned_when_present() {
     let mut world = World::without_agent(&[]);
-    let stick = world.path("stick");
-    world.configure(&format!("husk: {{bundlesPath: {stick:?}}}\n"));
+    let usb_drive = world.path("stick");
+    world.configure(&format!("husk: {{bundlesPath: {usb_drive:?}}}\n"));
     world.start();
-    assert!(!stick.exists(), "the agent must not create the mount point");
+    assert!(!usb_drive.exists(), "the agent must not create the mount point");
     // The bundle is an unpacked directory.
     let bundle = build(&world, "edge", &["web"], &[]);
     fs::create_dir(world.path("mounted")).expect("made");
     fs::rename(bundle, world.path("mounted/edge")).expect("moved");
-    fs::rename(world.path("mounted"), &stick).expect("moved");
+    fs::rename(world.path("mounted"), &usb_drive).expect("moved");
     world.signal("HUP");
     world.running("web-edge-7");
-    fs::rename(&stick, world.path("pulled out")).expect("moved");
+    fs::rename(&usb_drive, world.path("pulled out")).expect("moved");
     world.kill();
     world.start();
     world.running("web-edge-7");
@@ -217,7 +217,7 @@ fn required_signatures_block_unsigned_images() {
     world.running("web-edge-7");
     let pod =
         |image: &str| json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "app", "image": image}]});
-    for (name, image, why) in [
+    for (name, image, cause) in [
         ("unsigned", "plain:1", "`plain:1` is not signed"),
         ("file", &*plain.to_string_lossy(), "is a file"),
         ("unknown", "registry.example/unknown:1", "`registry.example/unknown:1` is not on the node"),
@@ -227,7 +227,7 @@ fn required_signatures_block_unsigned_images() {
             pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "SignatureValidationFailed"
         });
         let message = held["status"]["containerStatuses"][0]["state"]["waiting"]["message"].to_string();
-        assert!(message.contains(why) && message.contains("husk.requireSignedBundles"), "{message}");
+        assert!(message.contains(cause) && message.contains("husk.requireSignedBundles"), "{message}");
     }
     // Images from the configuration, built-in guests and signed images are allowed.
     for (name, image) in [("own", "own"), ("guest", "pause"), ("signed", "registry.example/web:1")] {
@@ -237,11 +237,11 @@ fn required_signatures_block_unsigned_images() {
     let mut import = command();
     import.args(["image", "import", "--data-dir"]).arg(&world.data).arg(&plain);
     let refused = import.output().expect("husk starts");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(refused.status.code(), Some(2), "{said}");
+    let output = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(2), "{output}");
     assert!(
-        said.contains("plain.wat: this node accepts images of signed bundles only (husk.requireSignedBundles)"),
-        "{said}"
+        output.contains("plain.wat: this node accepts images of signed bundles only (husk.requireSignedBundles)"),
+        "{output}"
     );
 }
 
@@ -254,10 +254,10 @@ fn pod_is_replaced_when_image_content_changes() {
     let own = fs::read_to_string(world.path("own.yaml")).expect("read").replace("{name: own}", "{name: own, uid: u}");
     fs::write(world.path("own.yaml"), own).expect("written");
     let update = |world: &World, more: &str| {
-        let words = format!(
+        let command_line = format!(
             "bundle build new.yaml own.yaml same.yaml --image new=new.wat --image own=new.wat --image same=same.wat -o edge.tar {more}"
         );
-        husk(world, &words.split_whitespace().collect::<Vec<_>>());
+        husk(world, &command_line.split_whitespace().collect::<Vec<_>>());
         drop_in(world, &world.path("edge.tar"), "edge.tar");
     };
     update(&world, "");
@@ -314,6 +314,6 @@ fn rejected_bundle_does_not_replace_later_one() {
     drop_in(&world, &world.path("one.yaml"), "third.tar");
     world.start();
     world.event("edge-7", "BundleRefused", "third.tar");
-    assert_eq!(taken(&world), 1, "{}", world.log());
+    assert_eq!(import_count(&world), 1, "{}", world.log());
     world.running("two-edge-7");
 }

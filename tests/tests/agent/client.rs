@@ -9,14 +9,14 @@ use serde_json::Value;
 
 /// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) code: u16,
     /// Status line and headers.
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl Response {
     /// Returns the values of the `Warning` headers.
     pub(crate) fn warnings(&self) -> Vec<&str> {
         self.head.lines().filter_map(|line| line.split_once(": ")).filter(is_warning).map(|(_, text)| text).collect()
@@ -34,20 +34,20 @@ fn is_warning((name, _): &(&str, &str)) -> bool {
 }
 
 /// Sends one request. Returns `None` if no server responds.
-pub(crate) fn ask(socket: &Path, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
+pub(crate) fn send_request(socket: &Path, method: &str, path: &str, body: Option<&Value>) -> Option<Response> {
     let stream = UnixStream::connect(socket).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-    ask_by(stream, "", method, path, body)
+    send_request_over(stream, "", method, path, body)
 }
 
 /// Sends one request over any connection. `more` contains additional header lines.
-pub(crate) fn ask_by(
+pub(crate) fn send_request_over(
     mut stream: impl Read + Write,
     more: &str,
     method: &str,
     path: &str,
     body: Option<&Value>,
-) -> Option<Answer> {
+) -> Option<Response> {
     let body = body.map(Value::to_string).unwrap_or_default();
     let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
     let head = format!(
@@ -61,10 +61,10 @@ pub(crate) fn ask_by(
     let (head, body) = text.split_once("\r\n\r\n")?;
     let code = head.split(' ').nth(1)?.parse().ok()?;
     let is_chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    Some(Answer { code, head: head.to_owned(), body: if is_chunked { joined(body) } else { body.to_owned() } })
+    Some(Response { code, head: head.to_owned(), body: if is_chunked { decode_chunked(body) } else { body.to_owned() } })
 }
 
-fn joined(mut chunks: &str) -> String {
+fn decode_chunked(mut chunks: &str) -> String {
     let mut body = String::new();
     while let Some((size, rest)) = chunks.split_once("\r\n") {
         let size = usize::from_str_radix(size, 16).unwrap_or(0);

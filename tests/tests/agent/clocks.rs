@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::husk::command;
-use crate::static_pods::{MANIFEST, write};
+use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{World, restarts, shell};
 
 const DAY: i64 = 86_400;
 const YEAR: i64 = 365 * DAY;
 
 /// Returns the path of the library that overrides a process's clock, built from `tests/examples/clock.rs`.
-pub(crate) fn clock() -> PathBuf {
+pub(crate) fn clock_library() -> PathBuf {
     let library = Path::new(command().get_program()).with_file_name("examples").join("libclock.so");
     assert!(library.exists(), "{} is missing: run `cargo build --workspace --examples` first", library.display());
     library
@@ -22,7 +22,7 @@ pub(crate) fn clock() -> PathBuf {
 fn world() -> World {
     let mut world = World::without_agent(&[]);
     let (wall, boot) = (world.path("wall"), world.path("boot"));
-    world.environment = vec![("LD_PRELOAD", clock()), ("HUSK_TEST_WALL", wall), ("HUSK_TEST_BOOT", boot)];
+    world.environment = vec![("LD_PRELOAD", clock_library()), ("HUSK_TEST_WALL", wall), ("HUSK_TEST_BOOT", boot)];
     set_wall(&world, 0);
     set_boot(&world, "first");
     world.start();
@@ -95,16 +95,16 @@ fn edge_36_wall_clock_jump_changes_no_delay() {
     }
     // A manifest with a modification time in the future still runs, and a deleted pod still terminates.
     set_wall(&world, -2 * YEAR);
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     world.running("beacon-edge-7");
-    let mut deaf = shell("trap '' TERM; while true; do sleep 1; done");
-    deaf["terminationGracePeriodSeconds"] = 3.into();
-    world.create("deaf", &deaf);
+    let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
+    ignores_term["terminationGracePeriodSeconds"] = 3.into();
+    world.create("deaf", &ignores_term);
     world.running("deaf");
     world.delete("deaf");
     set_wall(&world, -4 * YEAR);
     world.gone("deaf");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: RESTART-12, TERM-11
@@ -112,9 +112,9 @@ fn edge_36_wall_clock_jump_changes_no_delay() {
 fn agent_resumes_after_wall_clock_change() {
     let mut world = world();
     world.create("web", &shell("sleep 100000"));
-    let mut deaf = shell("trap '' TERM; while true; do sleep 1; done");
-    deaf["terminationGracePeriodSeconds"] = 600.into();
-    world.create("deaf", &deaf);
+    let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
+    ignores_term["terminationGracePeriodSeconds"] = 600.into();
+    world.create("deaf", &ignores_term);
     world.create("loops", &shell("exit 1"));
     world.running("deaf");
     let mut before = world.running("web");
@@ -135,7 +135,7 @@ fn agent_resumes_after_wall_clock_change() {
         (before, loops) = (after, after_loops);
     }
     world.gone("deaf");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: INIT-06, STATE-04

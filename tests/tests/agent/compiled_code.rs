@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::world::{World, shell, sleeper};
 
 /// Returns the content and inode of each cache file. A recompiled module has a different inode.
-fn kept(world: &World) -> BTreeMap<String, (Vec<u8>, u64)> {
+fn cache_files(world: &World) -> BTreeMap<String, (Vec<u8>, u64)> {
     let files = fs::read_dir(world.data.join("modules")).expect("a directory").map(|entry| entry.expect("readable"));
     let file = |entry: fs::DirEntry| {
         let inode = entry.metadata().expect("it exists").ino();
@@ -27,29 +27,29 @@ fn pod(world: &World, name: &str) -> Value {
 
 #[test]
 fn nothing_is_compiled_twice() {
-    let mut world = World::without_code(&[]);
+    let mut world = World::with_empty_cache(&[]);
     world.create("web", &shell("sleep 100000"));
     world.running("web");
-    let first = kept(&world);
+    let first = cache_files(&world);
     assert_eq!(first.len(), 1, "{:?}", first.keys());
-    for planned in [false, true] {
-        match planned {
-            true => drop(world.end()),
+    for graceful in [false, true] {
+        match graceful {
+            true => drop(world.terminate()),
             false => world.kill(),
         }
         world.start();
         world.running("web");
-        assert!(kept(&world) == first, "the cache file was rewritten");
+        assert!(cache_files(&world) == first, "the cache file was rewritten");
     }
 }
 
 #[test]
 fn corrupt_code_is_logged_and_recompiled() {
-    let mut world = World::without_code(&[]);
+    let mut world = World::with_empty_cache(&[]);
     world.create("web", &shell("sleep 100000"));
     world.running("web");
-    let whole = kept(&world);
-    let (name, (code, _)) = whole.first_key_value().expect("a file");
+    let intact = cache_files(&world);
+    let (name, (code, _)) = intact.first_key_value().expect("a file");
     let path = world.data.join("modules").join(name);
     let mut flipped = code.clone();
     flipped[code.len() / 2] ^= 1;
@@ -69,10 +69,10 @@ fn corrupt_code_is_logged_and_recompiled() {
 
 #[test]
 fn cache_limit_evicts_least_recently_used_code() {
-    let mut world = World::without_code(&[]);
+    let mut world = World::with_empty_cache(&[]);
     world.create("first", &pod(&world, "first"));
     world.running("first");
-    let before = kept(&world);
+    let before = cache_files(&world);
     let (oldest, (code, _)) = before.first_key_value().expect("a file");
     // Set a limit that fits two modules.
     world.kill();
@@ -84,7 +84,7 @@ fn cache_limit_evicts_least_recently_used_code() {
         world.create(name, &pod(&world, name));
         world.running(name);
     }
-    let now = kept(&world);
+    let now = cache_files(&world);
     assert_eq!(now.len(), 2, "{:?}", now.keys());
     assert!(!now.contains_key(oldest) && now.values().map(|(code, _)| code.len()).sum::<usize>() <= limit);
     // A running container does not need its cache file, and a restarted one recreates it.
@@ -94,5 +94,5 @@ fn cache_limit_evicts_least_recently_used_code() {
     for name in ["first", "second", "third"] {
         world.running(name);
     }
-    assert_eq!(kept(&world).len(), 2);
+    assert_eq!(cache_files(&world).len(), 2);
 }

@@ -6,14 +6,14 @@ use crate::world::{World, shell};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-fn log_of(world: &mut World, pod: &str) -> String {
+fn wait_for_output(world: &mut World, pod: &str) -> String {
     world.until("its output", |world| {
         let log = world.get(&format!("{PODS}/{pod}/log"))?;
         (log.code == 200 && !log.body.is_empty()).then_some(log.body)
     })
 }
 
-fn named(name: &str, spec: &Value) -> Value {
+fn pod_object(name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
 }
 
@@ -25,17 +25,17 @@ fn disabled_gate_drops_its_field_with_a_warning() {
     spec["hostnameOverride"] = "other.example".into();
     spec["containers"][0]["lifecycle"] = json!({"stopSignal": "SIGTERM"});
     spec["os"] = json!({"name": "linux"});
-    let created = world.send("POST", PODS, &named("web", &spec));
-    let said = "spec.hostnameOverride: ignored: the feature gate HostnameOverride is off";
-    assert!(created.warnings().iter().any(|warning| warning.contains(said)), "{created:?}");
+    let created = world.send("POST", PODS, &pod_object("web", &spec));
+    let expected = "spec.hostnameOverride: ignored: the feature gate HostnameOverride is off";
+    assert!(created.warnings().iter().any(|warning| warning.contains(expected)), "{created:?}");
     let pod = created.ok();
     assert_eq!(pod["spec"].get("hostnameOverride"), None);
     assert_eq!(pod["spec"]["containers"][0]["lifecycle"]["stopSignal"], "SIGTERM", "other gates are unaffected");
-    assert_eq!(log_of(&mut world, "web"), "web\n");
+    assert_eq!(wait_for_output(&mut world, "web"), "web\n");
     // The same applies to a static pod.
-    let mut of_file = named("beacon", &spec);
-    of_file["spec"]["containers"][0]["command"] = json!(["sh", "-c", "hostname; sleep 1000"]);
-    std::fs::write(world.path("manifests/beacon.json"), of_file.to_string()).expect("written");
+    let mut static_pod = pod_object("beacon", &spec);
+    static_pod["spec"]["containers"][0]["command"] = json!(["sh", "-c", "hostname; sleep 1000"]);
+    std::fs::write(world.path("manifests/beacon.json"), static_pod.to_string()).expect("written");
     let pod = world.running("beacon-edge-7");
     assert_eq!(pod["spec"].get("hostnameOverride"), None);
     assert!(world.log().contains("HostnameOverride"), "{}", world.log());
@@ -53,10 +53,10 @@ fn gates_apply_to_api_static_pods_and_apply() {
     // A dropped field does not affect derived values such as the QoS class.
     assert_eq!((pod["spec"].get("resources"), &pod["status"]["qosClass"]), (None, &json!("BestEffort")));
     world.running("web");
-    std::fs::write(world.path("manifests/beacon.json"), named("beacon", &spec).to_string()).expect("written");
+    std::fs::write(world.path("manifests/beacon.json"), pod_object("beacon", &spec).to_string()).expect("written");
     world.running("beacon-edge-7");
     let file = world.path("sent.json");
-    std::fs::write(&file, named("sent", &spec).to_string()).expect("written");
+    std::fs::write(&file, pod_object("sent", &spec).to_string()).expect("written");
     let socket = world.path("husk.sock").display().to_string();
     let applied = crate::husk::output(&["apply", "--socket", &socket, "-f", &file.display().to_string()]);
     assert!(applied.status.success(), "{applied:?}");
@@ -70,7 +70,7 @@ fn field_in_use_survives_disabling_its_gate() {
     let mut spec = shell("hostname; sleep 1000");
     spec["hostnameOverride"] = "other.example".into();
     world.create("web", &spec);
-    assert_eq!(log_of(&mut world, "web"), "other.example\n");
+    assert_eq!(wait_for_output(&mut world, "web"), "other.example\n");
     world.kill();
     world.configure("featureGates: {HostnameOverride: false}\n");
     world.start();
@@ -79,19 +79,19 @@ fn field_in_use_survives_disabling_its_gate() {
     assert!(!labelled.head.contains("HostnameOverride"), "{labelled:?}");
     let pod = labelled.ok();
     assert_eq!(pod["spec"]["hostnameOverride"], "other.example");
-    let waits = world.until("it runs again", |world| {
+    let output = world.until("it runs again", |world| {
         let log = world.get(&format!("{PODS}/web/log"))?.body;
         (!log.is_empty()).then_some(log)
     });
-    assert!(waits.lines().all(|line| line == "other.example"), "{waits}");
+    assert!(output.lines().all(|line| line == "other.example"), "{output}");
 }
 
 #[test]
 fn sighup_reloads_the_configuration() {
     let mut world = World::configured("maxPods: 7\n");
-    let allocatable = |world: &World, what: &str| {
+    let allocatable = |world: &World, resource: &str| {
         let node = world.get("/api/v1/nodes/edge-7")?.ok();
-        node["status"]["allocatable"][what].as_str().map(str::to_owned)
+        node["status"]["allocatable"][resource].as_str().map(str::to_owned)
     };
     assert_eq!(allocatable(&world, "pods").as_deref(), Some("7"));
     let memory = allocatable(&world, "memory");
@@ -101,7 +101,7 @@ fn sighup_reloads_the_configuration() {
     assert_ne!(allocatable(&world, "memory"), memory, "64Mi are reserved");
     world.until("both changes are logged", |world| {
         let log = world.log();
-        let line = |field: &str, said: &str| log.lines().any(|line| line.contains(field) && line.contains(said));
+        let line = |field: &str, expected: &str| log.lines().any(|line| line.contains(field) && line.contains(expected));
         (line("maxPods", "changed and applied") && line("staticPodPath", "restart the agent to apply it")).then_some(())
     });
     // An invalid configuration changes nothing.
@@ -109,8 +109,8 @@ fn sighup_reloads_the_configuration() {
     world.signal("HUP");
     world.until("the error is logged", |world| {
         let log = world.log();
-        let (_, wrong) = log.split_once("keeping the current configuration")?;
-        (wrong.contains("config.yaml") && wrong.contains("line 1: maxPods: invalid type: string \"many\""))
+        let (_, error) = log.split_once("keeping the current configuration")?;
+        (error.contains("config.yaml") && error.contains("line 1: maxPods: invalid type: string \"many\""))
             .then_some(())
     });
     assert_eq!(allocatable(&world, "pods").as_deref(), Some("9"));
@@ -130,7 +130,7 @@ fn sighup_reloads_the_configuration() {
 #[test]
 fn open_file_limit_is_raised_to_hard_limit() {
     let mut world = World::without_agent(&[]);
-    world.under = &["sh", "-c", "ulimit -Sn 120 && ulimit -Hn 300 && exec \"$0\" \"$@\""];
+    world.wrapper = &["sh", "-c", "ulimit -Sn 120 && ulimit -Hn 300 && exec \"$0\" \"$@\""];
     world.configure("maxPods: 30\n");
     world.start();
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", world.pid())).expect("it runs");
@@ -138,8 +138,8 @@ fn open_file_limit_is_raised_to_hard_limit() {
     assert_eq!(line.split_whitespace().skip(3).take(2).collect::<Vec<_>>(), ["300", "300"]);
     world.until("the low limit is logged", |world| {
         let log = world.log();
-        let said = |line: &str| line.contains("30 pods may need") && line.contains("the hard limit is 300");
-        log.lines().any(said).then_some(())
+        let expected = |line: &str| line.contains("30 pods may need") && line.contains("the hard limit is 300");
+        log.lines().any(expected).then_some(())
     });
     // The limit still suffices for a few pods.
     world.create("web", &shell("sleep 1000"));
@@ -160,7 +160,7 @@ fn missing_limit_resolves_to_node_allocatable() {
     spec["volumes"] =
         json!([{"name": "about", "downwardAPI": {"items": [{"path": "memory", "resourceFieldRef": memory}]}}]);
     world.create("web", &spec);
-    let shown = log_of(&mut world, "web");
+    let shown = wait_for_output(&mut world, "web");
     let bytes = |list: &str| {
         let text = node["status"][list]["memory"].as_str().expect("an amount");
         husk_core::quantity::Quantity::parse(text).expect("a quantity").value()
@@ -194,23 +194,23 @@ fn oldest_terminated_pods_are_collected_first() {
     }
 }
 
-const MARKS: [&str; 4] =
+const STATIC_POD_ANNOTATIONS: [&str; 4] =
     ["kubernetes.io/config.source", "kubernetes.io/config.mirror", "kubernetes.io/config.hash", "husk.dev/config.file"];
 
 #[test]
 fn client_cannot_set_static_pod_annotations() {
     let mut world = World::new(&[]);
-    for mark in MARKS {
-        let mut pod = named("web", &shell("sleep 1000"));
-        pod["metadata"]["annotations"] = json!({mark: "file"});
+    for annotation in STATIC_POD_ANNOTATIONS {
+        let mut pod = pod_object("web", &shell("sleep 1000"));
+        pod["metadata"]["annotations"] = json!({annotation: "file"});
         let refused = world.send("POST", PODS, &pod);
         assert_eq!(refused.code, 422, "{refused:?}");
-        assert!(refused.body.contains(&format!("metadata.annotations[{mark}]")), "{refused:?}");
+        assert!(refused.body.contains(&format!("metadata.annotations[{annotation}]")), "{refused:?}");
     }
     world.create("web", &shell("sleep 1000"));
     let pod = world.running("web");
-    for mark in MARKS {
-        let change = json!({"metadata": {"annotations": {mark: "file"}}});
+    for annotation in STATIC_POD_ANNOTATIONS {
+        let change = json!({"metadata": {"annotations": {annotation: "file"}}});
         assert_eq!(world.send("PATCH", &format!("{PODS}/web"), &change).code, 422);
     }
     assert_eq!(world.pod("web").expect("the pod exists")["metadata"]["uid"], pod["metadata"]["uid"]);

@@ -153,7 +153,7 @@ fn edge_24_terminated_pod_with_finalizer_is_not_restarted() {
     let free = json!({"metadata": {"finalizers": null}});
     world.send("PATCH", &format!("{PODS}/held"), &free).ok();
     world.gone("held");
-    world.end();
+    world.terminate();
     let boot = husk_store::Boot { id: "a test".into(), uptime: std::time::Duration::ZERO };
     let options = husk_store::Options::new(boot);
     let opened = husk_store::Store::open(&world.data.join("state.redb"), options).expect("the store is unlocked");
@@ -171,7 +171,7 @@ fn shutdown_with_grace_period_fails_pods_and_recreates_them() {
     world.create("once", &once);
     let before = world.running("web");
     world.running("once");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.start();
     let after = world.running("web");
     assert_ne!(before["metadata"]["uid"], after["metadata"]["uid"], "the pod is recreated");

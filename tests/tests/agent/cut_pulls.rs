@@ -6,14 +6,14 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::pulls::{image, insecure, pod_of, said, waits};
-use crate::registry::{Careless, Fault, Image, digest};
+use crate::pulls::{image, insecure, pod_with_image, combined_output, waiting_message};
+use crate::registry::{FaultyRegistry, Fault, Image, digest};
 use crate::world::World;
 
 /// Size in bytes of a layer that is downloaded in several parts.
 const BIG: u32 = 3 << 20;
 
-fn world(registry: &Careless, more: &str) -> World {
+fn world(registry: &FaultyRegistry, more: &str) -> World {
     World::configured(&insecure(&[&registry.host], more))
 }
 
@@ -23,7 +23,7 @@ fn partial(world: &World) -> Vec<u64> {
     entries.map(|entry| entry.metadata().map_or(0, |metadata| metadata.len())).filter(|bytes| *bytes > 0).collect()
 }
 
-fn layer_requests(registry: &Careless, image: &Image) -> Vec<String> {
+fn layer_requests(registry: &FaultyRegistry, image: &Image) -> Vec<String> {
     let all = registry.requests(&digest(image.layer()));
     all.iter().map(|request| request.split(' ').nth(1).unwrap_or_default().to_owned()).collect()
 }
@@ -32,9 +32,9 @@ fn layer_requests(registry: &Careless, image: &Image) -> Vec<String> {
 #[test]
 fn interrupted_pull_resumes_at_its_offset() {
     let image = Image::big("cut", BIG);
-    let registry = Careless::start(&image, Fault::Cut { after: 1 << 20, times: 2 });
+    let registry = FaultyRegistry::start(&image, Fault::Cut { after: 1 << 20, times: 2 });
     let mut world = world(&registry, "");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     world.running("app");
     let mib = 1 << 20;
     let expected = [0, mib, 2 * mib].map(|begin| format!("bytes={begin}-"));
@@ -46,9 +46,9 @@ fn interrupted_pull_resumes_at_its_offset() {
 #[test]
 fn pull_succeeds_when_registry_ignores_ranges() {
     let image = Image::big("all", BIG);
-    let registry = Careless::start(&image, Fault::CutWithoutRanges { after: 1 << 20 });
+    let registry = FaultyRegistry::start(&image, Fault::CutWithoutRanges { after: 1 << 20 });
     let mut world = world(&registry, "");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     world.running("app");
     assert_eq!(layer_requests(&registry, &image), ["bytes=0-".to_owned(), format!("bytes={}-", 1 << 20)]);
 }
@@ -58,15 +58,15 @@ fn pull_succeeds_when_registry_ignores_ranges() {
 #[test]
 fn pull_resumes_after_sigkill_and_refetches_corrupt_data() {
     let image = Image::big("power", BIG);
-    let registry = Careless::start(&image, Fault::Stalled { after: 2 << 20 });
+    let registry = FaultyRegistry::start(&image, Fault::Stalled { after: 2 << 20 });
     let mut world = world(&registry, "");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     world.until("2 MiB are downloaded", |world| (partial(world) == [2 << 20]).then_some(()));
     world.kill();
     registry.set(Fault::None);
     // Simulate data that had not reached the disk before the power loss.
-    let folder = world.data.join("images/partial");
-    let file = fs::read_dir(&folder).expect("a directory").find_map(|entry| Some(entry.ok()?.path())).expect("a file");
+    let directory = world.data.join("images/partial");
+    let file = fs::read_dir(&directory).expect("a directory").find_map(|entry| Some(entry.ok()?.path())).expect("a file");
     let mut bytes = fs::read(&file).expect("read");
     bytes[(1 << 20)..].fill(0);
     fs::write(&file, bytes).expect("written");
@@ -81,14 +81,14 @@ fn pull_resumes_after_sigkill_and_refetches_corrupt_data() {
 #[test]
 fn silent_registry_times_out_without_blocking_agent() {
     let image = Image::big("silent", BIG);
-    let registry = Careless::start(&image, Fault::Silent);
+    let registry = FaultyRegistry::start(&image, Fault::Silent);
     let mut world = world(&registry, "\"imagePullProgressTimeout\": \"1s\"");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
-    let message = waits(&mut world, "app", "ImagePullBackOff");
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
+    let message = waiting_message(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("no response within 1s"), "{message}");
     registry.set(Fault::Stalled { after: 1000 });
-    world.create("half", &pod_of(&registry.name("app:2"), ""));
-    let message = waits(&mut world, "half", "ImagePullBackOff");
+    world.create("half", &pod_with_image(&registry.name("app:2"), ""));
+    let message = waiting_message(&mut world, "half", "ImagePullBackOff");
     assert!(message.contains("download interrupted: no data for 1s"), "{message}");
     registry.set(Fault::None);
     world.running("half");
@@ -98,9 +98,9 @@ fn silent_registry_times_out_without_blocking_agent() {
 #[test]
 fn pull_is_cancelled_when_its_pod_is_deleted() {
     let image = Image::big("unwanted", BIG);
-    let registry = Careless::start(&image, Fault::Stalled { after: 1000 });
+    let registry = FaultyRegistry::start(&image, Fault::Stalled { after: 1000 });
     let mut world = world(&registry, "");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let volume = serde_json::json!({
         "volumes": [{"name": "files", "image": {"reference": registry.name("files:1")}}],
         "containers": [{"name": "app", "image": "busybox"}],
@@ -111,11 +111,11 @@ fn pull_is_cancelled_when_its_pod_is_deleted() {
         }
         world.until("the download has started", |_| (layer_requests(&registry, &image).len() > n).then_some(()));
         // Other pods on the node do not wait for the pull.
-        world.create(&format!("other-{n}"), &pod_of("busybox", ""));
+        world.create(&format!("other-{n}"), &pod_with_image("busybox", ""));
         world.event(&format!("other-{n}"), "Started", "Container started");
         world.delete(pod);
         world.gone(pod);
-        world.until("the connection is closed", |_| (registry.deserted() > n).then_some(()));
+        world.until("the connection is closed", |_| (registry.aborted() > n).then_some(()));
     }
 }
 
@@ -123,14 +123,14 @@ fn pull_is_cancelled_when_its_pod_is_deleted() {
 #[test]
 fn pulls_are_serialized_by_default() {
     let (slow, fast) = (Image::big("slow", BIG), Image::sleeper("fast"));
-    let registry = Careless::start(&slow, Fault::Stalled { after: 1000 });
-    let other = Careless::start(&fast, Fault::None);
+    let registry = FaultyRegistry::start(&slow, Fault::Stalled { after: 1000 });
+    let other = FaultyRegistry::start(&fast, Fault::None);
     let config = insecure(&[&registry.host, &other.host], "");
     let mut world = World::configured(&config);
-    world.create("slow", &pod_of(&registry.name("app:1"), ""));
+    world.create("slow", &pod_with_image(&registry.name("app:1"), ""));
     world.until("it is being pulled", |_| (layer_requests(&registry, &slow).len() == 1).then_some(()));
-    world.create("next", &pod_of(&other.name("app:1"), ""));
-    world.create("known", &pod_of("busybox", ""));
+    world.create("next", &pod_with_image(&other.name("app:1"), ""));
+    world.create("known", &pod_with_image("busybox", ""));
     world.event("known", "Started", "Container started");
     assert_eq!(other.requests(""), [""; 0]);
     world.delete("slow");
@@ -139,9 +139,9 @@ fn pulls_are_serialized_by_default() {
     world.configure(&format!("serializeImagePulls: false\n{config}"));
     world.signal("HUP");
     world.until("the configuration is reloaded", |world| world.log().contains("serializeImagePulls").then_some(()));
-    world.create("slow-again", &pod_of(&registry.name("app:2"), ""));
+    world.create("slow-again", &pod_with_image(&registry.name("app:2"), ""));
     world.until("it is being pulled", |_| (layer_requests(&registry, &slow).len() == 2).then_some(()));
-    world.create("beside", &pod_of(&other.name("app:2"), ""));
+    world.create("beside", &pod_with_image(&other.name("app:2"), ""));
     world.running("beside");
 }
 
@@ -150,11 +150,11 @@ struct Disk(PathBuf);
 
 impl Disk {
     /// Mounts the file system. Returns `None` if mounting is not permitted.
-    fn new(place: &Path) -> Option<Self> {
+    fn new(mount_point: &Path) -> Option<Self> {
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=5m,mode=0700", "husk-test"]).arg(place);
+        mount.args(["-t", "tmpfs", "-o", "size=5m,mode=0700", "husk-test"]).arg(mount_point);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
-        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(place.to_owned()))
+        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(mount_point.to_owned()))
     }
 }
 
@@ -170,32 +170,32 @@ impl Drop for Disk {
 #[test]
 fn pull_does_not_start_without_disk_space() {
     let image = Image::big("wide", 6 << 20);
-    let registry = Careless::start(&image, Fault::None);
+    let registry = FaultyRegistry::start(&image, Fault::None);
     let mut world = World::without_agent(&[]);
     fs::create_dir(&world.data).expect("a directory");
     let Some(_disk) = Disk::new(&world.data) else { return };
     world.configure(&insecure(&[&registry.host], ""));
     world.start();
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
-    let message = waits(&mut world, "app", "ImagePullBackOff");
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
+    let message = waiting_message(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("disk space: the image needs ") && message.contains("husk image gc"), "{message}");
     assert_eq!((layer_requests(&registry, &image), partial(&world)), (Vec::new(), Vec::new()));
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: STATE-02
 #[test]
 fn digest_mismatch_is_rejected() {
     let image = Image::sleeper("changed");
-    let registry = Careless::start(&image, Fault::WrongLayer);
+    let registry = FaultyRegistry::start(&image, Fault::WrongLayer);
     let mut world = world(&registry, "");
-    world.create("layer", &pod_of(&registry.name("app:1"), ""));
-    let message = waits(&mut world, "layer", "ImagePullBackOff");
-    let words = format!("blob {} of {} bytes arrived with the digest", digest(image.layer()), image.layer().len());
-    assert!(message.contains(&words), "{message}");
+    world.create("layer", &pod_with_image(&registry.name("app:1"), ""));
+    let message = waiting_message(&mut world, "layer", "ImagePullBackOff");
+    let expected = format!("blob {} of {} bytes arrived with the digest", digest(image.layer()), image.layer().len());
+    assert!(message.contains(&expected), "{message}");
     registry.set(Fault::WrongManifest);
-    world.create("manifest", &pod_of(&registry.name(&format!("app@{}", image.digest())), ""));
-    let message = waits(&mut world, "manifest", "ImagePullBackOff");
+    world.create("manifest", &pod_with_image(&registry.name(&format!("app@{}", image.digest())), ""));
+    let message = waiting_message(&mut world, "manifest", "ImagePullBackOff");
     assert!(message.contains(&image.digest()) && message.contains("modified in transit"), "{message}");
     let left: Value = serde_json::from_slice(&self::image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
     assert_eq!((left, partial(&world)), (Value::Array(Vec::new()), Vec::new()));
@@ -205,9 +205,9 @@ fn digest_mismatch_is_rejected() {
 #[test]
 fn registry_errors_have_readable_messages() {
     let image = Image::sleeper("words");
-    let registry = Careless::start(&image, Fault::None);
+    let registry = FaultyRegistry::start(&image, Fault::None);
     let world = World::without_agent(&[]);
-    for (status, body, words) in [
+    for (status, body, expected) in [
         ("503 Service Unavailable", "", "can't be reached: it responded with status 503"),
         (
             "429 Too Many Requests",
@@ -231,26 +231,26 @@ fn registry_errors_have_readable_messages() {
         registry.set(Fault::Status(status, body));
         let pulled = self::image(&world, &["pull", &registry.name("app:1"), "--insecure"]);
         assert_eq!(pulled.status.code(), Some(1), "{pulled:?}");
-        assert!(said(&pulled).contains(words), "{status} {body}: {}", said(&pulled));
+        assert!(combined_output(&pulled).contains(expected), "{status} {body}: {}", combined_output(&pulled));
     }
     // A failed pull does not prevent the next one.
     registry.set(Fault::None);
     let both = self::image(&world, &["pull", "127.0.0.1:9/app:1", &registry.name("app:1"), "--insecure"]);
     assert_eq!(both.status.code(), Some(1));
-    assert!(said(&both).contains("127.0.0.1:9 can't be reached") && said(&both).contains("pulled "), "{}", said(&both));
+    assert!(combined_output(&both).contains("127.0.0.1:9 can't be reached") && combined_output(&both).contains("pulled "), "{}", combined_output(&both));
     let wrong = self::image(&world, &["pull", "Registry.example/Team", "--insecure"]);
-    assert!(said(&wrong).contains("repository name must be lowercase"), "{}", said(&wrong));
+    assert!(combined_output(&wrong).contains("repository name must be lowercase"), "{}", combined_output(&wrong));
 }
 
 // spec: STATE-02
 #[test]
 fn endless_manifest_does_not_exhaust_agent_memory() {
-    let registry = Careless::start(&Image::sleeper("x"), Fault::EndlessManifest);
+    let registry = FaultyRegistry::start(&Image::sleeper("x"), Fault::EndlessManifest);
     let mut world = world(&registry, "");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
-    let message = waits(&mut world, "app", "ImagePullBackOff");
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
+    let message = waiting_message(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("bytes of memory, which is its limit"), "{message}");
     assert!(world.peak_memory() < 300 << 20, "{}", world.peak_memory());
     let pulled = image(&world, &["pull", &registry.name("app:1"), "--insecure"]);
-    assert!(said(&pulled).contains("bytes of memory, which is its limit"), "{}", said(&pulled));
+    assert!(combined_output(&pulled).contains("bytes of memory, which is its limit"), "{}", combined_output(&pulled));
 }

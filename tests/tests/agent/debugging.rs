@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::world::{PODS, World};
 
 /// Waits until a container has logged this line.
-fn says(world: &mut World, container: &str, line: &str) {
+fn wait_for_line(world: &mut World, container: &str, line: &str) {
     world.until(line, |world| {
         let log = world.get(&format!("{PODS}/web/log?container={container}"))?;
         (log.code == 200 && log.body.lines().any(|known| known == line)).then_some(())
@@ -39,20 +39,20 @@ fn debugger_sees_target_volumes_environment_logs_and_process() {
         }),
     );
     world.running("web");
-    let look = "echo $COLOUR; cat /data/file; ls /proc; cat /proc/1/comm; cat /proc/1/cmdline | tr '\\000' ' '; echo; \
+    let script = "echo $COLOUR; cat /data/file; ls /proc; cat /proc/1/comm; cat /proc/1/cmdline | tr '\\000' ' '; echo; \
                 cat /proc/1/environ | tr '\\000' '\\n'; \
                 until grep -q 'stdout F first' /var/log/containers/app.log; do sleep 0.1; done; echo log-seen; \
                 touch /data/end; \
                 until grep -q 'stdout F last' /var/log/containers/app.log; do sleep 0.1; done; echo end-seen; \
                 while [ -e /proc/1 ]; do sleep 0.1; done; echo process-gone; \
                 touch /proc/1 || echo read-only; while true; do sleep 1; done";
-    world.send("PATCH", &format!("{PODS}/web/ephemeralcontainers"), &debugger("debugger", look)).ok();
+    world.send("PATCH", &format!("{PODS}/web/ephemeralcontainers"), &debugger("debugger", script)).ok();
     for line in ["green", "of-the-app", "1", "sh", &format!("sh -c {app} "), "COLOUR=green"] {
-        says(&mut world, "debugger", line);
+        wait_for_line(&mut world, "debugger", line);
     }
     // New output of the target is visible, and its process disappears when it exits.
     for line in ["log-seen", "end-seen", "process-gone", "read-only"] {
-        says(&mut world, "debugger", line);
+        wait_for_line(&mut world, "debugger", line);
     }
     world.delete("web");
     world.gone("web");

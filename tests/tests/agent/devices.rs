@@ -8,12 +8,12 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::static_pods::write;
+use crate::static_pods::write_manifest;
 use crate::world::{World, shell};
 
 const FAN: &str = "pwm.husk.dev/fan";
 /// Duty cycle of the fan in its safe state, in nanoseconds per 1 ms period.
-const SAFE: u64 = 200_000;
+const SAFE_DUTY: u64 = 200_000;
 
 /// Prepares an agent with a fan and an ADC, without starting it. `more` is appended to its configuration.
 fn world(more: &str) -> World {
@@ -27,7 +27,7 @@ fn world(more: &str) -> World {
     for (file, text) in [("in_voltage0_raw", "2048\n"), ("in_voltage_scale", "0.5\n")] {
         fs::write(world.path("iio").join(file), text).expect("written");
     }
-    let (chip, converter) = (world.path("pwmchip0"), world.path("iio"));
+    let (chip, adc) = (world.path("pwmchip0"), world.path("iio"));
     world.configure(&format!(
         "husk:
   devices:
@@ -35,7 +35,7 @@ fn world(more: &str) -> World {
     adc.husk.dev/light: {{device: {}, channel: voltage0}}
 {more}",
         chip.display(),
-        converter.display()
+        adc.display()
     ));
     world
 }
@@ -46,7 +46,7 @@ fn duty(world: &World) -> u64 {
 }
 
 /// Replaces the ADC's value file with a FIFO, so that reading it blocks.
-fn hang_converter(world: &World) -> PathBuf {
+fn hang_adc(world: &World) -> PathBuf {
     let (pipe, raw) = (world.path("pipe"), world.path("iio/in_voltage0_raw"));
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo runs").success());
     fs::rename(pipe, &raw).expect("moved");
@@ -54,9 +54,9 @@ fn hang_converter(world: &World) -> PathBuf {
 }
 
 /// Returns a `device-tool` container with these claims and arguments.
-fn tool(name: &str, claims: &[&str], words: &[&str]) -> Value {
+fn tool(name: &str, claims: &[&str], args: &[&str]) -> Value {
     let limits: serde_json::Map<_, _> = claims.iter().map(|claim| ((*claim).to_owned(), json!("1"))).collect();
-    json!({"name": name, "image": "device-tool", "args": words, "resources": {"limits": limits}})
+    json!({"name": name, "image": "device-tool", "args": args, "resources": {"limits": limits}})
 }
 
 fn pod(containers: Vec<Value>) -> Value {
@@ -68,13 +68,13 @@ fn node(world: &World) -> Value {
 }
 
 /// Waits until a pod is unschedulable and returns the message.
-fn waits(world: &mut World, pod: &str) -> String {
+fn unschedulable_message(world: &mut World, pod: &str) -> String {
     let pod = world.pod_until(pod, |pod| {
         pod["status"]["conditions"].as_array().is_some_and(|all| all.iter().any(|c| c["reason"] == "Unschedulable"))
     });
     let conditions = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
-    let why = conditions.iter().find(|condition| condition["reason"] == "Unschedulable");
-    why.and_then(|why| why["message"].as_str()).unwrap_or_default().to_owned()
+    let reason = conditions.iter().find(|condition| condition["reason"] == "Unschedulable");
+    reason.and_then(|reason| reason["message"].as_str()).unwrap_or_default().to_owned()
 }
 
 // spec: RES-14
@@ -105,28 +105,28 @@ fn only_present_peripherals_are_allocatable() {
         ("spi.husk.dev/display", "/dev/spidev99.0: No such file"),
         ("serial.husk.dev/modem", "/dev/null: "),
     ] {
-        let said = world.event("edge-7", "DeviceUnavailable", &format!("{device}: {path}"));
-        assert!(world.log().contains(&said[device.len() + 2..]), "{said}");
+        let output = world.event("edge-7", "DeviceUnavailable", &format!("{device}: {path}"));
+        assert!(world.log().contains(&output[device.len() + 2..]), "{output}");
     }
     assert_eq!(
         (duty(&world), fs::read_to_string(world.path("pwmchip0/pwm0/period")).expect("a file")),
-        (SAFE, "1000000".into())
+        (SAFE_DUTY, "1000000".into())
     );
     // Other pods still run, and a pod that claims a missing peripheral waits for it.
     world.create("web", &shell("sleep 1000"));
     world.running("web");
     world.create("reader", &pod(vec![tool("app", &["i2c.husk.dev/bus0"], &["names"])]));
-    assert_eq!(waits(&mut world, "reader"), "0/1 nodes are available: 1 Insufficient i2c.husk.dev/bus0.");
+    assert_eq!(unschedulable_message(&mut world, "reader"), "0/1 nodes are available: 1 Insufficient i2c.husk.dev/bus0.");
     // The ADC disappears and reappears.
     let raw = world.path("iio/in_voltage0_raw");
     fs::remove_file(&raw).expect("removed");
     world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light");
     world.create("meter", &pod(vec![tool("app", &["adc.husk.dev/light"], &["adc", "light"])]));
-    assert_eq!(waits(&mut world, "meter"), "0/1 nodes are available: 1 Insufficient adc.husk.dev/light.");
+    assert_eq!(unschedulable_message(&mut world, "meter"), "0/1 nodes are available: 1 Insufficient adc.husk.dev/light.");
     fs::write(&raw, "2048\n").expect("written");
     world.event("edge-7", "DeviceAvailable", "adc.husk.dev/light");
     world.pod_until("meter", |pod| pod["status"]["phase"] == "Succeeded");
-    assert_eq!(world.written_by("meter", "app").as_deref(), Some("2048 1024\n"));
+    assert_eq!(world.container_log("meter", "app").as_deref(), Some("2048 1024\n"));
 }
 
 // spec: RES-14
@@ -140,34 +140,34 @@ fn peripheral_is_exclusive_to_one_container() {
     world.create("twice", &pod(vec![tool("one", &[FAN], &["names"]), tool("other", &[FAN], &["names"])]));
     world.create("unknown", &pod(vec![tool("app", &["gpio.husk.dev/relay-9"], &["names"])]));
     for (pod, device) in [("second", FAN), ("twice", FAN), ("unknown", "gpio.husk.dev/relay-9")] {
-        assert_eq!(waits(&mut world, pod), format!("0/1 nodes are available: 1 Insufficient {device}."), "{pod}");
+        assert_eq!(unschedulable_message(&mut world, pod), format!("0/1 nodes are available: 1 Insufficient {device}."), "{pod}");
     }
     // A static pod does not wait. It is rejected, as in upstream.
     let manifest = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "beacon"},
         "spec": pod(vec![tool("app", &[FAN], &["names"])]),
     });
-    write(&world, "beacon.json", &manifest.to_string());
+    write_manifest(&world, "beacon.json", &manifest.to_string());
     let refused = world.pod_until("beacon-edge-7", |pod| pod["status"]["phase"] == "Failed");
     assert_eq!(refused["status"]["reason"], format!("OutOf{FAN}"));
     // An exec process shares its container's peripherals. A container without claims has none.
-    let exec = world.husk_says(&["exec", "first", "--", "device-tool", "names"]);
+    let exec = world.husk_stdout(&["exec", "first", "--", "device-tool", "names"]);
     assert_eq!(exec, format!("{FAN}\n"));
     world.create("bystander", &pod(vec![tool("app", &[], &["names", "say", "nothing", "pwm", "fan", "100"])]));
     world.pod_until("bystander", |pod| pod["status"]["phase"] == "Failed");
-    let said = world.written_by("bystander", "app").expect("a log");
+    let output = world.container_log("bystander", "app").expect("a log");
     assert!(
-        said.starts_with("nothing\n") && said.contains("pwm.husk.dev/fan: the container doesn't claim it"),
-        "{said}"
+        output.starts_with("nothing\n") && output.contains("pwm.husk.dev/fan: the container doesn't claim it"),
+        "{output}"
     );
     assert!(duty(&world) > 700_000);
     // The second pod gets the fan when the first is gone.
     world.delete("first");
     world.gone("first");
     world.until("the second pod has the fan", |world| {
-        (world.written_by("second", "app")? == format!("{FAN}\n")).then_some(())
+        (world.container_log("second", "app")? == format!("{FAN}\n")).then_some(())
     });
-    assert_eq!(duty(&world), SAFE);
+    assert_eq!(duty(&world), SAFE_DUTY);
     // A claim for more than the capacity is never satisfied.
     let mut many = pod(vec![tool("app", &[FAN], &["names"])]);
     many["containers"][0]["resources"]["limits"][FAN] = "2".into();
@@ -175,7 +175,7 @@ fn peripheral_is_exclusive_to_one_container() {
     world.delete("twice");
     world.delete("second");
     world.gone("second");
-    assert!(waits(&mut world, "many").contains(FAN));
+    assert!(unschedulable_message(&mut world, "many").contains(FAN));
 }
 
 // spec: RES-14
@@ -197,10 +197,10 @@ fn peripheral_passes_from_init_to_app_containers() {
     world.create("web", &spec);
     world.running("web");
     world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
-    let said = |world: &World, container: &str| world.written_by("web", container).expect("a log");
-    assert_eq!(said(&world, "first"), format!("adc.husk.dev/light\n{FAN}\n2048 1024\n"));
-    assert_eq!(said(&world, "second"), format!("{FAN}\n"));
-    world.until("it has listed its peripherals", |world| (said(world, "beside") == "nothing\n").then_some(()));
+    let output = |world: &World, container: &str| world.container_log("web", container).expect("a log");
+    assert_eq!(output(&world, "first"), format!("adc.husk.dev/light\n{FAN}\n2048 1024\n"));
+    assert_eq!(output(&world, "second"), format!("{FAN}\n"));
+    world.until("it has listed its peripherals", |world| (output(world, "beside") == "nothing\n").then_some(()));
 }
 
 // spec: RES-14
@@ -209,59 +209,59 @@ fn peripheral_is_safe_after_any_container_exit() {
     let mut world = world("");
     let raw = world.path("iio/in_voltage0_raw");
     world.start();
-    let blow = |words: &[&str]| {
-        let words = [&["pwm", "fan", "75", "say", "blows", "sleep", "300ms"], words].concat();
-        let mut spec = pod(vec![tool("app", &[FAN], &words)]);
+    let fan_pod = |args: &[&str]| {
+        let args = [&["pwm", "fan", "75", "say", "blows", "sleep", "300ms"], args].concat();
+        let mut spec = pod(vec![tool("app", &[FAN], &args)]);
         spec["containers"][0]["resources"]["limits"]["memory"] = "32Mi".into();
         spec
     };
-    let blows = |world: &mut World| world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
-    for (name, words, code) in [
+    let wait_for_fan = |world: &mut World| world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    for (name, args, code) in [
         ("done", &["exit", "0"][..], 0),
         ("failed", &["exit", "3"], 3),
         ("trapped", &["panic"], 134),
         ("hungry", &["out-of-memory"], 137),
     ] {
-        world.create(name, &blow(words));
-        blows(&mut world);
+        world.create(name, &fan_pod(args));
+        wait_for_fan(&mut world);
         let ended =
             world.pod_until(name, |pod| !pod["status"]["containerStatuses"][0]["state"]["terminated"].is_null());
         assert_eq!(ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], code, "{name}");
-        assert_eq!(duty(&world), SAFE, "{name}");
+        assert_eq!(duty(&world), SAFE_DUTY, "{name}");
     }
     // A container that is deleted gracefully, then one that has to be killed.
-    world.create("deleted", &blow(&["forever"]));
-    blows(&mut world);
+    world.create("deleted", &fan_pod(&["forever"]));
+    wait_for_fan(&mut world);
     world.delete("deleted");
     world.gone("deleted");
-    assert_eq!(duty(&world), SAFE);
-    world.create("killed", &blow(&["loop"]));
-    blows(&mut world);
+    assert_eq!(duty(&world), SAFE_DUTY);
+    world.create("killed", &fan_pod(&["loop"]));
+    wait_for_fan(&mut world);
     let at_once = json!({"gracePeriodSeconds": 0});
     world.send("DELETE", "/api/v1/namespaces/default/pods/killed", &at_once).ok();
-    world.until("the fan is in its safe state", |world| (duty(world) == SAFE).then_some(()));
+    world.until("the fan is in its safe state", |world| (duty(world) == SAFE_DUTY).then_some(()));
     // The agent shuts down gracefully.
-    world.create("shut-down", &blow(&["forever"]));
-    blows(&mut world);
-    world.end();
-    assert_eq!(duty(&world), SAFE);
+    world.create("shut-down", &fan_pod(&["forever"]));
+    wait_for_fan(&mut world);
+    world.terminate();
+    assert_eq!(duty(&world), SAFE_DUTY);
     // The agent is killed. The next agent restores the safe state before anything else uses the fan.
     world.start();
     let switch = |on: bool| fs::write(&raw, if on { "1\n" } else { "0\n" }).expect("written");
     switch(true);
-    let words = ["await", "light", "1", "pwm", "fan", "75", "forever"];
-    let mut crashed = pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &words)]);
+    let args = ["await", "light", "1", "pwm", "fan", "75", "forever"];
+    let mut crashed = pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &args)]);
     crashed["restartPolicy"] = "Always".into();
     world.create("crashed", &crashed);
-    blows(&mut world);
+    wait_for_fan(&mut world);
     world.kill();
     assert!(duty(&world) > 700_000, "a killed agent cannot reset the fan");
     switch(false);
     world.start();
-    world.until("the fan is in its safe state", |world| (duty(world) == SAFE).then_some(()));
+    world.until("the fan is in its safe state", |world| (duty(world) == SAFE_DUTY).then_some(()));
     // The restarted container gets the fan again.
     switch(true);
-    blows(&mut world);
+    wait_for_fan(&mut world);
 }
 
 // spec: RES-14
@@ -270,14 +270,14 @@ fn peripheral_is_safe_after_graceless_shutdown_with_watchdog() {
     let mut world = world("shutdownGracePeriod: 0s\n");
     world.environment = vec![("WATCHDOG_USEC", "30000000".into())];
     world.start();
-    let words = ["pwm", "fan", "75", "await", "light", "9999"];
-    world.create("web", &pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &words)]));
+    let args = ["pwm", "fan", "75", "await", "light", "9999"];
+    world.create("web", &pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &args)]));
     world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
     // An agent that simply exits might reset the fan by luck. A hanging call shows whether it waits for its
     // peripherals.
-    let _reading = File::options().write(true).open(hang_converter(&world)).expect("the guest reads");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
-    assert_eq!(duty(&world), SAFE);
+    let _reading = File::options().write(true).open(hang_adc(&world)).expect("the guest reads");
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
+    assert_eq!(duty(&world), SAFE_DUTY);
     assert!(world.log().contains("hardware call still in progress"), "{}", world.log());
 }
 
@@ -287,9 +287,9 @@ fn peripheral_is_made_safe_even_if_startup_fails() {
     let mut world = world("");
     fs::write(world.path("pwmchip0/pwm0/duty_cycle"), "750000\n").expect("written");
     fs::write(&world.data, "no folder").expect("written");
-    assert_ne!(world.ends(), Some(0));
+    assert_ne!(world.run_to_exit(), Some(0));
     assert!(world.log().contains("can't use the data directory"), "{}", world.log());
-    assert_eq!(duty(&world), SAFE);
+    assert_eq!(duty(&world), SAFE_DUTY);
 }
 
 // spec: RES-14
@@ -331,7 +331,7 @@ fn configured_polarity_overrides_initial_polarity() {
     fs::write(&polarity, "inversed\n").expect("written");
     world.start();
     assert_eq!(fs::read_to_string(&polarity).expect("a file"), "normal");
-    world.end();
+    world.terminate();
     let configuration = fs::read_to_string(world.path("config.yaml")).expect("a file");
     world.configure(&configuration.replace("safePercent", "activeLow: true, safePercent"));
     world.start();
@@ -341,43 +341,43 @@ fn configured_polarity_overrides_initial_polarity() {
 #[test]
 fn hung_peripheral_does_not_block_shutdown() {
     let mut world = world("");
-    hang_converter(&world);
+    hang_adc(&world);
     world.start();
     world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light: the device does not respond");
     world.signal("TERM");
-    assert_eq!(world.ended(), Some(0), "{}", world.log());
+    assert_eq!(world.wait_for_exit(), Some(0), "{}", world.log());
 }
 
 /// Opens a pseudo-terminal and returns its master and the path of its slave.
 fn terminal() -> (File, PathBuf) {
     let mut name = [0; 64];
     // SAFETY: the descriptor is new and has no other owner, and `ptsname_r` is given the length of the buffer.
-    let near = unsafe {
-        let near = libc::posix_openpt(libc::O_RDWR | libc::O_NOCTTY);
-        assert!(near >= 0 && libc::grantpt(near) == 0 && libc::unlockpt(near) == 0, "a pseudo-terminal");
-        assert_eq!(libc::ptsname_r(near, name.as_mut_ptr(), name.len()), 0);
-        File::from_raw_fd(near)
+    let master = unsafe {
+        let master = libc::posix_openpt(libc::O_RDWR | libc::O_NOCTTY);
+        assert!(master >= 0 && libc::grantpt(master) == 0 && libc::unlockpt(master) == 0, "a pseudo-terminal");
+        assert_eq!(libc::ptsname_r(master, name.as_mut_ptr(), name.len()), 0);
+        File::from_raw_fd(master)
     };
-    let name = name.iter().take_while(|letter| **letter != 0).map(|letter| letter.cast_unsigned()).collect();
-    (near, String::from_utf8(name).expect("a path").into())
+    let name = name.iter().take_while(|byte| **byte != 0).map(|byte| byte.cast_unsigned()).collect();
+    (master, String::from_utf8(name).expect("a path").into())
 }
 
 #[test]
 fn serial_port_sends_and_receives_raw_bytes() {
     let (mut modem, path) = terminal();
     // Keep the slave open, or reads from the master fail.
-    let _far = File::open(&path).expect("a terminal");
+    let _slave = File::open(&path).expect("a terminal");
     let mut world = world(&format!("    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n", path.display()));
     world.start();
-    let words = ["send", "modem", "AT+CSQ", "receive", "modem", "11", "1m", "say", "done"];
-    world.create("caller", &pod(vec![tool("app", &["serial.husk.dev/modem"], &words)]));
-    let mut asked = [0; 7];
-    modem.read_exact(&mut asked).expect("a line");
-    assert_eq!(&asked, b"AT+CSQ\n", "no carriage return is added");
+    let args = ["send", "modem", "AT+CSQ", "receive", "modem", "11", "1m", "say", "done"];
+    world.create("caller", &pod(vec![tool("app", &["serial.husk.dev/modem"], &args)]));
+    let mut received = [0; 7];
+    modem.read_exact(&mut received).expect("a line");
+    assert_eq!(&received, b"AT+CSQ\n", "no carriage return is added");
     // The port is in raw mode, so ^C has no special meaning.
     modem.write_all(b"+CSQ: \x0319\r\n").expect("written");
     world.pod_until("caller", |pod| pod["status"]["phase"] == "Succeeded");
-    assert_eq!(world.written_by("caller", "app").as_deref(), Some("+CSQ: \u{3}19\ndone\n"));
+    assert_eq!(world.container_log("caller", "app").as_deref(), Some("+CSQ: \u{3}19\ndone\n"));
 }
 
 /// Sets the speed of a terminal and returns the previous speed.
@@ -417,7 +417,7 @@ fn unclaimed_serial_port_is_monitored_without_opening_it() {
 #[test]
 fn invalid_peripheral_name_fails_startup() {
     let mut world = world("    relay-1: {chip: gpiochip0, line: 3, direction: output}\n");
-    assert_ne!(world.ends(), Some(0));
+    assert_ne!(world.run_to_exit(), Some(0));
     assert!(world.log().contains("husk.devices[relay-1]: a device is called KIND/NAME"), "{}", world.log());
 }
 
@@ -425,9 +425,9 @@ fn invalid_peripheral_name_fails_startup() {
 #[test]
 fn run_rejects_unknown_peripheral_immediately() {
     let world = world("");
-    let manifest = |device: &str, words: &[&str]| {
+    let manifest = |device: &str, args: &[&str]| {
         let pod = json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod(vec![tool("app", &[device], words)]),
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod(vec![tool("app", &[device], args)]),
         });
         let file = world.path("pod.json");
         fs::write(&file, pod.to_string()).expect("written");
@@ -440,12 +440,12 @@ fn run_rejects_unknown_peripheral_immediately() {
         [(&[][..], "names none"), (&["--config", &config], "names adc.husk.dev/light, pwm.husk.dev/fan")]
     {
         let refused = run(&file, more);
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert_eq!(refused.status.code(), Some(crate::husk::BAD_INPUT), "{said}");
-        assert!(said.contains("spec.containers[0].resources.limits[gpio.husk.dev/relay-1]"), "{said}");
-        assert!(said.contains(names), "{said}");
+        let output = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert_eq!(refused.status.code(), Some(crate::husk::BAD_INPUT), "{output}");
+        assert!(output.contains("spec.containers[0].resources.limits[gpio.husk.dev/relay-1]"), "{output}");
+        assert!(output.contains(names), "{output}");
     }
     let done = run(&manifest("adc.husk.dev/light", &["adc", "light"]), &["--config", &config]);
-    let said = String::from_utf8_lossy(&done.stdout).into_owned();
-    assert!(done.status.success() && said.contains("2048 1024"), "{said}{}", String::from_utf8_lossy(&done.stderr));
+    let output = String::from_utf8_lossy(&done.stdout).into_owned();
+    assert!(done.status.success() && output.contains("2048 1024"), "{output}{}", String::from_utf8_lossy(&done.stderr));
 }

@@ -6,12 +6,12 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::husk::command;
-use crate::static_pods::{MANIFEST, write};
+use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{World, restarts, shell, sleeper};
 
 /// Configuration with a threshold that is always exceeded, so the node is under memory pressure.
-const SHORT: &str = "evictionHard: {memory.available: 99.9%}\nevictionPressureTransitionPeriod: 1s\n";
-const ENOUGH: &str = "evictionHard: {memory.available: 1Mi}\nevictionPressureTransitionPeriod: 1s\n";
+const MEMORY_PRESSURE: &str = "evictionHard: {memory.available: 99.9%}\nevictionPressureTransitionPeriod: 1s\n";
+const NO_PRESSURE: &str = "evictionHard: {memory.available: 1Mi}\nevictionPressureTransitionPeriod: 1s\n";
 const MIB: u64 = 1 << 20;
 
 fn with_request(amount: &str) -> Value {
@@ -47,7 +47,7 @@ fn condition(world: &World, kind: &str) -> Option<Value> {
     conditions.find(|condition| condition["type"] == kind).map(|condition| condition["status"].clone())
 }
 
-fn is_short(world: &mut World, kind: &str, expected: &str) {
+fn wait_for_condition(world: &mut World, kind: &str, expected: &str) {
     world.until(&format!("{kind} is {expected}"), |world| condition(world, kind).filter(|status| status == expected));
 }
 
@@ -66,8 +66,8 @@ fn reload(world: &mut World, text: &str) {
 // spec: RES-09
 #[test]
 fn eviction_is_sequential_and_spares_static_pods() {
-    let mut world = World::configured(ENOUGH);
-    write(&world, "stays.yaml", MANIFEST);
+    let mut world = World::configured(NO_PRESSURE);
+    write_manifest(&world, "stays.yaml", MANIFEST);
     world.create("modest", &with_request("64Mi"));
     world.create("hog", &shell("sleep 100000"));
     for pod in ["modest", "hog"] {
@@ -77,14 +77,14 @@ fn eviction_is_sequential_and_spares_static_pods() {
     assert_eq!(condition(&world, "MemoryPressure"), Some(json!("False")));
 
     world.kill();
-    world.configure(SHORT);
+    world.configure(MEMORY_PRESSURE);
     world.start();
     let hog = world.pod_until("hog", is_evicted);
-    let said = message(&hog);
-    assert!(said.starts_with("The node was low on resource: memory. Threshold quantity: "), "{said}");
+    let text = message(&hog);
+    assert!(text.starts_with("The node was low on resource: memory. Threshold quantity: "), "{text}");
     let request = "request is 0, has larger consumption of memory. ";
-    assert!(said.contains("Container app was using ") && said.ends_with(request), "{said}");
-    world.event("hog", "Evicted", said);
+    assert!(text.contains("Container app was using ") && text.ends_with(request), "{text}");
+    world.event("hog", "Evicted", text);
     let conditions = hog["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let target = conditions.iter().find(|condition| condition["type"] == "DisruptionTarget").expect("a condition");
     assert_eq!((&target["status"], &target["reason"]), (&json!("True"), &json!("TerminationByKubelet")));
@@ -95,11 +95,11 @@ fn eviction_is_sequential_and_spares_static_pods() {
         at.as_str().map(str::to_owned).unwrap_or_else(|| panic!("{pod}"))
     };
     assert!(ended(&hog) <= ended(&modest));
-    is_short(&mut world, "MemoryPressure", "True");
+    wait_for_condition(&mut world, "MemoryPressure", "True");
     assert_eq!(evictions(&world, "memory.available"), Some(2));
     world.event("edge-7", "EvictionThresholdMet", "Attempting to reclaim memory");
     world.event("edge-7", "NodeHasInsufficientMemory", "edge-7");
-    let described = world.husk_says(&["describe", "node", "edge-7"]);
+    let described = world.husk_stdout(&["describe", "node", "edge-7"]);
     assert!(described.contains("KubeletHasInsufficientMemory"), "{described}");
     // Under memory pressure, BestEffort pods are not scheduled.
     world.create("late", &shell("sleep 100000"));
@@ -108,9 +108,9 @@ fn eviction_is_sequential_and_spares_static_pods() {
     assert_eq!(world.running("beacon-edge-7")["metadata"]["uid"], stays["metadata"]["uid"]);
 
     // Reloading the configuration clears the pressure.
-    reload(&mut world, ENOUGH);
+    reload(&mut world, NO_PRESSURE);
     world.running("late");
-    is_short(&mut world, "MemoryPressure", "False");
+    wait_for_condition(&mut world, "MemoryPressure", "False");
     world.event("edge-7", "NodeHasSufficientMemory", "edge-7");
 }
 
@@ -124,19 +124,19 @@ fn hard_threshold_overrides_soft_grace_periods() {
         )
     };
     let mut world = World::configured(&soft("10h"));
-    let mut deaf = with_request("1Mi");
-    deaf["terminationGracePeriodSeconds"] = 3600.into();
-    deaf["containers"][0]["command"][2] = "trap '' TERM; while true; do sleep 1; done".into();
-    world.create("deaf", &deaf);
+    let mut ignores_term = with_request("1Mi");
+    ignores_term["terminationGracePeriodSeconds"] = 3600.into();
+    ignores_term["containers"][0]["command"][2] = "trap '' TERM; while true; do sleep 1; done".into();
+    world.create("deaf", &ignores_term);
     world.running("deaf");
     // The node reports pressure long before the soft grace period allows an eviction.
-    is_short(&mut world, "MemoryPressure", "True");
+    wait_for_condition(&mut world, "MemoryPressure", "True");
     assert!(is_running(&world.pod("deaf").expect("there")));
 
     reload(&mut world, &soft("0s"));
     world.event("deaf", "Killing", "app");
     assert_eq!(world.pod("deaf").expect("there")["status"]["phase"], "Running", "within its grace period");
-    reload(&mut world, SHORT);
+    reload(&mut world, MEMORY_PRESSURE);
     world.pod_until("deaf", is_evicted);
     assert_eq!(evictions(&world, "memory.available"), Some(1));
 }
@@ -146,21 +146,21 @@ struct Disk(PathBuf);
 
 impl Disk {
     /// Mounts the file system. Returns `None` if mounting is not permitted.
-    fn new(place: &Path) -> Option<Self> {
-        std::fs::create_dir(place).expect("a directory");
+    fn new(mount_point: &Path) -> Option<Self> {
+        std::fs::create_dir(mount_point).expect("a directory");
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=256m,nr_inodes=20k,mode=0700", "husk-test"]).arg(place);
+        mount.args(["-t", "tmpfs", "-o", "size=256m,nr_inodes=20k,mode=0700", "husk-test"]).arg(mount_point);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
-        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(place.to_owned()))
+        husk_prerequisites::MOUNTS.check(is_mounted).then(|| Self(mount_point.to_owned()))
     }
 
     /// Returns the free bytes and free inodes.
-    fn left(&self) -> (u64, u64) {
-        let figure = |format: &str| -> u64 {
+    fn free_space(&self) -> (u64, u64) {
+        let stat_field = |format: &str| -> u64 {
             let stat = Command::new("stat").args(["--file-system", "--format", format]).arg(&self.0).output();
             String::from_utf8_lossy(&stat.expect("stat runs").stdout).trim().parse().expect("a number")
         };
-        (figure("%a") * figure("%S"), figure("%d"))
+        (stat_field("%a") * stat_field("%S"), stat_field("%d"))
     }
 }
 
@@ -172,8 +172,8 @@ impl Drop for Disk {
 }
 
 /// Returns a configuration that causes disk pressure while `signal` is below the given minimum.
-fn disk_short(signal: &str, least: u64) -> String {
-    format!("evictionHard: {{{signal}: '{least}'}}\nevictionPressureTransitionPeriod: 1s\nimageMinimumGCAge: 0s\n")
+fn disk_threshold(signal: &str, minimum: u64) -> String {
+    format!("evictionHard: {{{signal}: '{minimum}'}}\nevictionPressureTransitionPeriod: 1s\nimageMinimumGCAge: 0s\n")
 }
 
 /// Runs `husk image` on the node's image store and returns its output.
@@ -216,12 +216,12 @@ fn disk_pressure_reclaims_images_then_evicts_largest_pod() {
     assert_eq!(condition(&world, "DiskPressure"), Some(json!("False")));
 
     // Removing the unused image frees enough space, so no pod is evicted.
-    reload(&mut world, &disk_short("nodefs.available", disk.left().0 + 8 * MIB));
+    reload(&mut world, &disk_threshold("nodefs.available", disk.free_space().0 + 8 * MIB));
     world.until("the image is gone", |world| (!images(world, &["ls"]).contains("tools")).then_some(()));
     world.event("edge-7", "EvictionThresholdMet", "Attempting to reclaim ephemeral-storage");
     world.event("edge-7", "NodeHasDiskPressure", "edge-7");
     world.event("edge-7", "NodeHasNoDiskPressure", "edge-7");
-    is_short(&mut world, "DiskPressure", "False");
+    wait_for_condition(&mut world, "DiskPressure", "False");
     for pod in ["modest", "hog"] {
         assert!(is_running(&world.pod(pod).expect("there")));
     }
@@ -230,15 +230,15 @@ fn disk_pressure_reclaims_images_then_evicts_largest_pod() {
     // Next, there is no image left to remove. Clear the earlier threshold first.
     reload(&mut world, "evictionHard: {}\n");
     std::fs::write(volume(&world, &hog).join("go"), &bytes[..(16 * MIB) as usize]).expect("written");
-    let (before, ..) = disk.left();
-    world.until("the pod has written", |_| (disk.left().0 + 15 * MIB < before).then_some(()));
-    reload(&mut world, &disk_short("nodefs.available", disk.left().0 + 20 * MIB));
+    let (before, ..) = disk.free_space();
+    world.until("the pod has written", |_| (disk.free_space().0 + 15 * MIB < before).then_some(()));
+    reload(&mut world, &disk_threshold("nodefs.available", disk.free_space().0 + 20 * MIB));
     let hog = world.pod_until("hog", is_evicted);
-    let said = message(&hog);
-    assert!(said.starts_with("The node was low on resource: ephemeral-storage. Threshold quantity: "), "{said}");
-    assert!(said.ends_with("request is 0, has larger consumption of ephemeral-storage. "), "{said}");
+    let text = message(&hog);
+    assert!(text.starts_with("The node was low on resource: ephemeral-storage. Threshold quantity: "), "{text}");
+    assert!(text.ends_with("request is 0, has larger consumption of ephemeral-storage. "), "{text}");
     // The space of the evicted pod suffices once it has been reclaimed.
-    is_short(&mut world, "DiskPressure", "False");
+    wait_for_condition(&mut world, "DiskPressure", "False");
     assert!(is_running(&world.pod("modest").expect("there")));
     assert_eq!(evictions(&world, "nodefs.available"), Some(1));
 }
@@ -260,11 +260,11 @@ fn inode_pressure_evicts_pod_with_most_files() {
     }
     world.kill();
     // The measured usage of restored pods includes files from before the restart.
-    world.configure(&disk_short("nodefs.inodesFree", disk.left().1 + 1000));
+    world.configure(&disk_threshold("nodefs.inodesFree", disk.free_space().1 + 1000));
     world.start();
     let many = world.pod_until("many", is_evicted);
     assert!(message(&many).starts_with("The node was low on resource: inodes. "), "{}", message(&many));
-    is_short(&mut world, "DiskPressure", "False");
+    wait_for_condition(&mut world, "DiskPressure", "False");
     world.running("heavy");
     assert_eq!(evictions(&world, "nodefs.inodesFree"), Some(1));
 }

@@ -41,15 +41,15 @@ fn examples_run_as_static_pods() {
         std::fs::copy(&path, world.path("manifests").join(name)).expect("copied");
     }
     world.start();
-    do_what_their_comments_say(&mut world, "-edge-7");
-    let of_job =
+    assert_documented_behavior(&mut world, "-edge-7");
+    let is_job_error =
         |line: &str| line.contains(JOB) && line.contains("a Job needs a controller: write its Pod into the file");
-    assert!(world.log().lines().any(of_job), "{}", world.log());
+    assert!(world.log().lines().any(is_job_error), "{}", world.log());
     // Removing a manifest terminates its pod like a deletion.
     let listener = follow(&world, "graceful-stop-edge-7");
     std::fs::remove_file(world.path("manifests/graceful-stop.yaml")).expect("removed");
     world.gone("graceful-stop-edge-7");
-    listener.ends_in_order();
+    listener.assert_graceful_exit();
 }
 
 #[test]
@@ -59,19 +59,19 @@ fn examples_run_when_applied() {
         let applied = world.husk(&["apply", "-f", &path.to_string_lossy()]).output().expect("husk starts");
         assert!(applied.status.success() && applied.stderr.is_empty(), "{}: {applied:?}", path.display());
     }
-    do_what_their_comments_say(&mut world, "");
+    assert_documented_behavior(&mut world, "");
     let listener = follow(&world, "graceful-stop");
     let deleted = world.husk(&["delete", "pod", "graceful-stop"]).output().expect("husk starts");
     assert!(deleted.status.success(), "{deleted:?}");
-    listener.ends_in_order();
+    listener.assert_graceful_exit();
     let job = world.husk(&["apply", "-f", &example(JOB).to_string_lossy()]).output().expect("husk starts");
-    let said = String::from_utf8_lossy(&job.stderr);
-    assert!(!job.status.success() && said.contains("Job"), "{said}");
+    let stderr = String::from_utf8_lossy(&job.stderr);
+    assert!(!job.status.success() && stderr.contains("Job"), "{stderr}");
 }
 
 /// Checks that each example behaves as its comments describe. For those that run forever, it checks the feature they
 /// demonstrate.
-fn do_what_their_comments_say(world: &mut World, suffix: &str) {
+fn assert_documented_behavior(world: &mut World, suffix: &str) {
     let name = |pod: &str| format!("{pod}{suffix}");
     let phase = |pod: &Value| pod["status"]["phase"].clone();
     let pods = world.until("all pods exist", |world| {
@@ -89,9 +89,9 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     for (pod, device) in [("blinky", "gpio.husk.dev/led"), ("edge-gateway", "i2c.husk.dev/bus0")] {
         world.pod_until(&name(pod), |pod| {
             let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-            let waits = |condition: &Value| condition["message"].as_str().is_some_and(|why| why.contains(device));
-            let is_refused = pod["status"]["reason"].as_str().is_some_and(|why| why.starts_with("OutOf"));
-            is_refused || conditions.into_iter().any(waits)
+            let names_device = |condition: &Value| condition["message"].as_str().is_some_and(|text| text.contains(device));
+            let is_refused = pod["status"]["reason"].as_str().is_some_and(|text| text.starts_with("OutOf"));
+            is_refused || conditions.into_iter().any(names_device)
         });
     }
     for (pod, container, lines) in [
@@ -99,7 +99,7 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
         ("init-order", "app", "first\nsecond\napp\n".into()),
     ] {
         world.pod_until(&name(pod), |pod| phase(pod) == "Succeeded");
-        assert_eq!(world.written_by(&name(pod), container), Some(lines));
+        assert_eq!(world.container_log(&name(pod), container), Some(lines));
     }
     let crashes = world.pod_until(&name("crash-loop"), |pod| {
         let waiting = &container(&pod["status"], "flaky")["state"]["waiting"];
@@ -110,7 +110,7 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     let limits = world.pod_until(&name("limits"), |pod| phase(pod) == "Failed");
     let hungry = &container(&limits["status"], "hungry")["state"]["terminated"];
     assert_eq!((&hungry["reason"], &hungry["exitCode"]), (&json!("OOMKilled"), &json!(137)));
-    assert_eq!(world.written_by(&name("limits"), "neighbour").as_deref(), Some("all quiet here\n"));
+    assert_eq!(world.container_log(&name("limits"), "neighbour").as_deref(), Some("all quiet here\n"));
     let rules = world.pod_until(&name("restart-rules"), |pod| phase(pod) == "Failed");
     let worker = container(&rules["status"], "worker");
     assert_eq!((&worker["restartCount"], &worker["state"]["terminated"]["exitCode"]), (&json!(1), &json!(7)));
@@ -119,12 +119,12 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
     for pod in ["red", "blue"] {
         // The visitor may log failed attempts from before the server was up.
         let answers = format!("{} answers\n", name(pod));
-        world.until(&answers, |world| world.written_by(&name(pod), "visitor")?.ends_with(&answers).then_some(()));
+        world.until(&answers, |world| world.container_log(&name(pod), "visitor")?.ends_with(&answers).then_some(()));
     }
     let demo = world.pod_until(&name("demo"), |pod| phase(pod) == "Succeeded");
     assert_eq!(container(&demo["status"], "cook")["restartCount"], 1);
     assert_eq!(container(&demo["status"], "cook")["state"]["terminated"]["exitCode"], 0);
-    let printed = world.written_by(&name("demo"), "ticket-printer").unwrap_or_default();
+    let printed = world.container_log(&name("demo"), "ticket-printer").unwrap_or_default();
     assert!(printed.ends_with("pancake for Barbara\nprinter off\n"), "{printed}");
     world.event(&name("probes"), "Killing", "failed liveness probe");
     world.pod_until(&name("probes"), |pod| {
@@ -134,21 +134,21 @@ fn do_what_their_comments_say(world: &mut World, suffix: &str) {
 }
 
 /// A `husk logs -f` process that follows the sidecar's log until it ends.
-struct Listener(std::process::Child);
+struct LogFollower(std::process::Child);
 
-fn follow(world: &World, pod: &str) -> Listener {
+fn follow(world: &World, pod: &str) -> LogFollower {
     let mut follow: Command = world.husk(&["logs", "-f", pod, "-c", "listener"]);
     let mut child = follow.stdout(Stdio::piped()).spawn().expect("husk starts");
     // The first byte of output shows that the log stream is open.
     let mut first = [0];
     child.stdout.as_mut().expect("piped").read_exact(&mut first).expect("output");
-    Listener(child)
+    LogFollower(child)
 }
 
-impl Listener {
-    fn ends_in_order(self) {
+impl LogFollower {
+    fn assert_graceful_exit(self) {
         let ended = self.0.wait_with_output().expect("it ends with the log");
-        let words = String::from_utf8_lossy(&ended.stdout).into_owned();
-        assert!(words.ends_with("4 words were spoken\n"), "{words}");
+        let log = String::from_utf8_lossy(&ended.stdout).into_owned();
+        assert!(log.ends_with("4 words were spoken\n"), "{log}");
     }
 }

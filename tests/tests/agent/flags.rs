@@ -16,13 +16,13 @@ fn json_log_has_only_json_lines() {
     world.until("the warning is logged", |world| world.log().contains("bad.yaml").then_some(()));
     world.signal("HUP");
     world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
     let log = world.log();
     for line in log.lines() {
-        let said: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-        let level = said["level"].as_str().unwrap_or_default();
+        let entry: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        let level = entry["level"].as_str().unwrap_or_default();
         assert!(["ERROR", "WARN", "INFO"].contains(&level), "{line}");
-        assert!(said["timestamp"].is_string() && said["fields"]["message"].is_string(), "{line}");
+        assert!(entry["timestamp"].is_string() && entry["fields"]["message"].is_string(), "{line}");
     }
     assert!(log.contains(r#""level":"WARN""#) && log.contains(r#""message":"ready""#), "{log}");
 }
@@ -32,7 +32,7 @@ fn flags_override_environment_which_overrides_file() {
     let mut world = World::without_agent(&[]);
     let (own, data) = (world.path("data-of-the-file"), world.path("data-of-the-environment"));
     let (socket, pods) = (world.path("husk.sock"), world.path("manifests"));
-    let of_file = |more: &str| {
+    let config = |more: &str| {
         format!(
             "staticPodPath: {}\nhusk: {{nodeName: of-the-file, dataDir: {}{more}}}\n",
             pods.display(),
@@ -44,7 +44,7 @@ fn flags_override_environment_which_overrides_file() {
         agent.arg("agent").env("HUSK_CONFIG", world.path("config.yaml")).args(flags);
         agent.envs(environment.iter().copied());
         world.launch_as(agent);
-        world.answers();
+        world.wait_until_serving();
     };
     let nodes = |world: &World| -> Vec<String> {
         let nodes = world.get("/api/v1/nodes").expect("a response").ok();
@@ -52,23 +52,23 @@ fn flags_override_environment_which_overrides_file() {
         names.collect()
     };
     // All settings come from the file, which `HUSK_CONFIG` names.
-    world.configure(&of_file(&format!(", socket: {}", socket.display())));
+    world.configure(&config(&format!(", socket: {}", socket.display())));
     std::fs::write(pods.join("beacon.yaml"), crate::static_pods::MANIFEST).expect("written");
     started(&mut world, &[], &[]);
     assert_eq!(nodes(&world), ["\"of-the-file\""]);
     assert!(own.join("state.redb").exists());
     world.running("beacon-of-the-file");
-    world.end();
+    world.terminate();
     // The environment overrides the file, and a flag overrides both.
-    world.configure(&of_file(", socket: /nowhere/husk.sock"));
+    world.configure(&config(", socket: /nowhere/husk.sock"));
     started(&mut world, &[("HUSK_SOCKET", &socket), ("HUSK_DATA_DIR", &data)], &["--node-name", "of-the-flag"]);
     assert_eq!(nodes(&world), ["\"of-the-flag\""]);
     assert!(data.join("state.redb").exists());
     world.running("beacon-of-the-flag");
-    world.end();
+    world.terminate();
     let flags = ["--socket", &socket.display().to_string(), "--data-dir", &world.data.display().to_string()];
     let nowhere = std::path::Path::new("/nowhere/at/all");
     started(&mut world, &[("HUSK_SOCKET", nowhere), ("HUSK_DATA_DIR", nowhere)], &flags);
     assert!(world.data.join("state.redb").exists());
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::static_pods::{MANIFEST, write};
+use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{PODS, World, is_ready, restarts, shell, sleeper};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -26,18 +26,18 @@ enum Disk {
 }
 
 /// Keeps a disk full by consuming any freed space at once, like a log that grows without limit.
-struct Full {
+struct Filler {
     stop: Arc<AtomicBool>,
     filler: Option<JoinHandle<()>>,
 }
 
 impl Disk {
-    fn new(place: &Path) -> Self {
-        std::fs::create_dir(place).expect("a directory");
+    fn new(mount_point: &Path) -> Self {
+        std::fs::create_dir(mount_point).expect("a directory");
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=24m,mode=0700", "husk-test"]).arg(place);
+        mount.args(["-t", "tmpfs", "-o", "size=24m,mode=0700", "husk-test"]).arg(mount_point);
         match mount.output() {
-            Ok(output) if output.status.success() => Self::Mounted(place.to_owned()),
+            Ok(output) if output.status.success() => Self::Mounted(mount_point.to_owned()),
             _ => {
                 husk_prerequisites::MOUNTS.missing();
                 Self::Limited
@@ -45,16 +45,16 @@ impl Disk {
         }
     }
 
-    fn fill(&self, world: &World) -> Full {
+    fn fill(&self, world: &World) -> Filler {
         let stop = Arc::new(AtomicBool::new(false));
         let filler = match self {
-            Self::Mounted(place) => {
-                let mut file = File::create(place.join("filler")).expect("there is space");
+            Self::Mounted(mount_point) => {
+                let mut file = File::create(mount_point.join("filler")).expect("there is space");
                 let piece = [0x55; 4096];
                 while file.write_all(&piece).is_ok() {}
-                let told = stop.clone();
+                let stopped = stop.clone();
                 Some(std::thread::spawn(move || {
-                    while !told.load(Ordering::Relaxed) {
+                    while !stopped.load(Ordering::Relaxed) {
                         if file.write_all(&piece).is_err() {
                             std::thread::sleep(Duration::from_millis(1));
                         }
@@ -62,23 +62,23 @@ impl Disk {
                 }))
             }
             Self::Limited => {
-                limit(world, "0");
+                set_file_size_limit(world, "0");
                 None
             }
         };
-        Full { stop, filler }
+        Filler { stop, filler }
     }
 
-    fn free(&self, world: &World, full: Full) {
+    fn free(&self, world: &World, full: Filler) {
         drop(full);
         match self {
-            Self::Mounted(place) => std::fs::remove_file(place.join("filler")).expect("removed"),
-            Self::Limited => limit(world, "unlimited"),
+            Self::Mounted(mount_point) => std::fs::remove_file(mount_point.join("filler")).expect("removed"),
+            Self::Limited => set_file_size_limit(world, "unlimited"),
         }
     }
 }
 
-impl Drop for Full {
+impl Drop for Filler {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.filler.take().map(JoinHandle::join);
@@ -87,14 +87,14 @@ impl Drop for Full {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if let Self::Mounted(place) = self {
-            let _ = Command::new("umount").arg("--lazy").arg(place).status();
+        if let Self::Mounted(mount_point) = self {
+            let _ = Command::new("umount").arg("--lazy").arg(mount_point).status();
         }
     }
 }
 
 /// Sets the agent's file size limit.
-fn limit(world: &World, bytes: &str) {
+fn set_file_size_limit(world: &World, bytes: &str) {
     let pid = world.pid().to_string();
     let done = Command::new("prlimit").args(["--pid", &pid, &format!("--fsize={bytes}:")]).status();
     assert!(done.expect("there is a prlimit command").success());
@@ -106,24 +106,24 @@ fn config_map(name: &str, bytes: usize) -> Value {
 
 /// Creates ConfigMaps until the store rejects one, and returns that error. The names of the accepted ones are appended
 /// to the list.
-fn fill_up(world: &World, taken: &mut Vec<String>) -> Value {
+fn fill_up(world: &World, accepted: &mut Vec<String>) -> Value {
     // The store's file may still have free pages.
     for _ in 0..200 {
-        let name = format!("c{}", taken.len());
-        let answer = world.send("POST", CONFIG_MAPS, &config_map(&name, 100_000));
-        if answer.code != 201 {
-            return serde_json::from_str(&answer.body).expect("JSON");
+        let name = format!("c{}", accepted.len());
+        let response = world.send("POST", CONFIG_MAPS, &config_map(&name, 100_000));
+        if response.code != 201 {
+            return serde_json::from_str(&response.body).expect("JSON");
         }
-        taken.push(name);
+        accepted.push(name);
     }
     panic!("the disk never filled up");
 }
 
-fn all_there(world: &World, taken: &[String]) {
+fn assert_all_stored(world: &World, accepted: &[String]) {
     let list = world.get(CONFIG_MAPS).expect("a response").ok();
     let mut names: Vec<_> =
         list["items"].as_array().expect("items").iter().map(|item| &item["metadata"]["name"]).collect();
-    let mut wanted: Vec<Value> = taken.iter().map(|name| json!(name)).collect();
+    let mut wanted: Vec<Value> = accepted.iter().map(|name| json!(name)).collect();
     names.sort_by_key(|name| name.to_string());
     wanted.sort_by_key(Value::to_string);
     assert_eq!(names, wanted.iter().collect::<Vec<_>>());
@@ -135,11 +135,11 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     let mut world = World::without_agent(&[]);
     let config = world.path("config.yaml");
     std::fs::write(&config, "crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n").expect("written");
-    world.more = vec!["--config".into(), config.display().to_string()];
+    world.extra_args = vec!["--config".into(), config.display().to_string()];
     let disk = Disk::new(&world.path("disk"));
     world.data = world.path("disk/data");
     // Ignore SIGXFSZ, which the file size limit would raise. A really full disk sends no signal.
-    world.under = &["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""];
+    world.wrapper = &["sh", "-c", "trap '' XFSZ; exec \"$0\" \"$@\""];
     world.start();
     world.create("web", &shell("sleep 100000"));
     let mut writer = shell("while true; do date > /data/now 2>/dev/null; sleep 1; done");
@@ -156,13 +156,13 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
         json!({"exec": {"command": ["cat", "/shared/ready"]}, "periodSeconds": 1, "failureThreshold": 1});
     world.create("flips", &flips);
     world.running("flips");
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     let web = world.running("web");
     world.running("writer");
     world.running("beacon-edge-7");
-    let mut taken = Vec::new();
+    let mut accepted = Vec::new();
     let full = disk.fill(&world);
-    let refused = fill_up(&world, &mut taken);
+    let refused = fill_up(&world, &mut accepted);
     let message = refused["message"].as_str().unwrap_or_default();
     assert!(refused["code"].as_u64().is_some_and(|code| code >= 500), "{refused}");
     assert!(message.contains("free space on this disk") && message.contains("was not stored"), "{refused}");
@@ -171,7 +171,7 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     // Running containers continue. A container that has to start waits for space and reports why.
     world.pod_until("loops", |pod| {
         let waiting = pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"].as_str().unwrap_or_default();
-        ["No space left on device", "File too large"].iter().any(|said| waiting.contains(said))
+        ["No space left on device", "File too large"].iter().any(|output| waiting.contains(output))
     });
     let after = world.pod("loops").expect("the pod exists");
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "late"}, "spec": shell("sleep 100000")});
@@ -180,7 +180,7 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     let same = world.running("web");
     assert_eq!(web["status"]["containerStatuses"], same["status"]["containerStatuses"]);
     world.running("writer");
-    all_there(&world, &taken);
+    assert_all_stored(&world, &accepted);
     std::fs::remove_file(world.path("manifests/beacon.yaml")).expect("removed");
     world.gone("beacon-edge-7");
     std::fs::remove_file(world.path("shared/ready")).expect("removed");
@@ -199,7 +199,7 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     if matches!(disk, Disk::Mounted(_)) {
         world.kill();
         world.start();
-        all_there(&world, &taken);
+        assert_all_stored(&world, &accepted);
         assert_eq!(world.pod("web").expect("the pod exists")["metadata"]["uid"], web["metadata"]["uid"]);
     }
 
@@ -207,17 +207,17 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     disk.free(&world, full);
     world.until("pods are accepted", |world| (world.send("POST", PODS, &pod).code == 201).then_some(()));
     world.running("late");
-    world.until("it is ready again", |world| world.get("/readyz").filter(|answer| answer.code == 200));
-    all_there(&world, &taken);
+    world.until("it is ready again", |world| world.get("/readyz").filter(|response| response.code == 200));
+    assert_all_stored(&world, &accepted);
     let after = world.pod_until("loops", |pod| restarts(pod) > restarts(&after));
     world.kill();
     world.start();
-    all_there(&world, &taken);
+    assert_all_stored(&world, &accepted);
     world.running("late");
     assert!(restarts(&world.pod("loops").expect("the pod exists")) >= restarts(&after));
     let again = world.running("web");
     assert_eq!(web["metadata"]["uid"], again["metadata"]["uid"]);
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 fn wait_for_disk_pressure(world: &mut World, status: &str) {
@@ -251,13 +251,13 @@ fn pod_that_filled_the_disk_can_be_deleted() {
         json!([{"name": "data", "emptyDir": {}}, {"name": "shared", "hostPath": {"path": world.path("shared")}}]);
     hog["containers"][0]["volumeMounts"] =
         json!([{"name": "data", "mountPath": "/data"}, {"name": "shared", "mountPath": "/shared"}]);
-    let mut taken = Vec::new();
+    let mut accepted = Vec::new();
     for (n, (options, restarts_agent)) in
         [(json!({}), false), (json!({"gracePeriodSeconds": 0}), true)].iter().enumerate()
     {
         world.create("hog", &hog);
         wait_for_disk_pressure(&mut world, "True");
-        fill_up(&world, &mut taken);
+        fill_up(&world, &mut accepted);
         if *restarts_agent {
             // The pod cannot be set up again, and its volume has to be removed all the same.
             world.kill();
@@ -270,7 +270,7 @@ fn pod_that_filled_the_disk_can_be_deleted() {
         world.running(&format!("next-{n}"));
     }
     world.running("next-0");
-    all_there(&world, &taken);
+    assert_all_stored(&world, &accepted);
 }
 
 // spec: NODE-04
@@ -281,23 +281,23 @@ fn deletions_on_a_disk_that_stays_full_are_durable() {
     for name in &names {
         world.create(name, &shell("sleep 100000"));
     }
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     world.running("beacon-edge-7");
     world.running("p19");
-    let (full, mut taken) = (disk.fill(&world), Vec::new());
-    fill_up(&world, &mut taken);
+    let (full, mut accepted) = (disk.fill(&world), Vec::new());
+    fill_up(&world, &mut accepted);
     wait_for_disk_pressure(&mut world, "True");
     for name in &names {
         world.delete(name);
     }
-    world.send("DELETE", &format!("{CONFIG_MAPS}/{}", taken.remove(0)), &json!({})).ok();
+    world.send("DELETE", &format!("{CONFIG_MAPS}/{}", accepted.remove(0)), &json!({})).ok();
     for name in &names {
         world.gone(name);
     }
     world.kill();
     world.start();
     assert!(names.iter().all(|name| world.pod(name).is_none()));
-    all_there(&world, &taken);
+    assert_all_stored(&world, &accepted);
     // A mirror pod is created again once there is space.
     world.delete("beacon-edge-7");
     world.gone("beacon-edge-7");
@@ -316,7 +316,7 @@ fn agent_runs_when_its_log_is_unwritable() {
     std::fs::write(world.path("manifests/junk.yaml"), "junk").expect("written");
     world.create("web", &shell("sleep 100000"));
     world.running("web");
-    assert_eq!(world.end(), Some(0));
+    assert_eq!(world.terminate(), Some(0));
 }
 
 #[test]
@@ -324,11 +324,11 @@ fn import_frees_space_by_removing_unused_images() {
     let world = World::without_agent(&[]);
     // A file size limit does not change the reported free space.
     let Disk::Mounted(_) = &Disk::new(&world.path("disk")) else { return };
-    let husk = |words: &str| {
-        let mut husk = world.husk(&words.split(' ').collect::<Vec<_>>());
-        let said = husk.current_dir(world.path(".")).env("HUSK_DATA_DIR", "disk/data").output().expect("husk starts");
-        assert!(said.status.success(), "{words}: {said:?}");
-        String::from_utf8_lossy(&said.stdout).into_owned()
+    let husk = |command_line: &str| {
+        let mut husk = world.husk(&command_line.split(' ').collect::<Vec<_>>());
+        let output = husk.current_dir(world.path(".")).env("HUSK_DATA_DIR", "disk/data").output().expect("husk starts");
+        assert!(output.status.success(), "{command_line}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
     };
     // Each image is stored both as a layer and unpacked. The disk fits one image plus the layer of another.
     for name in ["one", "two", "three"] {

@@ -14,7 +14,7 @@ fn image(world: &World, args: &[&str]) -> Output {
     command.output().expect("husk starts")
 }
 
-fn said(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -37,7 +37,7 @@ fn names(world: &World) -> Vec<String> {
 fn image_stays_pinned_until_its_pod_is_gone() {
     let mut world = World::new(&[]);
     write_guest(&world.path("app.wat"));
-    let imported = said(&image(&world, &["import", "app.wat", "--name", "app:1"]));
+    let imported = combined_output(&image(&world, &["import", "app.wat", "--name", "app:1"]));
     let digest = imported.trim().rsplit(' ').next().expect("a digest").to_owned();
     let container = json!({"name": "app", "image": "app:1", "imagePullPolicy": "Never"});
     world.create("web", &json!({"terminationGracePeriodSeconds": 1, "containers": [container]}));
@@ -45,16 +45,16 @@ fn image_stays_pinned_until_its_pod_is_gone() {
     let status = &pod["status"]["containerStatuses"][0];
     assert_eq!(status["imageID"], format!("docker.io/library/app@{digest}"));
 
-    let kept = |world: &World| {
+    let assert_pinned = |world: &World| {
         let refused = image(world, &["rm", "app:1"]);
-        assert!(said(&refused).contains("in use"), "{}", said(&refused));
-        assert!(said(&image(world, &["gc", "--all"])).starts_with("0 images removed"));
+        assert!(combined_output(&refused).contains("in use"), "{}", combined_output(&refused));
+        assert!(combined_output(&image(world, &["gc", "--all"])).starts_with("0 images removed"));
     };
-    kept(&world);
+    assert_pinned(&world);
     world.kill();
     world.start();
     world.running("web");
-    kept(&world);
+    assert_pinned(&world);
     world.delete("web");
     world.gone("web");
     world.until("the image can be removed", |world| image(world, &["rm", "app:1"]).status.success().then_some(()));
@@ -64,11 +64,11 @@ fn image_stays_pinned_until_its_pod_is_gone() {
 
 #[test]
 fn images_come_from_the_configured_sources() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let config = folder.path().join("config.yaml");
-    std::fs::create_dir(folder.path().join("stick")).expect("made");
-    write_guest(&folder.path().join("stick/sensor.wat"));
-    let source = folder.path().join("stick");
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = directory.path().join("config.yaml");
+    std::fs::create_dir(directory.path().join("stick")).expect("made");
+    write_guest(&directory.path().join("stick/sensor.wat"));
+    let source = directory.path().join("stick");
     std::fs::write(&config, format!("husk: {{imageSources: [{source:?}]}}\n")).expect("written");
     let mut world = World::new(&["--config", &config.to_string_lossy()]);
     let spec = json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "app", "image": "sensor"}]});
@@ -81,7 +81,7 @@ fn images_come_from_the_configured_sources() {
     world.running("sensor");
     world.create("more", &spec);
     world.running("more");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn unused_images_are_collected_above_threshold() {
     for name in ["app", "old"] {
         write_guest(&world.path(&format!("{name}.wat")));
         let imported = image(&world, &["import", &format!("{name}.wat"), "--name", &format!("{name}:1")]);
-        assert!(imported.status.success(), "{}", said(&imported));
+        assert!(imported.status.success(), "{}", combined_output(&imported));
     }
     let container = json!({"name": "app", "image": "app:1", "imagePullPolicy": "Never"});
     world.create("web", &json!({"terminationGracePeriodSeconds": 1, "containers": [container]}));

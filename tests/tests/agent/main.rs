@@ -9,7 +9,7 @@ mod servers;
 
 mod bad_pods;
 mod bad_requests;
-mod bounds;
+mod limits;
 mod bundles;
 mod client;
 mod clocks;
@@ -19,7 +19,7 @@ mod configuration;
 mod crashes;
 mod cut_pulls;
 mod debugging;
-mod device;
+mod daemon;
 mod devices;
 mod disks;
 mod evictions;

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use crate::client::ask;
+use crate::client::send_request;
 use crate::world::{World, is_ready, shell};
 
 const KILLS: usize = 20;
@@ -18,13 +18,13 @@ const CLIENTS: usize = 3;
 /// Number of pod names, and of ConfigMap names, per client.
 const NAMES: usize = 5;
 /// Maximum time in milliseconds until the agent is killed. The next constant applies to kills during startup.
-const LIFE: u64 = 800;
-const START: u64 = 150;
+const MAX_UPTIME_MS: u64 = 800;
+const MAX_STARTUP_MS: u64 = 150;
 
 /// A reproducible random number generator (SplitMix64).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -46,9 +46,9 @@ enum Kind {
 /// State of an object according to the responses that a client received.
 #[derive(Clone, Debug, PartialEq)]
 enum Known {
-    Nothing,
-    There { uid: Value, mark: Value },
-    Leaving { uid: Value },
+    Absent,
+    Present { uid: Value, mark: Value },
+    Terminating { uid: Value },
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -56,12 +56,12 @@ enum Request {
     Create { mark: Value },
     Change { mark: Value },
     Delete,
-    Look,
+    Get,
 }
 
 /// A client that writes until the agent is killed.
 struct Client {
-    dice: Dice,
+    rng: Rng,
     objects: BTreeMap<(Kind, String), Known>,
     /// The request that received no response. It may or may not have taken effect.
     in_flight: Option<((Kind, String), Request)>,
@@ -99,8 +99,8 @@ impl Kind {
             Self::ConfigMap => &object["data"]["mark"],
         };
         match &object["metadata"]["deletionTimestamp"] {
-            Value::Null => Known::There { uid, mark: mark.clone() },
-            _ => Known::Leaving { uid },
+            Value::Null => Known::Present { uid, mark: mark.clone() },
+            _ => Known::Terminating { uid },
         }
     }
 }
@@ -122,10 +122,10 @@ fn spec(name: &str) -> Value {
 }
 
 impl Client {
-    fn new(number: usize, dice: Dice) -> Self {
-        let names = |kind, letter| (0..NAMES).map(move |n| ((kind, format!("{letter}{number}-{n}")), Known::Nothing));
+    fn new(number: usize, rng: Rng) -> Self {
+        let names = |kind, letter| (0..NAMES).map(move |n| ((kind, format!("{letter}{number}-{n}")), Known::Absent));
         let objects = names(Kind::Pod, 'p').chain(names(Kind::ConfigMap, 'c')).collect();
-        Self { dice, objects, in_flight: None, requests: 0 }
+        Self { rng, objects, in_flight: None, requests: 0 }
     }
 
     fn write(&mut self, socket: &Path) {
@@ -134,32 +134,32 @@ impl Client {
 
     /// Sends one request. Returns `None` if no response arrived.
     fn request(&mut self, socket: &Path) -> Option<()> {
-        let place = usize::try_from(self.dice.below(2 * NAMES as u64)).expect("it fits");
-        let ((kind, name), known) = self.objects.iter().nth(place).expect("a name");
+        let index = usize::try_from(self.rng.below(2 * NAMES as u64)).expect("it fits");
+        let ((kind, name), known) = self.objects.iter().nth(index).expect("a name");
         let (key, kind, path) = ((*kind, name.clone()), *kind, kind.path(name));
         self.requests += 1;
         let mark = Value::from(self.requests.to_string());
         let request = match known {
-            Known::Nothing => Request::Create { mark },
-            Known::There { .. } if self.dice.below(4) == 0 => Request::Delete,
-            Known::There { .. } => Request::Change { mark },
-            Known::Leaving { .. } => Request::Look,
+            Known::Absent => Request::Create { mark },
+            Known::Present { .. } if self.rng.below(4) == 0 => Request::Delete,
+            Known::Present { .. } => Request::Change { mark },
+            Known::Terminating { .. } => Request::Get,
         };
         self.in_flight = Some((key.clone(), request.clone()));
-        let answer = match &request {
-            Request::Create { mark } => ask(socket, "POST", &kind.path(""), Some(&kind.object(&key.1, mark))),
-            Request::Change { mark } => ask(socket, "PATCH", &path, Some(&kind.marked(mark))),
-            Request::Delete => ask(socket, "DELETE", &path, Some(&json!({}))),
-            Request::Look => ask(socket, "GET", &path, None),
+        let response = match &request {
+            Request::Create { mark } => send_request(socket, "POST", &kind.path(""), Some(&kind.object(&key.1, mark))),
+            Request::Change { mark } => send_request(socket, "PATCH", &path, Some(&kind.marked(mark))),
+            Request::Delete => send_request(socket, "DELETE", &path, Some(&json!({}))),
+            Request::Get => send_request(socket, "GET", &path, None),
         }?;
         // A truncated response counts as no response.
-        let object: Value = serde_json::from_str(&answer.body).ok()?;
-        let known = match (answer.code, &request) {
-            (404, Request::Look) => Known::Nothing,
-            (200, Request::Delete) if kind == Kind::ConfigMap => Known::Nothing,
-            (200, Request::Delete) => Known::Leaving { uid: object["metadata"]["uid"].clone() },
+        let object: Value = serde_json::from_str(&response.body).ok()?;
+        let known = match (response.code, &request) {
+            (404, Request::Get) => Known::Absent,
+            (200, Request::Delete) if kind == Kind::ConfigMap => Known::Absent,
+            (200, Request::Delete) => Known::Terminating { uid: object["metadata"]["uid"].clone() },
             (200 | 201, _) => kind.known(&object),
-            _ => panic!("{request:?} of {key:?}: {answer:?}"),
+            _ => panic!("{request:?} of {key:?}: {response:?}"),
         };
         self.objects.insert(key, known);
         self.in_flight = None;
@@ -168,15 +168,15 @@ impl Client {
 
     /// Returns the number of objects that this client expects to exist.
     fn known(&self) -> usize {
-        self.objects.values().filter(|known| **known != Known::Nothing).count()
+        self.objects.values().filter(|known| **known != Known::Absent).count()
     }
 
     /// Compares the expected state with the actual objects, then adopts the actual state.
-    fn compare(&mut self, there: &BTreeMap<(Kind, String), Value>) {
+    fn compare(&mut self, actual: &BTreeMap<(Kind, String), Value>) {
         let in_flight = self.in_flight.take();
         for (key, known) in &mut self.objects {
             let request = in_flight.as_ref().filter(|(of, _)| of == key).map(|(_, request)| request);
-            let now = there.get(key).map_or(Known::Nothing, |object| key.0.known(object));
+            let now = actual.get(key).map_or(Known::Absent, |object| key.0.known(object));
             assert!(may_follow(known, request, &now), "{key:?} was {known:?}; {request:?} cannot give {now:?}");
             *known = now;
         }
@@ -186,20 +186,20 @@ impl Client {
 /// Returns whether `now` can result from the known state and the request that was in flight, if any.
 fn may_follow(known: &Known, request: Option<&Request>, now: &Known) -> bool {
     let was_carried_out = match (known, request, now) {
-        (Known::Nothing, Some(Request::Create { mark }), Known::There { mark: new, .. }) => new == mark,
-        (Known::There { uid, .. }, Some(Request::Change { mark }), Known::There { uid: same, mark: new }) => {
+        (Known::Absent, Some(Request::Create { mark }), Known::Present { mark: new, .. }) => new == mark,
+        (Known::Present { uid, .. }, Some(Request::Change { mark }), Known::Present { uid: same, mark: new }) => {
             (same, new) == (uid, mark)
         }
-        (Known::There { uid, .. }, Some(Request::Delete), Known::Leaving { uid: same }) => same == uid,
-        (Known::There { .. }, Some(Request::Delete), Known::Nothing) => true,
-        (Known::Leaving { .. }, _, Known::Nothing) => true,
+        (Known::Present { uid, .. }, Some(Request::Delete), Known::Terminating { uid: same }) => same == uid,
+        (Known::Present { .. }, Some(Request::Delete), Known::Absent) => true,
+        (Known::Terminating { .. }, _, Known::Absent) => true,
         _ => false,
     };
     was_carried_out || now == known
 }
 
 /// Observations of one pod.
-struct Seen {
+struct Observed {
     ip: Value,
     restarts: BTreeMap<String, i64>,
     /// Number of init container runs at the time it was first observed to have completed.
@@ -208,21 +208,21 @@ struct Seen {
 
 /// Observations of every pod so far, by UID.
 #[derive(Default)]
-struct Reader(BTreeMap<String, Seen>);
+struct Reader(BTreeMap<String, Observed>);
 
 impl Reader {
     /// Polls the pods until the agent is killed.
     fn read(&mut self, socket: &Path, data: &Path) {
         while let Some(pods) = list(socket, Kind::Pod) {
-            pods.iter().for_each(|pod| self.look(pod, data));
+            pods.iter().for_each(|pod| self.observe(pod, data));
             thread::sleep(Duration::from_millis(10));
         }
     }
 
-    fn look(&mut self, pod: &Value, data: &Path) {
+    fn observe(&mut self, pod: &Value, data: &Path) {
         let uid = pod["metadata"]["uid"].as_str().expect("a uid");
         let status = &pod["status"];
-        let fresh = Seen { ip: Value::Null, restarts: BTreeMap::new(), setups: None };
+        let fresh = Observed { ip: Value::Null, restarts: BTreeMap::new(), setups: None };
         let seen = self.0.entry(uid.to_owned()).or_insert(fresh);
         assert!(seen.ip.is_null() || seen.ip == status["podIP"], "IP changed from {}: {pod}", seen.ip);
         seen.ip = status["podIP"].clone();
@@ -234,7 +234,7 @@ impl Reader {
             seen.restarts.insert(name.to_owned(), count);
         }
         let is_set_up = status["initContainerStatuses"][0]["state"]["terminated"]["exitCode"] == 0;
-        assert!(is_set_up || seen.setups.is_none() || is_over(pod), "init status regressed: {pod}");
+        assert!(is_set_up || seen.setups.is_none() || is_deleting(pod), "init status regressed: {pod}");
         // The volumes of a deleted pod may be gone already.
         let count = std::fs::read_to_string(data.join(format!("pods/{uid}/volumes/data/count")));
         if let (true, Ok(count)) = (is_set_up, count) {
@@ -244,21 +244,21 @@ impl Reader {
     }
 }
 
-fn is_over(pod: &Value) -> bool {
+fn is_deleting(pod: &Value) -> bool {
     !pod["metadata"]["deletionTimestamp"].is_null()
 }
 
 fn list(socket: &Path, kind: Kind) -> Option<Vec<Value>> {
-    let answer = ask(socket, "GET", &kind.path(""), None)?;
-    let list: Value = serde_json::from_str(&answer.body).ok()?;
-    Some(list["items"].as_array().unwrap_or_else(|| panic!("{answer:?}")).clone())
+    let response = send_request(socket, "GET", &kind.path(""), None)?;
+    let list: Value = serde_json::from_str(&response.body).ok()?;
+    Some(list["items"].as_array().unwrap_or_else(|| panic!("{response:?}")).clone())
 }
 
-fn everything(socket: &Path) -> BTreeMap<(Kind, String), Value> {
-    let of = |kind| list(socket, kind).expect("a response").into_iter().map(move |object| (kind, object));
+fn all_objects(socket: &Path) -> BTreeMap<(Kind, String), Value> {
+    let objects_of = |kind| list(socket, kind).expect("a response").into_iter().map(move |object| (kind, object));
     let named =
         |(kind, object): (Kind, Value)| ((kind, object["metadata"]["name"].as_str().unwrap().to_owned()), object);
-    of(Kind::Pod).chain(of(Kind::ConfigMap)).map(named).collect()
+    objects_of(Kind::Pod).chain(objects_of(Kind::ConfigMap)).map(named).collect()
 }
 
 fn from_environment(name: &str) -> Option<u64> {
@@ -272,39 +272,39 @@ fn kills_at_random_moments_lose_nothing() {
     let seed = from_environment("HUSK_SEED").unwrap_or_else(now);
     let kills = from_environment("HUSK_KILLS").map_or(KILLS, |kills| usize::try_from(kills).expect("it fits"));
     println!("HUSK_SEED={seed}");
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     let mut world = World::configured("crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n");
     let (socket, data) = (world.path("husk.sock"), world.data.clone());
-    let mut clients: Vec<_> = (0..CLIENTS).map(|n| Client::new(n, Dice(seed + 1 + n as u64))).collect();
+    let mut clients: Vec<_> = (0..CLIENTS).map(|n| Client::new(n, Rng(seed + 1 + n as u64))).collect();
     let mut reader = Reader::default();
     for kill in 1..=kills {
-        if dice.below(4) == 0 {
+        if rng.below(4) == 0 {
             world.kill();
             world.launch();
-            dice.wait(START);
+            rng.wait(MAX_STARTUP_MS);
             world.kill();
             world.start();
         }
         thread::scope(|scope| {
             clients.iter_mut().for_each(|client| drop(scope.spawn(|| client.write(&socket))));
             scope.spawn(|| reader.read(&socket, &data));
-            dice.wait(LIFE);
+            rng.wait(MAX_UPTIME_MS);
             world.kill();
         });
         world.start();
-        let there = everything(&socket);
-        clients.iter_mut().for_each(|client| client.compare(&there));
+        let actual = all_objects(&socket);
+        clients.iter_mut().for_each(|client| client.compare(&actual));
         let known: usize = clients.iter().map(Client::known).sum();
-        assert_eq!(known, there.len(), "unexpected objects: {:?}", there.keys());
-        there.iter().filter(|((kind, _), _)| *kind == Kind::Pod).for_each(|(_, pod)| reader.look(pod, &data));
-        println!("kill {kill}: {} objects are consistent", there.len());
+        assert_eq!(known, actual.len(), "unexpected objects: {:?}", actual.keys());
+        actual.iter().filter(|((kind, _), _)| *kind == Kind::Pod).for_each(|(_, pod)| reader.observe(pod, &data));
+        println!("kill {kill}: {} objects are consistent", actual.len());
     }
     // All remaining pods become ready, except those that crash.
-    let stay = |(key, known): (&(Kind, String), &Known)| {
-        let is_to_run = key.0 == Kind::Pod && matches!(known, Known::There { .. }) && !key.1.ends_with('0');
+    let expected_to_run = |(key, known): (&(Kind, String), &Known)| {
+        let is_to_run = key.0 == Kind::Pod && matches!(known, Known::Present { .. }) && !key.1.ends_with('0');
         is_to_run.then(|| key.1.clone())
     };
-    let names: Vec<String> = clients.iter().flat_map(|client| client.objects.iter().filter_map(stay)).collect();
+    let names: Vec<String> = clients.iter().flat_map(|client| client.objects.iter().filter_map(expected_to_run)).collect();
     for name in names {
         world.pod_until(&name, is_ready);
     }

@@ -7,23 +7,23 @@ use serde_json::{Value, json};
 
 use crate::world::{PODS, World, is_ready, shell};
 
-const MANY: usize = 200;
+const POD_COUNT: usize = 200;
 
 /// Resources that the agent holds: open files and directories on disk.
 #[derive(Debug, PartialEq)]
 struct Held {
     files: usize,
-    folders: BTreeSet<String>,
+    directories: BTreeSet<String>,
 }
 
 fn held(world: &World) -> Held {
     let count = |what: &str| std::fs::read_dir(format!("/proc/{}/{what}", world.pid())).expect("it runs").count();
-    let mut folders = BTreeSet::new();
-    for folder in ["pods", "containers"] {
-        let entries = std::fs::read_dir(world.path("data").join(folder)).into_iter().flatten().flatten();
-        folders.extend(entries.map(|entry| format!("{folder}/{}", entry.file_name().to_string_lossy())));
+    let mut directories = BTreeSet::new();
+    for directory in ["pods", "containers"] {
+        let entries = std::fs::read_dir(world.path("data").join(directory)).into_iter().flatten().flatten();
+        directories.extend(entries.map(|entry| format!("{directory}/{}", entry.file_name().to_string_lossy())));
     }
-    Held { files: count("fd"), folders }
+    Held { files: count("fd"), directories }
 }
 
 fn threads(world: &World) -> usize {
@@ -60,27 +60,27 @@ fn two_hundred_pods_start_and_stop_without_leaks() {
     world.running("first");
     world.delete("first");
     world.gone("first");
-    let has_no_pod = |held: &Held| held.folders.iter().all(|folder| !folder.starts_with("pods/"));
+    let has_no_pod = |held: &Held| held.directories.iter().all(|directory| !directory.starts_with("pods/"));
     let before = world.until("its directory is removed", |world| Some(held(world)).filter(has_no_pod));
-    let few = threads(&world);
-    for n in 0..MANY {
+    let baseline_threads = threads(&world);
+    for n in 0..POD_COUNT {
         world.create(&format!("p{n}"), &busy(n));
     }
     let all = world.until("all are ready", |world| pods(world).filter(|pods| pods.iter().all(is_ready)));
-    assert_eq!(all.len(), MANY);
+    assert_eq!(all.len(), POD_COUNT);
     let addresses: BTreeSet<_> = all.iter().filter_map(|pod| pod["status"]["podIP"].as_str()).collect();
-    assert_eq!(addresses.len(), MANY, "each has its own address");
-    assert_eq!(held(&world).folders.iter().filter(|folder| folder.starts_with("pods/")).count(), MANY);
+    assert_eq!(addresses.len(), POD_COUNT, "each has its own address");
+    assert_eq!(held(&world).directories.iter().filter(|directory| directory.starts_with("pods/")).count(), POD_COUNT);
     // Containers do not get a thread each.
-    assert!(threads(&world) < MANY, "{} threads", threads(&world));
-    for n in 0..MANY {
+    assert!(threads(&world) < POD_COUNT, "{} threads", threads(&world));
+    for n in 0..POD_COUNT {
         world.delete(&format!("p{n}"));
     }
     world.until("all are gone", |world| pods(world).filter(Vec::is_empty));
     // Idle worker threads linger for a while.
-    let is_back = |now: &Held| now.folders == before.folders && now.files <= before.files;
-    world.until("all resources are released", |world| Some(held(world)).filter(is_back));
-    world.until("idle threads have exited", |world| Some(threads(world)).filter(|now| *now <= few));
+    let is_released = |now: &Held| now.directories == before.directories && now.files <= before.files;
+    world.until("all resources are released", |world| Some(held(world)).filter(is_released));
+    world.until("idle threads have exited", |world| Some(threads(world)).filter(|now| *now <= baseline_threads));
     world.kill();
     let boot = Boot { id: "a test".into(), uptime: std::time::Duration::ZERO };
     let opened = Store::open(&world.path("data/state.redb"), Options::new(boot)).expect("the store is unlocked");

@@ -22,14 +22,14 @@ const WITH_RUN: &[&str] = &[
 ];
 
 /// A tmpfs directory that serves as the agent's `/run`.
-struct Run(TempDir);
+struct RunDir(TempDir);
 
-impl Run {
+impl RunDir {
     /// Returns `None` if there is no tmpfs or mounting is not permitted.
     fn new() -> Option<Self> {
         let mounts = fs::read_to_string("/proc/mounts").expect("Linux");
-        let folder = mounts.contains(" /dev/shm tmpfs rw").then(|| tempfile::tempdir_in("/dev/shm").ok()).flatten();
-        let run = Self(husk_prerequisites::SHARED_MEMORY.check_some(folder)?);
+        let directory = mounts.contains(" /dev/shm tmpfs rw").then(|| tempfile::tempdir_in("/dev/shm").ok()).flatten();
+        let run = Self(husk_prerequisites::SHARED_MEMORY.check_some(directory)?);
         let is_mounted = run.command("true").status().is_ok_and(|status| status.success());
         husk_prerequisites::MOUNT_NAMESPACE.check(is_mounted).then_some(run)
     }
@@ -42,7 +42,7 @@ impl Run {
 
     fn world(&self) -> World {
         let mut world = World::without_agent(&[]);
-        world.under = WITH_RUN;
+        world.wrapper = WITH_RUN;
         world.environment.push(("HUSK_TEST_RUN", self.0.path().to_owned()));
         world
     }
@@ -84,7 +84,7 @@ fn with_memory(script: &str, limit: &str) -> Value {
 // spec: META-05
 #[test]
 fn memory_volume_is_off_disk_and_survives_restart() {
-    let Some(run) = Run::new() else { return };
+    let Some(run) = RunDir::new() else { return };
     let mut world = run.world();
     world.start();
     let spec = with_memory("echo line >> /mem/lines; sleep 1000", "1Mi");
@@ -111,7 +111,7 @@ fn memory_volume_is_off_disk_and_survives_restart() {
 
 #[test]
 fn cleanup_does_not_follow_planted_symlink() {
-    let Some(run) = Run::new() else { return };
+    let Some(run) = RunDir::new() else { return };
     let mut world = run.world();
     let home = world.path("home");
     fs::create_dir_all(home.join("somebody")).expect("made");
@@ -129,7 +129,7 @@ fn cleanup_does_not_follow_planted_symlink() {
 // The next `husk run` cleans up on disk after a killed one, but nothing would clean up leftovers in memory.
 #[test]
 fn killed_run_leaves_nothing_in_memory() {
-    let Some(run) = Run::new() else { return };
+    let Some(run) = RunDir::new() else { return };
     let mut world = run.world();
     let manifest = world.path("pod.json");
     let spec = with_memory("echo line >> /mem/lines; sleep 1000", "1Mi");
@@ -153,11 +153,11 @@ fn killed_run_leaves_nothing_in_memory() {
 // spec: RES-06
 #[test]
 fn memory_volumes_over_limit_evict_their_pod() {
-    let much = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done";
-    let fill = |place: &str| format!("{much}; n=0; while true; do {place}; n=$((n+1)); sleep 0.02; done");
+    let build_64k = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done";
+    let fill = |write: &str| format!("{build_64k}; n=0; while true; do {write}; n=$((n+1)); sleep 0.02; done");
     // The limits also apply when the volumes fall back to the disk.
-    let run = Run::new();
-    let mut world = run.as_ref().map_or_else(|| World::without_agent(&[]), Run::world);
+    let run = RunDir::new();
+    let mut world = run.as_ref().map_or_else(|| World::without_agent(&[]), RunDir::world);
     world.start();
     world.create("one", &with_memory(&fill("echo $x > /mem/$n"), "1Mi"));
     let mut spec = with_memory(&fill("echo $x > /mem/$n; echo $x > /more/$n"), "100Mi");

@@ -21,7 +21,7 @@ fn node_events(world: &World) -> BTreeMap<String, Value> {
 #[test]
 fn health_checks_are_listed_by_name() {
     let mut world = World::new(&[]);
-    world.until("it is ready", |world| world.get("/readyz").filter(|answer| answer.code == 200));
+    world.until("it is ready", |world| world.get("/readyz").filter(|response| response.code == 200));
     let ready = world.get("/readyz?verbose").expect("a response");
     let wanted = "[+]ping ok\n[+]syncloop ok\n[+]store ok\n[+]restore ok\n[+]shutdown ok\nreadyz check passed\n";
     assert_eq!((ready.code, ready.body.as_str()), (200, wanted));
@@ -31,19 +31,19 @@ fn health_checks_are_listed_by_name() {
         ("/livez", "ok"),
         ("/readyz/store", "ok"),
     ] {
-        let answer = world.get(path).expect("a response");
-        assert_eq!((answer.code, answer.body.as_str()), (200, wanted), "{path}");
+        let response = world.get(path).expect("a response");
+        assert_eq!((response.code, response.body.as_str()), (200, wanted), "{path}");
     }
     assert_eq!(world.get("/readyz/etcd").expect("a response").code, 404);
     // A node that is shutting down is live but not ready.
-    let mut deaf = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
-    deaf["terminationGracePeriodSeconds"] = 1000.into();
-    world.create("deaf", &deaf);
+    let mut ignores_term = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
+    ignores_term["terminationGracePeriodSeconds"] = 1000.into();
+    world.create("deaf", &ignores_term);
     world.running("deaf");
     world.signal("TERM");
-    let ending = |world: &World| world.get("/readyz").filter(|answer| answer.code == 500);
-    let answer = world.until("it is not ready any more", ending);
-    assert!(answer.body.contains("[-]shutdown failed: the node is shutting down\n"), "{answer:?}");
+    let ending = |world: &World| world.get("/readyz").filter(|response| response.code == 500);
+    let response = world.until("it is not ready any more", ending);
+    assert!(response.body.contains("[-]shutdown failed: the node is shutting down\n"), "{response:?}");
     assert_eq!(world.get("/livez").expect("a response").code, 200);
 }
 
@@ -56,19 +56,19 @@ fn the_node_has_events_and_a_lease() {
         let event = first.get(reason).unwrap_or_else(|| panic!("no {reason}: {first:?}"));
         assert_eq!((&event["type"], &event["source"]["component"]), (&json!("Normal"), &json!("kubelet")));
         // As in upstream, the UID in the reference is the node's name.
-        let about = json!({"kind": "Node", "apiVersion": "v1", "name": "edge-7", "uid": "edge-7"});
-        assert_eq!(event["involvedObject"], about);
+        let reference = json!({"kind": "Node", "apiVersion": "v1", "name": "edge-7", "uid": "edge-7"});
+        assert_eq!(event["involvedObject"], reference);
     }
     assert_eq!(first.len(), 2, "{first:?}");
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/edge-7";
-    let renewed = |world: &World| world.get(lease).filter(|answer| answer.code == 200).map(|answer| answer.ok());
-    let begun = world.until("the lease", renewed);
+    let renewed = |world: &World| world.get(lease).filter(|response| response.code == 200).map(|response| response.ok());
+    let initial = world.until("the lease", renewed);
     assert_eq!(
-        (&begun["spec"]["holderIdentity"], &begun["spec"]["leaseDurationSeconds"]),
+        (&initial["spec"]["holderIdentity"], &initial["spec"]["leaseDurationSeconds"]),
         (&json!("edge-7"), &json!(40))
     );
     world.until("it is renewed", |world| {
-        renewed(world).filter(|lease| lease["spec"]["renewTime"].as_str() > begun["spec"]["renewTime"].as_str())
+        renewed(world).filter(|lease| lease["spec"]["renewTime"].as_str() > initial["spec"]["renewTime"].as_str())
     });
 
     world.kill();
@@ -77,7 +77,7 @@ fn the_node_has_events_and_a_lease() {
     let after = node_events(&world);
     let set_aside = after.get("StateSetAside").unwrap_or_else(|| panic!("{after:?}"));
     assert_eq!(set_aside["type"], "Warning");
-    assert!(set_aside["message"].as_str().is_some_and(|said| said.contains("state.redb.corrupt-1")), "{set_aside}");
+    assert!(set_aside["message"].as_str().is_some_and(|message| message.contains("state.redb.corrupt-1")), "{set_aside}");
     let mut describe = command();
     describe.args(["describe", "node", "edge-7"]).env("HUSK_SOCKET", world.path("husk.sock"));
     let described = describe.output().expect("husk starts");
@@ -88,17 +88,17 @@ fn the_node_has_events_and_a_lease() {
 #[test]
 fn unreadable_record_is_reported_and_spares_other_pods() {
     let mut world = World::new(&[]);
-    let keeps = |name: &str| {
+    let pod_with_volume = |name: &str| {
         let mut spec = shell("echo line >> /data/lines; cat /data/lines; sleep 100000");
         spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
         spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
         (name.to_owned(), spec)
     };
-    for (name, spec) in ["web", "lost"].map(keeps) {
+    for (name, spec) in ["web", "lost"].map(pod_with_volume) {
         world.create(&name, &spec);
     }
     let (before, lost) = (world.running("web"), world.running("lost"));
-    world.until("it wrote", |world| world.written_by("lost", "app").filter(|log| log == "line\n"));
+    world.until("it wrote", |world| world.container_log("lost", "app").filter(|log| log == "line\n"));
     world.kill();
     let boot = Boot { id: String::new(), uptime: Duration::ZERO };
     let opened = Store::open(&world.path("data/state.redb"), Options::new(boot)).expect("it opens");
@@ -112,7 +112,7 @@ fn unreadable_record_is_reported_and_spares_other_pods() {
     assert_eq!(world.running("web")["metadata"]["uid"], before["metadata"]["uid"]);
     // The pod restarts and keeps its data, because its volumes belong to its API object.
     assert_eq!(world.running("lost")["metadata"]["uid"], lost["metadata"]["uid"]);
-    world.until("it has its volume", |world| world.written_by("lost", "app").filter(|log| log == "line\nline\n"));
+    world.until("it has its volume", |world| world.container_log("lost", "app").filter(|log| log == "line\nline\n"));
 }
 
 /// The labels and value of a sample.
@@ -120,7 +120,7 @@ type Sample = (BTreeMap<String, String>, f64);
 
 /// Parses metrics at least as strictly as Prometheus. Returns the type and samples of each family; each sample has its
 /// name suffix.
-fn figures(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)> {
+fn parse_metrics(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)> {
     let body = text.strip_suffix("# EOF\n").expect("the EOF marker");
     let mut families: BTreeMap<String, (String, Vec<(String, Sample)>)> = BTreeMap::new();
     let (mut family, mut seen) = (String::new(), BTreeSet::new());
@@ -150,18 +150,18 @@ fn figures(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)> {
 }
 
 /// Labels of per-container metrics.
-const CONTAINER: &[&str] = &["container", "namespace", "pod"];
+const CONTAINER_LABELS: &[&str] = &["container", "namespace", "pod"];
 /// Names, types and labels of the kubelet's metrics, as its documentation lists them.
-const OF_A_KUBELET: [(&str, &str, &[&str]); 25] = [
-    ("container_cpu_cfs_periods", "counter", CONTAINER),
-    ("container_cpu_cfs_throttled_periods", "counter", CONTAINER),
-    ("container_cpu_cfs_throttled_seconds", "counter", CONTAINER),
-    ("container_cpu_usage_seconds", "counter", CONTAINER),
-    ("container_memory_failcnt", "gauge", CONTAINER),
-    ("container_memory_max_usage_bytes", "gauge", CONTAINER),
-    ("container_memory_working_set_bytes", "gauge", CONTAINER),
-    ("container_spec_memory_limit_bytes", "gauge", CONTAINER),
-    ("container_start_time_seconds", "gauge", CONTAINER),
+const KUBELET_METRICS: [(&str, &str, &[&str]); 25] = [
+    ("container_cpu_cfs_periods", "counter", CONTAINER_LABELS),
+    ("container_cpu_cfs_throttled_periods", "counter", CONTAINER_LABELS),
+    ("container_cpu_cfs_throttled_seconds", "counter", CONTAINER_LABELS),
+    ("container_cpu_usage_seconds", "counter", CONTAINER_LABELS),
+    ("container_memory_failcnt", "gauge", CONTAINER_LABELS),
+    ("container_memory_max_usage_bytes", "gauge", CONTAINER_LABELS),
+    ("container_memory_working_set_bytes", "gauge", CONTAINER_LABELS),
+    ("container_spec_memory_limit_bytes", "gauge", CONTAINER_LABELS),
+    ("container_start_time_seconds", "gauge", CONTAINER_LABELS),
     ("kubelet_lifecycle_handler_http_fallbacks", "counter", &[]),
     ("kubelet_node_name", "gauge", &["node"]),
     ("kubelet_pod_start_duration_seconds", "histogram", &[]),
@@ -198,8 +198,8 @@ fn metrics_parse_strictly_and_match_the_kubelet() {
         let is_measured = text.contains("container_cpu_usage_seconds_total{");
         (text.contains("CreateContainerConfigError") && is_measured).then_some(text)
     });
-    let families = figures(&text);
-    for (name, kind, labels) in OF_A_KUBELET.into_iter().chain([PROBE_TIMES]) {
+    let families = parse_metrics(&text);
+    for (name, kind, labels) in KUBELET_METRICS.into_iter().chain([PROBE_TIMES]) {
         let (found, samples) = families.get(name).unwrap_or_else(|| panic!("no {name} in\n{text}"));
         assert_eq!(found, kind, "{name}");
         assert!(!samples.is_empty(), "{name}");
@@ -217,13 +217,13 @@ fn metrics_parse_strictly_and_match_the_kubelet() {
     }
     // Buckets are cumulative, and the last one equals the count.
     let (_, samples) = &families["kubelet_pod_start_duration_seconds"];
-    let of =
+    let values =
         |suffix: &str| samples.iter().filter(|(s, _)| s == suffix).map(|(_, (_, value))| *value).collect::<Vec<_>>();
-    let buckets = of("_bucket");
-    assert!(buckets.is_sorted() && buckets.last() == of("_count").last(), "{samples:?}");
+    let buckets = values("_bucket");
+    assert!(buckets.is_sorted() && buckets.last() == values("_count").last(), "{samples:?}");
     // Every other metric has the prefix `process_` or `husk_`.
     for name in families.keys() {
-        let is_known = OF_A_KUBELET.iter().chain([&PROBE_TIMES]).any(|(known, ..)| known == name);
+        let is_known = KUBELET_METRICS.iter().chain([&PROBE_TIMES]).any(|(known, ..)| known == name);
         assert!(is_known || name.starts_with("process_") || name.starts_with("husk_"), "{name}");
     }
 }

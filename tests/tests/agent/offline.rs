@@ -5,13 +5,13 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::husk::command;
-use crate::static_pods::write;
+use crate::static_pods::write_manifest;
 use crate::world::{World, restarts, sleeper};
 
 /// Wrapper that runs a command in a network namespace with only a loopback interface.
-const ALONE: &[&str] = &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
+const LOOPBACK_ONLY: &[&str] = &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
 /// Wrapper that runs a command in a network namespace whose loopback interface is down.
-const CUT_OFF: &[&str] = &["unshare", "--map-root-user", "--net"];
+const NO_LOOPBACK: &[&str] = &["unshare", "--map-root-user", "--net"];
 
 const WEB: &str = "apiVersion: v1
 kind: Pod
@@ -37,11 +37,11 @@ spec:
 ";
 
 /// Prepares a node with an imported image. Returns `None` if network namespaces are unavailable.
-fn device(under: &'static [&'static str]) -> Option<World> {
+fn offline_node(wrapper: &'static [&'static str]) -> Option<World> {
     let mut world = World::without_agent(&[]);
-    world.under = under;
+    world.wrapper = wrapper;
     let is_isolated =
-        Command::new(under[0]).args(&under[1..]).arg("true").status().is_ok_and(|status| status.success());
+        Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status().is_ok_and(|status| status.success());
     if !husk_prerequisites::NETWORK_NAMESPACE.check(is_isolated) {
         return None;
     }
@@ -54,17 +54,17 @@ fn device(under: &'static [&'static str]) -> Option<World> {
 }
 
 /// Returns the network interfaces in the agent's network namespace.
-fn networks(world: &World) -> String {
+fn interfaces(world: &World) -> String {
     std::fs::read_to_string(format!("/proc/{}/net/dev", world.pid())).expect("it runs")
 }
 
 // spec: NODE-05
 #[test]
 fn offline_node_starts_and_restores_pods() {
-    let Some(mut world) = device(ALONE) else { return };
-    write(&world, "web.yaml", WEB);
+    let Some(mut world) = offline_node(LOOPBACK_ONLY) else { return };
+    write_manifest(&world, "web.yaml", WEB);
     world.start();
-    let others: Vec<String> = networks(&world).lines().skip(2).map(str::to_owned).collect();
+    let others: Vec<String> = interfaces(&world).lines().skip(2).map(str::to_owned).collect();
     assert!(others.len() == 1 && others[0].trim().starts_with("lo:"), "{others:?}");
     let before = world.running("web-edge-7");
     world.kill();
@@ -73,20 +73,20 @@ fn offline_node_starts_and_restores_pods() {
     assert_eq!(before["metadata"]["uid"], after["metadata"]["uid"]);
     assert_eq!(before["status"]["podIP"], after["status"]["podIP"]);
     assert_eq!(restarts(&after), restarts(&before) + 1);
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: NODE-05
 #[test]
 fn node_without_loopback_runs_pods_without_sockets() {
-    let Some(mut world) = device(CUT_OFF) else { return };
-    write(&world, "quiet.yaml", QUIET);
+    let Some(mut world) = offline_node(NO_LOOPBACK) else { return };
+    write_manifest(&world, "quiet.yaml", QUIET);
     world.start();
     let before = world.running("quiet-edge-7");
     world.kill();
     world.start();
     let after = world.running("quiet-edge-7");
-    let about = |pod: &Value| [pod["metadata"]["uid"].clone(), pod["status"]["podIP"].clone()];
-    assert_eq!(about(&before), about(&after));
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    let identity = |pod: &Value| [pod["metadata"]["uid"].clone(), pod["status"]["podIP"].clone()];
+    assert_eq!(identity(&before), identity(&after));
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tonic_health::ServingStatus;
 
 use crate::husk::container;
-use crate::servers::{HealthService, Server, Speaks};
+use crate::servers::{HealthService, Server, Protocol};
 use crate::world::World;
 
 /// Returns a port on which nothing listens.
@@ -35,7 +35,7 @@ fn create(world: &World, name: &str, mut action: Value) {
     world.create(name, &json!({"terminationGracePeriodSeconds": 1, "containers": [container]}));
 }
 
-fn ready(world: &mut World, name: &str, is_ready: bool) {
+fn wait_for_readiness(world: &mut World, name: &str, is_ready: bool) {
     world.pod_until(name, |pod| container(&pod["status"], "app")["ready"] == is_ready);
 }
 
@@ -45,13 +45,13 @@ const HTTP2: (&str, &str) = ("protocol", "HTTP2");
 // spec: PROBE-09, PROBE-10, PROBE-11, PROBE-12
 #[tokio::test(flavor = "multi_thread")]
 async fn http_https_and_tcp_probes() {
-    let (old, new) = (Server::start(Speaks::Http1).await, Server::start(Speaks::Http2).await);
-    let old_tls = Server::start(Speaks::Tls(&["http/1.1"])).await;
-    let new_tls = Server::start(Speaks::Tls(&["h2"])).await;
+    let (old, new) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
+    let old_tls = Server::start(Protocol::Tls(&["http/1.1"])).await;
+    let new_tls = Server::start(Protocol::Tls(&["h2"])).await;
     let closed = closed_port();
     let hop = format!("/to/307/https://{}/202", new_tls.address);
     let mut world = World::new(&[]);
-    let well = [
+    let healthy = [
         ("http1", get(old.address, "/200", &[])),
         ("http2", get(new.address, "/204", &[HTTP2])),
         ("https1", get(old_tls.address, "/399", &[HTTPS])),
@@ -60,7 +60,7 @@ async fn http_https_and_tcp_probes() {
         ("away", get(old.address, "/to/302/http://elsewhere.example/500", &[])),
         ("tcp", tcp(old.address.port())),
     ];
-    let ill = [
+    let unhealthy = [
         ("http1-ill", get(old.address, "/503", &[]), "HTTP probe failed with statuscode: 503"),
         ("http2-ill", get(new.address, "/400", &[HTTP2]), "HTTP probe failed with statuscode: 400"),
         ("https-ill", get(new_tls.address, "/500", &[HTTPS]), "HTTP probe failed with statuscode: 500"),
@@ -69,16 +69,16 @@ async fn http_https_and_tcp_probes() {
         ("nobody", tcp(closed), "connect: connection refused"),
     ];
     for (name, action) in
-        well.iter().map(|(name, action)| (name, action)).chain(ill.iter().map(|(name, action, _)| (name, action)))
+        healthy.iter().map(|(name, action)| (name, action)).chain(unhealthy.iter().map(|(name, action, _)| (name, action)))
     {
         create(&world, name, action.clone());
     }
-    for (name, _) in &well {
-        ready(&mut world, name, true);
+    for (name, _) in &healthy {
+        wait_for_readiness(&mut world, name, true);
     }
-    for (name, _, says) in &ill {
-        world.event(name, "Unhealthy", says);
-        ready(&mut world, name, false);
+    for (name, _, message) in &unhealthy {
+        world.event(name, "Unhealthy", message);
+        wait_for_readiness(&mut world, name, false);
     }
     world.event("away", "ProbeWarning", "Readiness probe warning: Probe terminated redirects");
     for (server, version) in
@@ -91,9 +91,9 @@ async fn http_https_and_tcp_probes() {
     let address = new.address;
     drop(new);
     world.event("http2", "Unhealthy", "connect: connection refused");
-    ready(&mut world, "http2", false);
-    let _again = Server::start_at(address, Speaks::Http2).await;
-    ready(&mut world, "http2", true);
+    wait_for_readiness(&mut world, "http2", false);
+    let _again = Server::start_at(address, Protocol::Http2).await;
+    wait_for_readiness(&mut world, "http2", true);
 }
 
 // spec: PROBE-12
@@ -108,34 +108,34 @@ async fn grpc_with_and_without_tls() {
         json!({"grpc": grpc})
     };
     let mut servers = Vec::new();
-    for (name, action, port, speaks) in [
-        ("whole", grpc(PLAIN, &[]), PLAIN, Speaks::Http2),
-        ("part", grpc(PLAIN, &[("service", "part")]), PLAIN, Speaks::Http2),
-        ("ill", grpc(PLAIN, &[("service", "ill")]), PLAIN, Speaks::Http2),
-        ("tls", grpc(TLS, &[("mode", "TLS")]), TLS, Speaks::Tls(&["h2"])),
-        ("needs-tls", grpc(TLS, &[]), TLS, Speaks::Tls(&["h2"])),
+    for (name, action, port, protocol) in [
+        ("whole", grpc(PLAIN, &[]), PLAIN, Protocol::Http2),
+        ("part", grpc(PLAIN, &[("service", "part")]), PLAIN, Protocol::Http2),
+        ("ill", grpc(PLAIN, &[("service", "ill")]), PLAIN, Protocol::Http2),
+        ("tls", grpc(TLS, &[("mode", "TLS")]), TLS, Protocol::Tls(&["h2"])),
+        ("needs-tls", grpc(TLS, &[]), TLS, Protocol::Tls(&["h2"])),
     ] {
         create(&world, name, action);
         // A gRPC probe always connects to the pod's IP, so the server listens there.
         let pod = world.pod_until(name, |pod| pod["status"]["podIP"].is_string());
         let ip: Ipv4Addr = pod["status"]["podIP"].as_str().and_then(|ip| ip.parse().ok()).expect("an address");
-        let (server, reporter) = HealthService::start((ip, port).into(), speaks).await;
+        let (server, reporter) = HealthService::start((ip, port).into(), protocol).await;
         reporter.set_service_status("part", ServingStatus::Serving).await;
         reporter.set_service_status("ill", ServingStatus::NotServing).await;
         servers.push((server, reporter));
     }
-    for well in ["whole", "part", "tls"] {
-        ready(&mut world, well, true);
+    for healthy in ["whole", "part", "tls"] {
+        wait_for_readiness(&mut world, healthy, true);
     }
     world.event("ill", "Unhealthy", "service unhealthy (responded with \"NOT_SERVING\")");
     world.event("needs-tls", "Unhealthy", "timeout: failed to connect service");
-    for ill in ["ill", "needs-tls"] {
-        ready(&mut world, ill, false);
+    for unhealthy in ["ill", "needs-tls"] {
+        wait_for_readiness(&mut world, unhealthy, false);
     }
     for (_, reporter) in &servers {
         reporter.set_service_status("part", ServingStatus::NotServing).await;
         reporter.set_service_status("ill", ServingStatus::Serving).await;
     }
-    ready(&mut world, "part", false);
-    ready(&mut world, "ill", true);
+    wait_for_readiness(&mut world, "part", false);
+    wait_for_readiness(&mut world, "ill", true);
 }

@@ -6,7 +6,7 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use crate::husk::command;
-use crate::registry::{Artifact, Image, PASSWORD, Registry, Setting, Tokens, USER, digest, pem};
+use crate::registry::{Artifact, Image, PASSWORD, Registry, Settings, TokenServer, USER, digest, pem};
 use crate::world::World;
 
 /// Returns a configuration that allows plain HTTP for these registries.
@@ -21,7 +21,7 @@ pub(crate) fn insecure(hosts: &[&str], more: &str) -> String {
 }
 
 /// Returns the spec of a pod with one container that uses the image.
-pub(crate) fn pod_of(image: &str, policy: &str) -> Value {
+pub(crate) fn pod_with_image(image: &str, policy: &str) -> Value {
     let mut container = json!({"name": "app", "image": image});
     if !policy.is_empty() {
         container["imagePullPolicy"] = policy.into();
@@ -30,7 +30,7 @@ pub(crate) fn pod_of(image: &str, policy: &str) -> Value {
 }
 
 /// Waits until the pod's container is waiting for this reason, and returns the message.
-pub(crate) fn waits(world: &mut World, pod: &str, reason: &str) -> String {
+pub(crate) fn waiting_message(world: &mut World, pod: &str, reason: &str) -> String {
     let waiting = |pod: &Value| pod["status"]["containerStatuses"][0]["state"]["waiting"].clone();
     let pod = world.pod_until(pod, |pod| waiting(pod)["reason"] == reason);
     waiting(&pod)["message"].as_str().unwrap_or_default().to_owned()
@@ -47,7 +47,7 @@ pub(crate) fn image(world: &World, args: &[&str]) -> Output {
     command.output().expect("husk starts")
 }
 
-pub(crate) fn said(output: &Output) -> String {
+pub(crate) fn combined_output(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -70,30 +70,30 @@ fn image_is_pulled_once_and_used_offline() {
     registry.push("team/app", "1.0", &pushed);
     let mut world = World::configured(&insecure(&[&registry.host], ""));
     let name = registry.name("team/app:1.0");
-    world.create("app", &pod_of(&name, ""));
+    world.create("app", &pod_with_image(&name, ""));
     let pod = world.running("app");
     assert_eq!(image_id(&pod), format!("{}@{}", registry.name("team/app"), pushed.digest()));
     world.event("app", "Pulling", &format!("Pulling image \"{name}\""));
     let pulled = world.event("app", "Pulled", "Successfully pulled image");
     assert!(pulled.contains(" including waiting). Image size: ") && pulled.ends_with(" bytes."), "{pulled}");
     // An image that is present causes no request.
-    let asked = registry.requests("GET");
-    world.create("again", &pod_of(&name, "IfNotPresent"));
+    let requests = registry.requests("GET");
+    world.create("again", &pod_with_image(&name, "IfNotPresent"));
     world.running("again");
     world.event("again", "Pulled", "already present on machine");
-    assert_eq!(registry.requests("GET"), asked);
+    assert_eq!(registry.requests("GET"), requests);
     registry.stop();
     world.kill();
     world.start();
     world.running("app");
     // If the registry is unreachable, even `imagePullPolicy: Always` falls back to the local image.
-    world.create("newest", &pod_of(&name, "Always"));
+    world.create("newest", &pod_with_image(&name, "Always"));
     world.running("newest");
     let tried = world.event("newest", "Failed", "Failed to pull image");
     assert!(tried.contains("can't be reached") && tried.contains("using the image on the node"), "{tried}");
-    world.create("never", &pod_of(&registry.name("other:1"), "Never"));
-    waits(&mut world, "never", "ErrImageNeverPull");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    world.create("never", &pod_with_image(&registry.name("other:1"), "Never"));
+    waiting_message(&mut world, "never", "ErrImageNeverPull");
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: STATE-02
@@ -101,12 +101,12 @@ fn image_is_pulled_once_and_used_offline() {
 fn always_pulls_newest_and_latest_implies_always() {
     let Some(registry) = Registry::start() else { return };
     let mut world = World::configured(&insecure(&[&registry.host], ""));
-    for (n, word) in ["old", "new"].into_iter().enumerate() {
-        let pushed = Image::sleeper(word);
+    for (n, marker) in ["old", "new"].into_iter().enumerate() {
+        let pushed = Image::sleeper(marker);
         registry.push("app", "latest", &pushed);
         for (name, policy, newest) in [("kept", "IfNotPresent", 0), ("latest", "", n), ("always", "Always", n)] {
             let pod = format!("{name}-{n}");
-            world.create(&pod, &pod_of(&registry.name("app"), policy));
+            world.create(&pod, &pod_with_image(&registry.name("app"), policy));
             let expected = [Image::sleeper("old"), Image::sleeper("new")][newest].digest();
             let seen = world.running(&pod);
             // `IfNotPresent` keeps the first image until another pod's pull updates the tag.
@@ -123,39 +123,39 @@ fn failed_pull_reports_cause_and_backs_off() {
     let Some(registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
     let mut world = World::configured(&insecure(&[&registry.host], ""));
-    world.create("tag", &pod_of(&registry.name("app:2"), ""));
-    let message = waits(&mut world, "tag", "ImagePullBackOff");
-    let what = format!("registry {} has no {}", registry.host, registry.name("app:2"));
-    assert_eq!(message, format!("Back-off pulling image \"{}\": ErrImagePull: {what}", registry.name("app:2")));
-    world.event("tag", "Failed", &format!("Failed to pull image \"{}\": {what}", registry.name("app:2")));
+    world.create("tag", &pod_with_image(&registry.name("app:2"), ""));
+    let message = waiting_message(&mut world, "tag", "ImagePullBackOff");
+    let cause = format!("registry {} has no {}", registry.host, registry.name("app:2"));
+    assert_eq!(message, format!("Back-off pulling image \"{}\": ErrImagePull: {cause}", registry.name("app:2")));
+    world.event("tag", "Failed", &format!("Failed to pull image \"{}\": {cause}", registry.name("app:2")));
     world.event("tag", "Failed", "Error: ErrImagePull");
     world.event("tag", "BackOff", "Back-off pulling image");
-    world.create("name", &pod_of(&registry.name("nothing:1"), ""));
-    let message = waits(&mut world, "name", "ImagePullBackOff");
+    world.create("name", &pod_with_image(&registry.name("nothing:1"), ""));
+    let message = waiting_message(&mut world, "name", "ImagePullBackOff");
     assert!(message.contains(&format!("has no {}", registry.name("nothing:1"))), "{message}");
     // Once the tag exists, the next attempt succeeds.
     registry.push("app", "2", &Image::sleeper("app"));
     world.running("tag");
     // The registry serves a corrupt blob.
-    let spoilt = Image::sleeper("spoilt");
-    registry.push("app", "spoilt", &spoilt);
-    registry.damage(&digest(spoilt.layer()));
-    world.create("spoilt", &pod_of(&registry.name("app:spoilt"), ""));
-    let message = waits(&mut world, "spoilt", "ImagePullBackOff");
+    let corrupt = Image::sleeper("spoilt");
+    registry.push("app", "spoilt", &corrupt);
+    registry.corrupt(&digest(corrupt.layer()));
+    world.create("spoilt", &pod_with_image(&registry.name("app:spoilt"), ""));
+    let message = waiting_message(&mut world, "spoilt", "ImagePullBackOff");
     assert!(
-        message.contains(&format!("blob {}", digest(spoilt.layer()))) && message.contains("it was damaged"),
+        message.contains(&format!("blob {}", digest(corrupt.layer()))) && message.contains("it was damaged"),
         "{message}"
     );
     // Nothing listens on this port.
-    world.create("away", &pod_of("127.0.0.1:9/app:1", ""));
-    let message = waits(&mut world, "away", "ImagePullBackOff");
+    world.create("away", &pod_with_image("127.0.0.1:9/app:1", ""));
+    let message = waiting_message(&mut world, "away", "ImagePullBackOff");
     assert!(message.contains("registry 127.0.0.1:9 can't be reached") && message.contains("refused"), "{message}");
     // The registry uses plain HTTP and is not configured as insecure.
     let other = registry.host.replace("127.0.0.1", "localhost");
-    world.create("tls", &pod_of(&format!("{other}/app:1"), ""));
-    let message = waits(&mut world, "tls", "ImagePullBackOff");
+    world.create("tls", &pod_with_image(&format!("{other}/app:1"), ""));
+    let message = waiting_message(&mut world, "tls", "ImagePullBackOff");
     assert!(message.contains("it does not use TLS"), "{message}");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: STATE-02
@@ -173,17 +173,17 @@ fn non_wasm_images_are_rejected() {
     registry.push_document("many", "both", &Artifact::index(&[(&arm, "linux", "arm64"), (&wasm, "wasip1", "wasm")]));
     registry.push_document("many", "none", &Artifact::index(&[(&arm, "linux", "arm64"), (&linux, "linux", "amd64")]));
     let mut world = World::configured(&insecure(&[&registry.host], ""));
-    for (pod, image, words) in [
+    for (pod, image, expected) in [
         ("linux", "linux:1", "layer sha256:"),
         ("text", "text:1", "not a Wasm file"),
         ("none", "many:none", "the image is built for linux/arm64, linux/amd64, none of which is wasm"),
     ] {
         let name = registry.name(image);
-        world.create(pod, &pod_of(&name, ""));
-        let message = waits(&mut world, pod, "ImagePullBackOff");
-        assert!(message.contains(&name) && message.contains(words), "{pod}: {message}");
+        world.create(pod, &pod_with_image(&name, ""));
+        let message = waiting_message(&mut world, pod, "ImagePullBackOff");
+        assert!(message.contains(&name) && message.contains(expected), "{pod}: {message}");
     }
-    world.create("both", &pod_of(&registry.name("many:both"), ""));
+    world.create("both", &pod_with_image(&registry.name("many:both"), ""));
     assert!(image_id(&world.running("both")).ends_with(&wasm.digest()));
     // Rejected images leave nothing in the store.
     let left: Value = serde_json::from_slice(&image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
@@ -202,12 +202,12 @@ fn image_resolves_by_manifest_or_index_digest() {
     let mut world = World::configured(&insecure(&[&registry.host], ""));
     let names = [wasm.digest(), index.digest()].map(|digest| registry.name(&format!("app@{digest}")));
     for (n, name) in names.iter().enumerate() {
-        world.create(&format!("app-{n}"), &pod_of(name, ""));
+        world.create(&format!("app-{n}"), &pod_with_image(name, ""));
         assert!(image_id(&world.running(&format!("app-{n}"))).ends_with(&wasm.digest()));
     }
     registry.stop();
     for (n, name) in names.iter().enumerate() {
-        world.create(&format!("again-{n}"), &pod_of(name, "IfNotPresent"));
+        world.create(&format!("again-{n}"), &pod_with_image(name, "IfNotPresent"));
         world.running(&format!("again-{n}"));
     }
 }
@@ -215,27 +215,27 @@ fn image_resolves_by_manifest_or_index_digest() {
 // spec: STATE-02
 #[test]
 fn credentials_come_from_the_pod_and_from_the_node() {
-    let Some(registry) = Registry::start_with(Setting { has_password: true, ..Setting::default() }) else { return };
+    let Some(registry) = Registry::start_with(Settings { has_password: true, ..Settings::default() }) else { return };
     registry.push("team/app", "1", &Image::sleeper("app"));
     let name = registry.name("team/app:1");
     let mut world = World::configured(&insecure(&[&registry.host], ""));
-    world.create("nobody", &pod_of(&name, ""));
-    let message = waits(&mut world, "nobody", "ImagePullBackOff");
-    let words = format!("registry {} denies anonymous access to {name}", registry.host);
-    assert!(message.contains(&words) && message.contains("imagePullSecrets"), "{message}");
+    world.create("nobody", &pod_with_image(&name, ""));
+    let message = waiting_message(&mut world, "nobody", "ImagePullBackOff");
+    let expected = format!("registry {} denies anonymous access to {name}", registry.host);
+    assert!(message.contains(&expected) && message.contains("imagePullSecrets"), "{message}");
 
     let with_secrets = |names: &[&str]| {
-        let mut spec = pod_of(&name, "");
+        let mut spec = pod_with_image(&name, "");
         spec["imagePullSecrets"] = names.iter().map(|name| json!({ "name": name })).collect();
         spec
     };
     world.send("POST", SECRETS, &secret("wrong", &registry.host, "hunter2")).ok();
     world.create("wrong", &with_secrets(&["missing", "wrong"]));
-    let message = waits(&mut world, "wrong", "ImagePullBackOff");
-    let words = format!("denies {name} to user `{USER}` from Secret `wrong`");
-    assert!(message.contains(&words) && !message.contains("hunter2"), "{message}");
-    let words = "Unable to retrieve some image pull secrets (missing); attempting to pull the image may not succeed.";
-    world.event("wrong", "FailedToRetrieveImagePullSecret", words);
+    let message = waiting_message(&mut world, "wrong", "ImagePullBackOff");
+    let expected = format!("denies {name} to user `{USER}` from Secret `wrong`");
+    assert!(message.contains(&expected) && !message.contains("hunter2"), "{message}");
+    let expected = "Unable to retrieve some image pull secrets (missing); attempting to pull the image may not succeed.";
+    world.event("wrong", "FailedToRetrieveImagePullSecret", expected);
 
     // All matching secrets are tried.
     world.send("POST", SECRETS, &secret("right", &format!("https://{}/team", registry.host), PASSWORD)).ok();
@@ -251,19 +251,19 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     world.configure(&insecure(&[&registry.host], &format!("\"registryCredentials\": {file:?}")));
     world.signal("HUP");
     world.until("the file is reloaded", |world| world.log().contains("husk.registryCredentials").then_some(()));
-    world.create("own", &pod_of(&registry.name("team/own:1"), ""));
+    world.create("own", &pod_with_image(&registry.name("team/own:1"), ""));
     world.running("own");
 
     registry.push("team/cli", "1", &Image::sleeper("cli"));
     let cli = registry.name("team/cli:1");
     let refused = image(&world, &["pull", &cli, "--insecure"]);
-    assert!(!refused.status.success() && said(&refused).contains("denies anonymous access"), "{refused:?}");
+    assert!(!refused.status.success() && combined_output(&refused).contains("denies anonymous access"), "{refused:?}");
     let pulled = image(&world, &["pull", &cli, "--insecure", "--creds-file", &file.to_string_lossy()]);
-    assert!(said(&pulled).starts_with(&format!("pulled {cli} sha256:")), "{pulled:?}");
+    assert!(combined_output(&pulled).starts_with(&format!("pulled {cli} sha256:")), "{pulled:?}");
     let config = world.path("config.yaml");
     let pulled = image(&world, &["pull", &cli, "--config", &config.to_string_lossy()]);
     assert!(pulled.status.success(), "{pulled:?}");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: STATE-02
@@ -271,30 +271,30 @@ fn credentials_come_from_the_pod_and_from_the_node() {
 fn registry_with_token_server() {
     let Some(mut registry) = Registry::start() else { return };
     registry.push("team/app", "1", &Image::sleeper("app"));
-    let (tokens, folder) = (Tokens::start(), tempfile::tempdir().expect("a directory"));
-    registry.restart(tokens.setting(folder.path()));
+    let (tokens, directory) = (TokenServer::start(), tempfile::tempdir().expect("a directory"));
+    registry.restart(tokens.setting(directory.path()));
     let name = registry.name("team/app:1");
     let mut world = World::configured(&insecure(&[&registry.host], ""));
-    world.create("nobody", &pod_of(&name, ""));
-    let message = waits(&mut world, "nobody", "ImagePullBackOff");
+    world.create("nobody", &pod_with_image(&name, ""));
+    let message = waiting_message(&mut world, "nobody", "ImagePullBackOff");
     assert!(message.contains("who are you?") && message.contains("imagePullSecrets"), "{message}");
     world.send("POST", SECRETS, &secret("key", &registry.host, PASSWORD)).ok();
-    let mut spec = pod_of(&name, "");
+    let mut spec = pod_with_image(&name, "");
     spec["imagePullSecrets"] = json!([{"name": "key"}]);
     world.create("app", &spec);
     world.running("app");
     // Only the pull scope is requested, and the password is not sent to the registry.
-    let asked = tokens.asked();
-    assert!(asked.iter().all(|path| path.contains("scope=repository%3Ateam%2Fapp%3Apull&service=test")), "{asked:?}");
+    let requests = tokens.requests();
+    assert!(requests.iter().all(|path| path.contains("scope=repository%3Ateam%2Fapp%3Apull&service=test")), "{requests:?}");
     assert_eq!(registry.requests("GET /v2/team/app/manifests/1 HTTP/1.1\" 401"), 0, "{}", registry.log());
 }
 
 /// Writes a certificate for the loopback address and its key, and returns both paths.
-fn certificate(folder: &Path) -> [std::path::PathBuf; 2] {
-    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
-    let [certificate, key] = ["cert.pem", "key.pem"].map(|name| folder.join(name));
-    std::fs::write(&certificate, pem("CERTIFICATE", own.cert.der())).expect("written");
-    std::fs::write(&key, pem("PRIVATE KEY", &own.signing_key.serialize_der())).expect("written");
+fn certificate(directory: &Path) -> [std::path::PathBuf; 2] {
+    let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let [certificate, key] = ["cert.pem", "key.pem"].map(|name| directory.join(name));
+    std::fs::write(&certificate, pem("CERTIFICATE", generated.cert.der())).expect("written");
+    std::fs::write(&key, pem("PRIVATE KEY", &generated.signing_key.serialize_der())).expect("written");
     [certificate, key]
 }
 
@@ -303,26 +303,26 @@ fn certificate(folder: &Path) -> [std::path::PathBuf; 2] {
 fn private_registry_with_custom_ca() {
     let Some(mut registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
-    let folder = tempfile::tempdir().expect("a directory");
-    let tls = certificate(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let tls = certificate(directory.path());
     let ca = tls[0].clone();
-    registry.restart(Setting { tls: Some(tls), ..Setting::default() });
+    registry.restart(Settings { tls: Some(tls), ..Settings::default() });
     let name = registry.name("app:1");
     let mut world = World::new(&[]);
-    world.create("stranger", &pod_of(&name, ""));
-    let message = waits(&mut world, "stranger", "ImagePullBackOff");
+    world.create("stranger", &pod_with_image(&name, ""));
+    let message = waiting_message(&mut world, "stranger", "ImagePullBackOff");
     // A system without any CA certificates reports the same remedy.
     assert!(message.contains("husk.registries[].caFile"), "{message}");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 
     let registries = json!([{"host": registry.host, "caFile": ca}]);
     let mut world = World::configured(&format!("husk: {{registries: {registries}}}\n"));
-    world.create("known", &pod_of(&name, ""));
+    world.create("known", &pod_with_image(&name, ""));
     world.running("known");
-    assert!(said(&image(&world, &["pull", &name, "--ca-file", &ca.to_string_lossy()])).starts_with("pulled "));
+    assert!(combined_output(&image(&world, &["pull", &name, "--ca-file", &ca.to_string_lossy()])).starts_with("pulled "));
     std::fs::write(&ca, "nothing").expect("written");
-    world.create("broken", &pod_of(&registry.name("other:1"), ""));
-    let message = waits(&mut world, "broken", "ImagePullBackOff");
+    world.create("broken", &pod_with_image(&registry.name("other:1"), ""));
+    let message = waiting_message(&mut world, "broken", "ImagePullBackOff");
     assert!(message.contains(&*ca.to_string_lossy()) && message.contains("no certificates in PEM"), "{message}");
 }
 
@@ -331,12 +331,12 @@ fn private_registry_with_custom_ca() {
 fn required_signatures_disable_pulls() {
     let Some(registry) = Registry::start() else { return };
     registry.push("app", "1", &Image::sleeper("app"));
-    let asked = registry.requests("GET");
+    let requests = registry.requests("GET");
     let mut world = World::configured("husk: {requireSignedBundles: true}");
-    world.create("app", &pod_of(&registry.name("app:1"), ""));
-    let message = waits(&mut world, "app", "SignatureValidationFailed");
+    world.create("app", &pod_with_image(&registry.name("app:1"), ""));
+    let message = waiting_message(&mut world, "app", "SignatureValidationFailed");
     assert!(message.contains("this node runs images of signed bundles only"), "{message}");
-    assert_eq!(registry.requests("GET"), asked);
+    assert_eq!(registry.requests("GET"), requests);
 }
 
 // spec: META-05
@@ -348,7 +348,7 @@ fn image_volumes_are_pulled_as_well() {
         let mut zip = flate2::write::GzEncoder::new(&mut layer, flate2::Compression::default());
         std::io::Write::write_all(
             &mut zip,
-            &tar_of(&[("entry.wasm", Image::sleeper("x").layer()), ("note", b"hello\n")]),
+            &tar_archive(&[("entry.wasm", Image::sleeper("x").layer()), ("note", b"hello\n")]),
         )
         .expect("zipped");
     }
@@ -364,11 +364,11 @@ fn image_volumes_are_pulled_as_well() {
     });
     world.create("reader", &spec);
     world.running("reader");
-    world.until("it has read", |world| world.written_by("reader", "app").filter(|text| text.contains("hello")));
+    world.until("it has read", |world| world.container_log("reader", "app").filter(|text| text.contains("hello")));
 }
 
 /// Returns a tar archive of regular files.
-fn tar_of(files: &[(&str, &[u8])]) -> Vec<u8> {
+fn tar_archive(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut tar = Vec::new();
     for (name, content) in files {
         let mut head = [0_u8; 512];

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::static_pods::{MANIFEST, write};
+use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{PODS, World, restarts, shell};
 
 /// A duration longer than two health checks of the volumes' disks.
-const VOLUMES_LOOKED_AT: Duration = Duration::from_secs(12);
+const TWO_VOLUME_CHECKS: Duration = Duration::from_secs(12);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// Wrapper that runs a command in a private mount namespace in which the directory `HUSK_TEST_PLACE` is read-only.
 const READ_ONLY: &[&str] = &[
@@ -26,48 +26,48 @@ const READ_ONLY: &[&str] = &[
 /// An ext4 file system on a loop device, which becomes read-only after an error.
 struct Disk {
     image: PathBuf,
-    place: PathBuf,
+    mount_point: PathBuf,
 }
 
 impl Disk {
     /// Creates and mounts the file system. Returns `None` if that is not permitted.
     fn new(world: &World) -> Option<Self> {
-        let disk = Self { image: world.path("disk.img"), place: world.data.clone() };
+        let disk = Self { image: world.path("disk.img"), mount_point: world.data.clone() };
         fs::File::create(&disk.image).and_then(|file| file.set_len(32 << 20)).expect("a file");
-        fs::create_dir(&disk.place).expect("a directory");
-        let is_made = done(Command::new("mkfs.ext4").arg("-q").arg(&disk.image)) && disk.mount();
+        fs::create_dir(&disk.mount_point).expect("a directory");
+        let is_made = succeeds(Command::new("mkfs.ext4").arg("-q").arg(&disk.image)) && disk.mount();
         husk_prerequisites::LOOP_DEVICE.check(is_made).then_some(disk)
     }
 
     fn mount(&self) -> bool {
-        done(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.place]))
+        succeeds(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.mount_point]))
     }
 
     /// Aborts the file system, as the kernel does when it detects an error.
     fn fail(&self) {
-        assert!(done(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.place)));
-        let error = fs::write(self.place.join("try"), "").expect_err("it is read-only");
+        assert!(succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.mount_point)));
+        let error = fs::write(self.mount_point.join("try"), "").expect_err("it is read-only");
         assert_eq!(error.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
     }
 
-    fn mount_again(&self) {
-        assert!(done(Command::new("umount").arg(&self.place)) && self.mount());
+    fn remount(&self) {
+        assert!(succeeds(Command::new("umount").arg(&self.mount_point)) && self.mount());
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
         // Unmount lazily, because it may still be in use.
-        let _ = Command::new("umount").arg("--lazy").arg(&self.place).output();
+        let _ = Command::new("umount").arg("--lazy").arg(&self.mount_point).output();
     }
 }
 
-fn done(command: &mut Command) -> bool {
+fn succeeds(command: &mut Command) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }
 
-fn can_be_read_only(place: &Path) -> bool {
-    let is_mounted = done(Command::new(READ_ONLY[0]).args(&READ_ONLY[1..]).arg("true").env("HUSK_TEST_PLACE", place));
+fn can_be_read_only(mount_point: &Path) -> bool {
+    let is_mounted = succeeds(Command::new(READ_ONLY[0]).args(&READ_ONLY[1..]).arg("true").env("HUSK_TEST_PLACE", mount_point));
     husk_prerequisites::MOUNT_NAMESPACE.check(is_mounted)
 }
 
@@ -80,14 +80,14 @@ fn read_only_data_directory_fails_startup_untouched() {
     }
     world.environment = vec![("HUSK_TEST_PLACE", world.data.clone())];
     let read_only = |world: &mut World| {
-        world.under = READ_ONLY;
-        let code = world.ends();
+        world.wrapper = READ_ONLY;
+        let code = world.run_to_exit();
         let log = world.log();
         assert_eq!(code, Some(2), "{log}");
-        for said in [&*world.data.display().to_string(), "Read-only file system", "--data-dir"] {
-            assert!(log.contains(said), "{said}: {log}");
+        for expected in [&*world.data.display().to_string(), "Read-only file system", "--data-dir"] {
+            assert!(log.contains(expected), "{expected}: {log}");
         }
-        world.under = &[];
+        world.wrapper = &[];
         fs::remove_file(world.path("log")).expect("read");
     };
     read_only(&mut world);
@@ -108,7 +108,7 @@ fn disk_turning_read_only_stops_no_pod() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
     world.start();
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     let mut spec = shell("echo line >> /data/lines; while true; do echo tick; sleep 0.2; done");
     spec["containers"][0]["volumeMounts"] =
         json!([{"name": "data", "mountPath": "/data"}, {"name": "host", "mountPath": "/host"}]);
@@ -121,24 +121,24 @@ fn disk_turning_read_only_stops_no_pod() {
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kept"}, "data": {"a": "1"}});
     world.send("POST", CONFIG_MAPS, &config).ok();
     // Guests must sync their own writes. Simulate data that was written long ago.
-    assert!(done(Command::new("sync").arg("-f").arg(&world.data)));
+    assert!(succeeds(Command::new("sync").arg("-f").arg(&world.data)));
     disk.fail();
     // Writes are rejected with the cause, and the readiness check fails.
     let mut late = config.clone();
     late["metadata"]["name"] = "late".into();
     let refused = world.until("a write is rejected", |world| {
-        Some(world.send("POST", CONFIG_MAPS, &late)).filter(|answer| answer.code >= 500)
+        Some(world.send("POST", CONFIG_MAPS, &late)).filter(|response| response.code >= 500)
     });
     assert!(refused.body.contains("Read-only file system"), "{refused:?}");
-    let answer = world.until("it is not ready", |world| world.get("/readyz").filter(|answer| answer.code == 500));
-    assert!(answer.body.contains("[-]store failed") && answer.body.contains("Read-only file system"), "{answer:?}");
+    let response = world.until("it is not ready", |world| world.get("/readyz").filter(|response| response.code == 500));
+    assert!(response.body.contains("[-]store failed") && response.body.contains("Read-only file system"), "{response:?}");
     assert_eq!(world.get("/livez").expect("a response").code, 200);
     assert_eq!(world.get(&format!("{CONFIG_MAPS}/late")).expect("a response").code, 404);
     // The failure is also reported when no client writes.
     world.event("edge-7", "StateNotWritten", "Read-only file system");
     // Wait long enough for a volume's disk to be declared failed, if it were going to be.
-    std::thread::sleep(VOLUMES_LOOKED_AT);
-    let ticks = |world: &World| world.written_by("web", "app").map_or(0, |log| log.lines().count());
+    std::thread::sleep(TWO_VOLUME_CHECKS);
+    let ticks = |world: &World| world.container_log("web", "app").map_or(0, |log| log.lines().count());
     let before = ticks(&world);
     world.until("it still runs", |world| (ticks(world) > before + 5).then_some(()));
     for (name, before) in [("web", &web), ("beacon-edge-7", &beacon)] {
@@ -146,7 +146,7 @@ fn disk_turning_read_only_stops_no_pod() {
     }
     // Restart the node with a repaired disk.
     world.kill();
-    disk.mount_again();
+    disk.remount();
     world.start();
     for (name, before) in [("web", &web), ("beacon-edge-7", &beacon)] {
         let after = world.running(name);
@@ -162,5 +162,5 @@ fn disk_turning_read_only_stops_no_pod() {
     world.delete("web");
     world.gone("web");
     assert!(world.get(PODS).is_some());
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

@@ -7,20 +7,20 @@ use crate::world::{PODS, World, shell};
 fn put(world: &World, kind: &str, name: &str, data: &Value) {
     let resource = format!("/api/v1/namespaces/default/{}s", kind.to_lowercase());
     let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": data});
-    let is_there = world.get(&format!("{resource}/{name}")).is_some_and(|answer| answer.code == 200);
-    match is_there {
+    let exists = world.get(&format!("{resource}/{name}")).is_some_and(|answer| answer.code == 200);
+    match exists {
         true => world.send("PUT", &format!("{resource}/{name}"), &object).ok(),
         false => world.send("POST", &resource, &object).ok(),
     };
 }
 
 /// Waits until this is the last line in the log of the pod's container.
-fn says(world: &mut World, pod: &str, line: &str) {
-    world.until(line, |world| (world.written_by(pod, "app")?.lines().last()? == line).then_some(()));
+fn wait_for_line(world: &mut World, pod: &str, line: &str) {
+    world.until(line, |world| (world.container_log(pod, "app")?.lines().last()? == line).then_some(()));
 }
 
 /// Waits until the container is waiting for this reason, with a message that contains the text.
-fn waits(world: &mut World, pod: &str, reason: &str, says: &str) {
+fn wait_for_reason(world: &mut World, pod: &str, reason: &str, says: &str) {
     world.pod_until(pod, |pod| {
         let waiting = &pod["status"]["containerStatuses"][0]["state"]["waiting"];
         waiting["reason"] == reason && waiting["message"].as_str().unwrap_or_default().contains(says)
@@ -37,18 +37,18 @@ fn pod_starts_once_referenced_objects_exist() {
         {"name": "B", "valueFrom": {"secretKeyRef": {"name": "key", "key": "b"}}},
     ]);
     world.create("web", &spec);
-    waits(&mut world, "web", "CreateContainerConfigError", "\"conf\" not found");
+    wait_for_reason(&mut world, "web", "CreateContainerConfigError", "\"conf\" not found");
     put(&world, "ConfigMap", "conf", &json!({"other": "1"}));
-    waits(&mut world, "web", "CreateContainerConfigError", "couldn't find key a in ConfigMap default/conf");
+    wait_for_reason(&mut world, "web", "CreateContainerConfigError", "couldn't find key a in ConfigMap default/conf");
     put(&world, "ConfigMap", "conf", &json!({"a": "1"}));
-    waits(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
+    wait_for_reason(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
     // The pod still waits after an agent crash.
     world.kill();
     world.start();
-    waits(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
+    wait_for_reason(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
     put(&world, "Secret", "key", &json!({"b": "Mg=="}));
     world.running("web");
-    says(&mut world, "web", "1 2");
+    wait_for_line(&mut world, "web", "1 2");
 
     let mut spec = shell("cat /conf/late; echo; sleep 1000");
     spec["volumes"] = json!([{"name": "conf", "configMap": {"name": "late"}}]);
@@ -57,7 +57,7 @@ fn pod_starts_once_referenced_objects_exist() {
     world.event("mounts", "FailedMount", "MountVolume.SetUp failed for volume \"conf\" : configmap \"late\" not found");
     put(&world, "ConfigMap", "late", &json!({"late": "than never"}));
     world.running("mounts");
-    says(&mut world, "mounts", "than never");
+    wait_for_line(&mut world, "mounts", "than never");
 }
 
 // spec: META-02, META-05
@@ -80,23 +80,23 @@ fn volume_files_follow_objects_and_labels() {
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "labels": {"app": "web"}}, "spec": spec});
     world.send("POST", PODS, &pod).ok();
     let before = world.running("web");
-    says(&mut world, "web", "0 old app=\"web\"");
+    wait_for_line(&mut world, "web", "0 old app=\"web\"");
     put(&world, "ConfigMap", "conf", &json!({"a": "1", "b": "1"}));
-    says(&mut world, "web", "1 old app=\"web\"");
+    wait_for_line(&mut world, "web", "1 old app=\"web\"");
     put(&world, "Secret", "key", &json!({"k": "bmV3"}));
-    says(&mut world, "web", "1 new app=\"web\"");
+    wait_for_line(&mut world, "web", "1 new app=\"web\"");
     let labels = json!({"metadata": {"labels": {"app": "shop"}}});
     world.send("PATCH", &format!("{PODS}/web"), &labels).ok();
-    says(&mut world, "web", "1 new app=\"shop\"");
+    wait_for_line(&mut world, "web", "1 new app=\"shop\"");
     let after = world.running("web");
     assert_eq!(before["status"]["containerStatuses"], after["status"]["containerStatuses"], "nothing was restarted");
 
     // Updates still arrive after the agent has been down.
     world.kill();
     world.start();
-    says(&mut world, "web", "1 new app=\"shop\"");
+    wait_for_line(&mut world, "web", "1 new app=\"shop\"");
     put(&world, "ConfigMap", "conf", &json!({"a": "2", "b": "2"}));
-    says(&mut world, "web", "2 new app=\"shop\"");
+    wait_for_line(&mut world, "web", "2 new app=\"shop\"");
 }
 
 // spec: META-05
@@ -110,10 +110,10 @@ fn volume_files_are_updated_atomically() {
     world.create("web", &spec);
     let pod = world.running("web");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
-    let folder = world.data.join(format!("pods/{uid}/volumes/conf"));
+    let directory = world.data.join(format!("pods/{uid}/volumes/conf"));
     // A reader of `..data` gets either all old or all new files, and every file exists at all times.
     let both = || {
-        let current = folder.join(std::fs::read_link(folder.join("..data")).expect("a link"));
+        let current = directory.join(std::fs::read_link(directory.join("..data")).expect("a link"));
         let read = |name: &str| std::fs::read_to_string(current.join(name));
         Some((read("a").ok()?, read("b").ok()?))
     };
@@ -121,7 +121,7 @@ fn volume_files_are_updated_atomically() {
         let value = value.to_string();
         put(&world, "ConfigMap", "conf", &json!({"a": value, "b": value}));
         world.until("the new files", |_| {
-            assert!(folder.join("a").exists() && folder.join("b").exists());
+            assert!(directory.join("a").exists() && directory.join("b").exists());
             // A directory that disappears while it is read was the old one.
             let (a, b) = both()?;
             assert_eq!(a, b);
@@ -147,10 +147,10 @@ fn file_key_ref_sets_a_variable() {
     ]);
     world.create("web", &spec);
     world.running("web");
-    says(&mut world, "web", "hello there none");
+    wait_for_line(&mut world, "web", "hello there none");
     spec["containers"][0]["env"] = json!([{"name": "OTHER", "valueFrom": from("OTHER", false)}]);
     world.create("lost", &spec);
-    waits(&mut world, "lost", "CreateContainerConfigError", "OTHER");
+    wait_for_reason(&mut world, "lost", "CreateContainerConfigError", "OTHER");
 }
 
 // spec: META-05
@@ -158,9 +158,9 @@ fn file_key_ref_sets_a_variable() {
 fn pod_is_evicted_when_volume_exceeds_limit() {
     let mut world = World::new(&[]);
     // 2 MiB.
-    let much = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done
+    let script = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done
         n=0; while [ $n -lt 32 ]; do echo $x >> /data/much; n=$((n + 1)); done; sleep 1000";
-    let mut spec = shell(much);
+    let mut spec = shell(script);
     spec["volumes"] = json!([{"name": "data", "emptyDir": {"sizeLimit": "1Mi"}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     world.create("greedy", &spec);

@@ -53,7 +53,7 @@ fn resize_applies_without_restart() {
     let after = world.pod_until("web", |pod| app(pod)["resources"] == resources("500m", "64Mi"));
     assert_eq!(app(&after)["containerID"], app(&before)["containerID"]);
     // Under the old limit, this would get the container OOM-killed.
-    world.husk_says(&["exec", "web", "--", "touch", "/data/go"]);
+    world.husk_stdout(&["exec", "web", "--", "touch", "/data/go"]);
     world.until("it has grown", |world| {
         let log = world.get(&format!("{PODS}/web/log"))?;
         (log.code == 200 && log.body.contains("grown")).then_some(())

@@ -4,7 +4,7 @@ use husk_core::Instant;
 use husk_store::{Batch, Boot, Expect, ObjectKey, Options, Store};
 use serde_json::{Value, json};
 
-use crate::static_pods::write;
+use crate::static_pods::write_manifest;
 use crate::world::{World, restarts, shell};
 
 /// A pod that appends a line to the file `shared/NAME` each time it runs.
@@ -53,7 +53,7 @@ fn never_policy_is_not_rerun_after_an_immediate_crash() {
 fn static_pod_without_a_mirror_is_not_rerun_after_crash() {
     let mut world = World::new(&[]);
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "job"}, "spec": migration(&world, "job")});
-    write(&world, "job.json", &pod.to_string());
+    write_manifest(&world, "job.json", &pod.to_string());
     world.running("job-edge-7");
     world.until("the container has run", |world| (runs(world, "job") > 0).then_some(()));
     world.kill();

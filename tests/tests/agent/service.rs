@@ -11,13 +11,13 @@ use crate::husk::{BAD_INPUT, command, output};
 use crate::world::{World, shell};
 
 /// Timeout for a notification.
-const STUCK: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A mock of systemd's notification socket. It reads continuously, because senders block otherwise.
-struct Manager(Receiver<String>);
+struct MockSystemd(Receiver<String>);
 
-impl Manager {
-    fn of(world: &mut World, watchdog: &str) -> Self {
+impl MockSystemd {
+    fn attach(world: &mut World, watchdog: &str) -> Self {
         let path = world.path("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket");
         world.environment = vec![("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", watchdog.into())];
@@ -32,12 +32,12 @@ impl Manager {
     }
 
     /// Waits for the next notification.
-    fn told(&self) -> String {
-        self.0.recv_timeout(STUCK).expect("a notification")
+    fn receive(&self) -> String {
+        self.0.recv_timeout(TIMEOUT).expect("a notification")
     }
 
     /// Returns the notifications received so far.
-    fn heard(&self) -> Vec<String> {
+    fn drain(&self) -> Vec<String> {
         self.0.try_iter().collect()
     }
 }
@@ -45,12 +45,12 @@ impl Manager {
 #[test]
 fn systemd_gets_ready_watchdog_and_stopping() {
     let mut world = World::without_agent(&[]);
-    let manager = Manager::of(&mut world, "300000");
+    let systemd = MockSystemd::attach(&mut world, "300000");
     world.launch();
-    assert_eq!(manager.told(), "READY=1");
+    assert_eq!(systemd.receive(), "READY=1");
     assert_eq!(world.get("/readyz").map(|answer| answer.code), Some(200), "READY=1 implies readiness");
     for _ in 0..5 {
-        assert_eq!(manager.told(), "WATCHDOG=1");
+        assert_eq!(systemd.receive(), "WATCHDOG=1");
     }
     let mut slow = shell("trap 'sleep 2; exit 0' TERM; while true; do sleep 1; done");
     slow["terminationGracePeriodSeconds"] = 20.into();
@@ -59,41 +59,41 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     // A reload does not stop the agent, so systemd is not notified.
     world.signal("HUP");
     world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));
-    assert!(manager.heard().iter().all(|told| told == "WATCHDOG=1"));
+    assert!(systemd.drain().iter().all(|told| told == "WATCHDOG=1"));
     world.signal("TERM");
-    while manager.told() != "STOPPING=1" {}
+    while systemd.receive() != "STOPPING=1" {}
     // The maximum shutdown time of regular and critical pods, plus one minute.
     assert_eq!(
-        std::iter::repeat_with(|| manager.told()).find(|told| told != "WATCHDOG=1").as_deref(),
+        std::iter::repeat_with(|| systemd.receive()).find(|told| told != "WATCHDOG=1").as_deref(),
         Some("EXTEND_TIMEOUT_USEC=240000000")
     );
     // The watchdog is still fed while the pods terminate.
-    assert_eq!(manager.told(), "WATCHDOG=1");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(systemd.receive(), "WATCHDOG=1");
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 #[test]
 fn no_keep_alive_without_watchdog() {
     let mut world = World::without_agent(&[]);
-    let manager = Manager::of(&mut world, "");
+    let systemd = MockSystemd::attach(&mut world, "");
     world.start();
-    assert_eq!(manager.told(), "READY=1");
-    assert_eq!(world.end(), Some(0));
-    assert_eq!(manager.told(), "STOPPING=1");
+    assert_eq!(systemd.receive(), "READY=1");
+    assert_eq!(world.terminate(), Some(0));
+    assert_eq!(systemd.receive(), "STOPPING=1");
 }
 
 #[test]
 fn hung_agent_stops_feeding_watchdog() {
     let mut world = World::without_agent(&[]);
-    let manager = Manager::of(&mut world, "300000");
+    let systemd = MockSystemd::attach(&mut world, "300000");
     world.start();
-    assert_eq!(manager.told(), "READY=1");
-    assert_eq!(manager.told(), "WATCHDOG=1");
+    assert_eq!(systemd.receive(), "READY=1");
+    assert_eq!(systemd.receive(), "WATCHDOG=1");
     world.signal("STOP");
     // Drain notifications that were sent earlier.
-    while manager.0.recv_timeout(Duration::from_secs(1)).is_ok() {}
+    while systemd.0.recv_timeout(Duration::from_secs(1)).is_ok() {}
     world.signal("CONT");
-    assert_eq!(manager.told(), "WATCHDOG=1");
+    assert_eq!(systemd.receive(), "WATCHDOG=1");
 }
 
 #[test]
@@ -101,30 +101,30 @@ fn installed_unit_starts_the_agent() {
     let mut world = World::without_agent(&[]);
     world.configure("husk: {nodeName: installed}\n");
     let (units, config) = (world.path("my units"), world.path("config.yaml").display().to_string());
-    let folder = units.display().to_string();
-    let install = output(&["install", "--units", &folder, "--config", &config]);
-    let said = String::from_utf8_lossy(&install.stdout).into_owned();
+    let directory = units.display().to_string();
+    let install = output(&["install", "--units", &directory, "--config", &config]);
+    let report = String::from_utf8_lossy(&install.stdout).into_owned();
     assert!(install.status.success(), "{install:?}");
     let unit = units.join("husk.service");
-    assert!(said.contains(&format!("wrote {}\n", unit.display())) && said.contains("enable --now husk"), "{said}");
+    assert!(report.contains(&format!("wrote {}\n", unit.display())) && report.contains("enable --now husk"), "{report}");
     let text = std::fs::read_to_string(&unit).expect("it was written");
     let printed = output(&["install", "--print", "--config", &config]).stdout;
     assert_eq!(text, String::from_utf8_lossy(&printed));
     if let Some(analyze) = SYSTEMD_ANALYZE.check_some(find_program("systemd-analyze")) {
         let verified = Command::new(analyze).args(["verify", "--man=no"]).arg(&unit).output().expect("it starts");
-        let complaints = String::from_utf8_lossy(&verified.stderr).into_owned();
-        let about_it: Vec<&str> = complaints.lines().filter(|line| line.contains("husk")).collect();
-        assert!(verified.status.success() && about_it.is_empty(), "{complaints}");
+        let warnings = String::from_utf8_lossy(&verified.stderr).into_owned();
+        let relevant: Vec<&str> = warnings.lines().filter(|line| line.contains("husk")).collect();
+        assert!(verified.status.success() && relevant.is_empty(), "{warnings}");
     }
     // The unit's command line starts a working agent.
     let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("an ExecStart line");
-    let mut words = line.split(' ');
-    let mut agent = Command::new(words.next().expect("a program"));
-    agent.args(words).env("HUSK_SOCKET", world.path("husk.sock")).env("HUSK_DATA_DIR", &world.data);
+    let mut args = line.split(' ');
+    let mut agent = Command::new(args.next().expect("a program"));
+    agent.args(args).env("HUSK_SOCKET", world.path("husk.sock")).env("HUSK_DATA_DIR", &world.data);
     world.launch_as(agent);
-    world.answers();
+    world.wait_until_serving();
     assert_eq!(world.get("/api/v1/nodes/installed").expect("a response").code, 200);
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 #[test]
@@ -134,8 +134,8 @@ fn install_rejects_invalid_configuration() {
     let mut install = command();
     install.args(["install", "--units"]).arg(world.path("units")).arg("--config").arg(world.path("config.yaml"));
     let refused = install.output().expect("husk starts");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(refused.status.code(), Some(BAD_INPUT), "{said}");
-    assert!(said.contains("config.yaml") && said.contains("maxPods"), "{said}");
+    let report = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(BAD_INPUT), "{report}");
+    assert!(report.contains("config.yaml") && report.contains("maxPods"), "{report}");
     assert!(!world.path("units").exists());
 }

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::husk::output;
-use crate::static_pods::{MANIFEST, write};
+use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{PODS, World, is_ready, restarts, shell, sleeper};
 
-const MANY: usize = 30;
+const POD_COUNT: usize = 30;
 
 /// Returns a pod that, on SIGTERM, waits a second and then appends its name to a shared file.
 fn writer(world: &World, name: &str) -> Value {
@@ -31,9 +31,9 @@ fn loaded_node_stops_in_order_and_rejects_second_agent() {
     let mut critical = writer(&world, "critical");
     critical["priority"] = 2_000_000_000.into();
     world.create("critical", &critical);
-    for n in 0..MANY {
+    for n in 0..POD_COUNT {
         world.create(&format!("p{n}"), &writer(&world, &format!("p{n}")));
-        if n == MANY / 2 {
+        if n == POD_COUNT / 2 {
             let (data, other) = (world.data.display().to_string(), world.path("other.sock").display().to_string());
             let refused = output(&["agent", "--data-dir", &data, "--socket", &other]);
             let stderr = String::from_utf8_lossy(&refused.stderr);
@@ -42,15 +42,15 @@ fn loaded_node_stops_in_order_and_rejects_second_agent() {
         }
     }
     let before = world.until("all are ready", all_ready);
-    assert_eq!(before.len(), MANY + 1);
+    assert_eq!(before.len(), POD_COUNT + 1);
     assert!(before.iter().all(|pod| restarts(pod) == 0), "the second agent touched nothing");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
     let order = std::fs::read_to_string(world.path("shared/order")).expect("they wrote");
     let order: Vec<&str> = order.lines().collect();
-    assert_eq!((order.len(), order.last()), (MANY + 1, Some(&"critical")), "{order:?}");
+    assert_eq!((order.len(), order.last()), (POD_COUNT + 1, Some(&"critical")), "{order:?}");
     world.start();
     let after = world.until("all resume", all_ready);
-    assert_eq!(after.len(), MANY + 1);
+    assert_eq!(after.len(), POD_COUNT + 1);
     let uids = |pods: &[Value]| pods.iter().map(|pod| pod["metadata"]["uid"].to_string()).collect::<Vec<_>>();
     assert_eq!(uids(&after), uids(&before));
 }
@@ -59,15 +59,15 @@ fn loaded_node_stops_in_order_and_rejects_second_agent() {
 #[test]
 fn interrupted_shutdown_completes_after_restart() {
     let mut world = World::configured("shutdownGracePeriod: 30s\n");
-    let mut deaf = shell("trap '' TERM; while true; do sleep 1; done");
-    deaf["terminationGracePeriodSeconds"] = 600.into();
+    let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
+    ignores_term["terminationGracePeriodSeconds"] = 600.into();
     for name in ["a", "b", "c"] {
-        world.create(name, &deaf);
+        world.create(name, &ignores_term);
     }
-    let mut once = deaf.clone();
+    let mut once = ignores_term.clone();
     once["restartPolicy"] = "Never".into();
     world.create("once", &once);
-    world.create("leaving", &deaf);
+    world.create("leaving", &ignores_term);
     let before = world.until("all are ready", |world| all_ready(world).filter(|pods| pods.len() == 5));
     world.delete("leaving");
     world.pod_until("leaving", |pod| !pod["metadata"]["deletionTimestamp"].is_null());
@@ -105,17 +105,17 @@ fn clean_restart_keeps_uid_restart_count_and_volumes() {
         "name": "init", "image": "busybox", "command": ["sh", "-c", "echo init >> /data/log"], "volumeMounts": mount,
     }]);
     world.create("web", &spec);
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     let (first, beacon) = (world.running("web"), world.running("beacon-edge-7"));
     let mut expected = "init\nstart\n".to_owned();
     for round in 0..3 {
-        world.until("the log of the volume", |world| world.written_by("web", "app").filter(|log| *log == expected));
+        world.until("the log of the volume", |world| world.container_log("web", "app").filter(|log| *log == expected));
         let pod = world.running("web");
         assert_eq!((&pod["metadata"]["uid"], restarts(&pod)), (&first["metadata"]["uid"], round), "{pod}");
         assert_eq!(pod["status"]["podIP"], first["status"]["podIP"]);
         let pod = world.running("beacon-edge-7");
         assert_eq!((&pod["metadata"]["uid"], restarts(&pod)), (&beacon["metadata"]["uid"], round), "{pod}");
-        assert_eq!(world.end(), Some(0), "{}", world.log());
+        assert_eq!(world.terminate(), Some(0), "{}", world.log());
         world.start();
         expected += "stop\nstart\n";
     }
@@ -137,7 +137,7 @@ fn restart_a_thousand_pods(configuration: &str) -> [Vec<Value>; 2] {
         world.until("all are ready", all_ready)
     };
     let before = all_running(&mut world);
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.start();
     let after = all_running(&mut world);
     assert_eq!((before.len(), after.len()), (1000, 1000));
@@ -167,7 +167,7 @@ fn shutdown_with_grace_period_recreates_a_thousand_pods() {
 #[test]
 fn pending_pods_do_not_displace_recreated_pods() {
     let mut world = World::configured("shutdownGracePeriod: 30s\nmaxPods: 2\n");
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     world.running("beacon-edge-7");
     world.create("web", &shell("sleep 1000"));
     world.running("web");
@@ -175,7 +175,7 @@ fn pending_pods_do_not_displace_recreated_pods() {
         world.create(name, &shell("sleep 1000"));
         world.event(name, "FailedScheduling", "Too many pods");
     }
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.start();
     world.running("beacon-edge-7");
     world.running("web");
@@ -190,9 +190,9 @@ fn rejected_static_pod_is_admitted_again_at_the_next_start() {
     let mut world = World::configured("maxPods: 1\n");
     world.create("web", &shell("sleep 1000"));
     world.running("web");
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     world.pod_until("beacon-edge-7", |pod| pod["status"]["reason"] == "OutOfpods");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.configure("maxPods: 2\n");
     world.start();
     world.running("beacon-edge-7");

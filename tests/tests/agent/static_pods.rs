@@ -13,7 +13,7 @@ spec:
   - {name: app, image: busybox, command: [sh, -c, sleep 1000]}
 ";
 
-pub(crate) fn write(world: &World, name: &str, text: &str) {
+pub(crate) fn write_manifest(world: &World, name: &str, text: &str) {
     let hidden = world.path("manifests").join(format!(".{name}"));
     std::fs::write(&hidden, text).expect("written");
     std::fs::rename(hidden, world.path("manifests").join(name)).expect("renamed");
@@ -23,7 +23,7 @@ pub(crate) fn write(world: &World, name: &str, text: &str) {
 #[test]
 fn deleted_mirror_pod_is_recreated() {
     let mut world = World::new(&[]);
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     let first = world.running("beacon-edge-7");
     assert_eq!(first["metadata"]["annotations"]["kubernetes.io/config.source"], "file");
     world.delete("beacon-edge-7");
@@ -38,18 +38,18 @@ fn deleted_mirror_pod_is_recreated() {
 #[test]
 fn deleting_a_mirror_pod_returns_and_leaves_the_container_running() {
     let mut world = World::new(&[]);
-    write(&world, "beacon.yaml", &MANIFEST.replace("sleep 1000", "echo hello && sleep 1000"));
+    write_manifest(&world, "beacon.yaml", &MANIFEST.replace("sleep 1000", "echo hello && sleep 1000"));
     let mut mirrors = vec![world.running("beacon-edge-7")];
     for flags in [&[][..], &["--force", "--grace-period=0"]] {
-        world.husk_says(&[&["delete", "pod", "beacon-edge-7", "--timeout=60s"], flags].concat());
+        world.husk_stdout(&[&["delete", "pod", "beacon-edge-7", "--timeout=60s"], flags].concat());
         let mirror = world.running("beacon-edge-7");
         assert!(mirrors.iter().all(|old| old["metadata"]["uid"] != mirror["metadata"]["uid"]), "{mirror}");
         assert_eq!(mirror["status"]["containerStatuses"][0]["restartCount"], 0);
         mirrors.push(mirror);
     }
-    world.until("its log", |world| world.written_by("beacon-edge-7", "app").filter(|log| log == "hello\n"));
-    assert_eq!(world.husk_says(&["exec", "beacon-edge-7", "--", "echo", "inside"]), "inside\n");
-    assert!(world.husk_says(&["describe", "pod", "beacon-edge-7"]).contains("Container started"));
+    world.until("its log", |world| world.container_log("beacon-edge-7", "app").filter(|log| log == "hello\n"));
+    assert_eq!(world.husk_stdout(&["exec", "beacon-edge-7", "--", "echo", "inside"]), "inside\n");
+    assert!(world.husk_stdout(&["describe", "pod", "beacon-edge-7"]).contains("Container started"));
     world.kill();
     world.start();
     let restored = world.running("beacon-edge-7");
@@ -63,8 +63,8 @@ fn deleting_a_mirror_pod_returns_and_leaves_the_container_running() {
 #[test]
 fn static_pods_resume_unless_manifest_was_removed() {
     let mut world = World::new(&[]);
-    write(&world, "stays.yaml", &MANIFEST.replace("beacon", "stays"));
-    write(&world, "goes.yaml", &MANIFEST.replace("beacon", "goes"));
+    write_manifest(&world, "stays.yaml", &MANIFEST.replace("beacon", "stays"));
+    write_manifest(&world, "goes.yaml", &MANIFEST.replace("beacon", "goes"));
     let before = world.running("stays-edge-7");
     world.running("goes-edge-7");
     // A mirror pod is on disk once the API has returned it.
@@ -82,11 +82,11 @@ fn static_pods_resume_unless_manifest_was_removed() {
 #[test]
 fn relative_images_resolve_after_crash() {
     let mut world = World::new(&[]);
-    let folder = world.path("manifests");
+    let directory = world.path("manifests");
     let guest = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;
-    std::fs::write(folder.join("app.wat"), guest).expect("written");
-    std::fs::create_dir(folder.join("site")).expect("a directory");
-    std::fs::write(folder.join("site/page"), "beside\n").expect("written");
+    std::fs::write(directory.join("app.wat"), guest).expect("written");
+    std::fs::create_dir(directory.join("site")).expect("a directory");
+    std::fs::write(directory.join("site/page"), "beside\n").expect("written");
     let containers = "  - {name: app, image: ./app.wat}
   - name: reader
     image: busybox
@@ -96,7 +96,7 @@ fn relative_images_resolve_after_crash() {
   - {name: site, image: {reference: ./site}}
 ";
     let (head, _) = MANIFEST.split_once("  - {name: app").expect("a container");
-    write(&world, "beacon.yaml", &format!("{head}{containers}"));
+    write_manifest(&world, "beacon.yaml", &format!("{head}{containers}"));
     let before = world.running("beacon-edge-7");
     world.kill();
     world.start();
@@ -111,11 +111,11 @@ fn relative_images_resolve_after_crash() {
 #[test]
 fn invalid_edit_is_reported_and_pod_keeps_running() {
     let mut world = World::new(&[]);
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     let first = world.running("beacon-edge-7");
-    write(&world, "beacon.yaml", &MANIFEST.replace("image:", "imago:"));
-    let told = world.event("beacon-edge-7", "FailedValidation", "Error validating pod beacon-edge-7 from file");
-    assert!(told.contains("beacon.yaml") && told.contains("imago"), "{told}");
+    write_manifest(&world, "beacon.yaml", &MANIFEST.replace("image:", "imago:"));
+    let message = world.event("beacon-edge-7", "FailedValidation", "Error validating pod beacon-edge-7 from file");
+    assert!(message.contains("beacon.yaml") && message.contains("imago"), "{message}");
     let mut describe = crate::husk::command();
     describe.args(["describe", "pod", "beacon-edge-7"]).env("HUSK_SOCKET", world.path("husk.sock"));
     let described = describe.output().expect("husk starts");
@@ -123,17 +123,17 @@ fn invalid_edit_is_reported_and_pod_keeps_running() {
     assert!(described.contains("FailedValidation") && described.contains("imago"), "{described}");
     // Errors in files that belong to no pod are aggregated into events of the node.
     for n in 0..50 {
-        write(&world, &format!("junk-{n:02}.yaml"), "this is no manifest\n");
+        write_manifest(&world, &format!("junk-{n:02}.yaml"), "this is no manifest\n");
     }
     world.event("edge-7", "FailedValidation", "Errors in 50 files of static pods, ignoring; the first: ");
     let events = world.get("/api/v1/namespaces/default/events").expect("a response").ok();
-    let is_it = |event: &&serde_json::Value| event["reason"] == "FailedValidation";
-    let events = events["items"].as_array().expect("a list").iter().filter(is_it).count();
+    let is_validation_error = |event: &&serde_json::Value| event["reason"] == "FailedValidation";
+    let events = events["items"].as_array().expect("a list").iter().filter(is_validation_error).count();
     assert!(events < 12, "{events} events");
     let runs = world.running("beacon-edge-7");
     assert_eq!(first["status"]["containerStatuses"], runs["status"]["containerStatuses"]);
     // The corrected file has different content, so it creates a new pod.
-    write(&world, "beacon.yaml", &MANIFEST.replace("1000", "2000"));
+    write_manifest(&world, "beacon.yaml", &MANIFEST.replace("1000", "2000"));
     let uid = first["metadata"]["uid"].clone();
     world.pod_until("beacon-edge-7", |pod| pod["status"]["phase"] == "Running" && pod["metadata"]["uid"] != uid);
 }
@@ -143,22 +143,22 @@ fn invalid_edit_is_reported_and_pod_keeps_running() {
 fn unreadable_manifest_at_restart_stops_no_pod() {
     let mut world = World::new(&[]);
     for name in ["broken", "gone"] {
-        write(&world, &format!("{name}.yaml"), &MANIFEST.replace("beacon", name));
+        write_manifest(&world, &format!("{name}.yaml"), &MANIFEST.replace("beacon", name));
     }
     let uid = |pod: &serde_json::Value| pod["metadata"]["uid"].clone();
     let [broken, gone] = ["broken-edge-7", "gone-edge-7"].map(|name| uid(&world.running(name)));
     world.kill();
     // Simulate a manifest disk that is mounted late.
-    let (folder, away) = (world.path("manifests"), world.path("away"));
-    std::fs::rename(&folder, &away).expect("renamed");
+    let (directory, away) = (world.path("manifests"), world.path("away"));
+    std::fs::rename(&directory, &away).expect("renamed");
     world.start();
     world.event("edge-7", "FailedValidation", "can't list the static pod directory");
     assert_eq!(uid(&world.running("broken-edge-7")), broken);
     assert_eq!(uid(&world.running("gone-edge-7")), gone);
     world.kill();
-    std::fs::rename(&away, &folder).expect("renamed");
-    write(&world, "broken.yaml", "kind: Pod\nspec: {");
-    std::fs::remove_file(folder.join("gone.yaml")).expect("removed");
+    std::fs::rename(&away, &directory).expect("renamed");
+    write_manifest(&world, "broken.yaml", "kind: Pod\nspec: {");
+    std::fs::remove_file(directory.join("gone.yaml")).expect("removed");
     world.start();
     world.gone("gone-edge-7");
     world.event("broken-edge-7", "FailedValidation", "broken.yaml");
@@ -169,7 +169,7 @@ fn unreadable_manifest_at_restart_stops_no_pod() {
 #[test]
 fn renamed_manifest_keeps_its_pod() {
     let mut world = World::new(&[]);
-    write(&world, "old.yaml", MANIFEST);
+    write_manifest(&world, "old.yaml", MANIFEST);
     let first = world.running("beacon-edge-7");
     let [old, new] = ["old.yaml", "new.yaml"].map(|name| world.path("manifests").join(name));
     std::fs::rename(old, new).expect("renamed");
@@ -180,7 +180,7 @@ fn renamed_manifest_keeps_its_pod() {
     }
     assert_eq!(moved["status"]["containerStatuses"], first["status"]["containerStatuses"]);
     // The pod is tracked under the new name, even if the file is invalid when the agent restarts.
-    write(&world, "new.yaml", "kind: Pod\nspec: {");
+    write_manifest(&world, "new.yaml", "kind: Pod\nspec: {");
     world.kill();
     world.start();
     world.event("beacon-edge-7", "FailedValidation", "new.yaml");
@@ -191,7 +191,7 @@ fn renamed_manifest_keeps_its_pod() {
 #[test]
 fn corrupt_state_is_quarantined_and_static_pods_run() {
     let mut world = World::new(&[]);
-    write(&world, "beacon.yaml", MANIFEST);
+    write_manifest(&world, "beacon.yaml", MANIFEST);
     world.create("web", &shell("sleep 1000"));
     world.running("web");
     world.running("beacon-edge-7");
@@ -222,17 +222,17 @@ fn corrupt_state_keeps_static_pod_volumes() {
     let script = "for v in disk memory; do echo $v >> /$v/kept; cat /$v/kept; done; sleep 1000";
     let with_volumes =
         MANIFEST.replace("sh, -c, sleep 1000]", &format!("sh, -c, {script:?}]")).replace("busybox,", MOUNTS);
-    write(&world, "beacon.yaml", &format!("{with_volumes}{VOLUMES}"));
+    write_manifest(&world, "beacon.yaml", &format!("{with_volumes}{VOLUMES}"));
     world.create("web", &shell("sleep 1000"));
     let (web, beacon) = (world.running("web"), world.running("beacon-edge-7"));
-    let says = |world: &mut World, wanted: &str| {
-        world.until(wanted, |world| world.written_by("beacon-edge-7", "app").filter(|log| log == wanted));
+    let wait_for_log = |world: &mut World, wanted: &str| {
+        world.until(wanted, |world| world.container_log("beacon-edge-7", "app").filter(|log| log == wanted));
     };
-    says(&mut world, "disk\nmemory\n");
+    wait_for_log(&mut world, "disk\nmemory\n");
     world.kill();
     // In addition, the manifest disk is mounted late, and the agent restarts before that.
-    let (folder, away) = (world.path("manifests"), world.path("away"));
-    std::fs::rename(&folder, &away).expect("renamed");
+    let (directory, away) = (world.path("manifests"), world.path("away"));
+    std::fs::rename(&directory, &away).expect("renamed");
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     for _ in 0..2 {
         world.start();
@@ -240,10 +240,10 @@ fn corrupt_state_keeps_static_pod_volumes() {
         world.kill();
     }
     world.start();
-    std::fs::rename(&away, &folder).expect("renamed");
+    std::fs::rename(&away, &directory).expect("renamed");
     let after = world.running("beacon-edge-7");
     assert_eq!(beacon["metadata"]["uid"], after["metadata"]["uid"]);
-    says(&mut world, "disk\ndisk\nmemory\nmemory\n");
+    wait_for_log(&mut world, "disk\ndisk\nmemory\nmemory\n");
     // The directory of a pod that is unknown after the loss is removed.
     let left = world.path("data/pods").join(web["metadata"]["uid"].as_str().expect("a UID"));
     world.until("it is removed", |_| (!left.exists()).then_some(()));

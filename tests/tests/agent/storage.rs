@@ -18,7 +18,7 @@ fn writer(limit: &str) -> Value {
 fn pod_over_ephemeral_storage_limit_is_evicted() {
     let mut world = World::new(&[]);
     world.create("modest", &writer("10Mi"));
-    world.until("all is written", |world| world.written_by("modest", "app").filter(|log| log.contains("written")));
+    world.until("all is written", |world| world.container_log("modest", "app").filter(|log| log.contains("written")));
     world.create("greedy", &writer("1Mi"));
     let pod = world.pod_until("greedy", |pod| pod["status"]["phase"] == "Failed");
     let status = &pod["status"];

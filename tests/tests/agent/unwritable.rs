@@ -7,17 +7,17 @@ use std::path::Path;
 use crate::world::{World, shell};
 
 /// Wrapper that drops `CAP_DAC_OVERRIDE`, so that file permissions apply to root too.
-const NOBODY_SPECIAL: &[&str] = &["setpriv", "--bounding-set=-dac_override"];
+const NO_DAC_OVERRIDE: &[&str] = &["setpriv", "--bounding-set=-dac_override"];
 
-fn allow(folder: &Path, mode: u32) {
-    fs::set_permissions(folder, Permissions::from_mode(mode)).expect("the test owns it");
+fn chmod(directory: &Path, mode: u32) {
+    fs::set_permissions(directory, Permissions::from_mode(mode)).expect("the test owns it");
 }
 
 fn world() -> World {
     let mut world = World::without_agent(&[]);
     let is_root = fs::metadata("/proc/self").is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) == 0);
     if is_root {
-        world.under = NOBODY_SPECIAL;
+        world.wrapper = NO_DAC_OVERRIDE;
     }
     world
 }
@@ -26,17 +26,17 @@ fn world() -> World {
 fn unwritable_data_directory_fails_startup() {
     let mut world = world();
     fs::create_dir(&world.data).expect("a directory");
-    allow(&world.data, 0o500);
-    let code = world.ends();
-    allow(&world.data, 0o700);
+    chmod(&world.data, 0o500);
+    let code = world.run_to_exit();
+    chmod(&world.data, 0o700);
     let log = world.log();
     assert_eq!(code, Some(2), "{log}");
-    for said in [&*world.data.display().to_string(), "give the agent's user write access", "--data-dir"] {
-        assert!(log.contains(said), "{said}: {log}");
+    for expected in [&*world.data.display().to_string(), "give the agent's user write access", "--data-dir"] {
+        assert!(log.contains(expected), "{expected}: {log}");
     }
     // The directory is intact, so the agent starts once it has permission.
     world.start();
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 #[test]
@@ -46,12 +46,12 @@ fn temporarily_unwritable_directory_stops_no_pod() {
     world.create("web", &shell("sleep 100000"));
     let before = world.running("web");
     let pods = world.data.join("pods");
-    allow(&pods, 0o500);
+    chmod(&pods, 0o500);
     world.create("late", &shell("sleep 100000"));
     world.event("late", "FailedCreatePodSandBox", "Permission denied");
     let same = world.running("web");
     assert_eq!(before["status"]["containerStatuses"], same["status"]["containerStatuses"]);
-    allow(&pods, 0o700);
+    chmod(&pods, 0o700);
     world.running("late");
-    assert_eq!(world.end(), Some(0), "{}", world.log());
+    assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

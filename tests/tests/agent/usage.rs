@@ -28,7 +28,7 @@ fn top_shows_pod_and_node_usage() {
     world.running("idle");
     // Wait until a complete measurement window has passed.
     let cells = world.until("it is measured", |world| {
-        let listed = world.husk_says(&["top", "pod", "--no-headers"]);
+        let listed = world.husk_stdout(&["top", "pod", "--no-headers"]);
         let rows: Vec<Vec<String>> =
             listed.lines().map(|line| line.split_whitespace().map(str::to_owned).collect()).collect();
         (rows.len() == 2 && number(&rows[0][1]) >= 80).then_some(rows)
@@ -38,9 +38,9 @@ fn top_shows_pod_and_node_usage() {
     assert!(number(&busy[1]) <= 110, "more than its limit: {busy:?}");
     assert!(number(&idle[1]) <= 5, "it sleeps: {idle:?}");
     assert!((1..64).contains(&number(&busy[2])), "{busy:?}");
-    let containers = world.husk_says(&["top", "pod", "busy", "--containers"]);
+    let containers = world.husk_stdout(&["top", "pod", "busy", "--containers"]);
     assert!(containers.starts_with("POD    NAME   CPU(cores)   MEMORY(bytes)\nbusy   app "), "{containers}");
-    let node = world.husk_says(&["top", "node"]);
+    let node = world.husk_stdout(&["top", "node"]);
     assert!(node.contains("edge-7") && !node.contains("unknown"), "{node}");
 
     let metrics = world.get(&format!("{METRICS}/namespaces/default/pods/busy")).expect("a response").ok();
@@ -55,16 +55,16 @@ fn top_shows_pod_and_node_usage() {
     // The same values are exported for Prometheus.
     let text = world.get("/metrics").expect("a response").body;
     let labels = r#"{container="app",pod="busy",namespace="default"}"#;
-    let figure = |name: &str| -> f64 {
+    let metric = |name: &str| -> f64 {
         let line = text.lines().find_map(|line| line.strip_prefix(&format!("{name}{labels} ")));
         line.unwrap_or_else(|| panic!("no {name} in\n{text}")).parse().expect("a number")
     };
-    assert!(figure("container_cpu_usage_seconds_total") > 0.5);
-    assert!(figure("husk_container_fuel_total") > 1e6);
+    assert!(metric("container_cpu_usage_seconds_total") > 0.5);
+    assert!(metric("husk_container_fuel_total") > 1e6);
     let (periods, throttled) =
-        (figure("container_cpu_cfs_periods_total"), figure("container_cpu_cfs_throttled_periods_total"));
+        (metric("container_cpu_cfs_periods_total"), metric("container_cpu_cfs_throttled_periods_total"));
     assert!(throttled > 0.0 && throttled <= periods);
-    assert!(figure("container_cpu_cfs_throttled_seconds_total") > 0.0);
-    assert_eq!(figure("container_spec_memory_limit_bytes"), f64::from(64 << 20));
-    assert!(figure("container_memory_max_usage_bytes") >= figure("container_memory_working_set_bytes"));
+    assert!(metric("container_cpu_cfs_throttled_seconds_total") > 0.0);
+    assert_eq!(metric("container_spec_memory_limit_bytes"), f64::from(64 << 20));
+    assert!(metric("container_memory_max_usage_bytes") >= metric("container_memory_working_set_bytes"));
 }

@@ -9,22 +9,22 @@ use serde_json::{Value, json};
 use crate::world::{World, shell};
 
 /// Number of IDs in the range of a pod with `hostUsers: false`.
-const IDS: u32 = 65_536;
+const IDS_PER_POD: u32 = 65_536;
 
 fn owner(path: &Path) -> (u32, u32) {
-    let about = fs::symlink_metadata(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    (about.uid(), about.gid())
+    let metadata = fs::symlink_metadata(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    (metadata.uid(), metadata.gid())
 }
 
 /// Returns the user and group of this test, which the agent inherits.
-fn own() -> (u32, u32) {
+fn own_ids() -> (u32, u32) {
     // The `/proc/self` symlink itself is owned by root.
     owner(Path::new("/proc/self/stat"))
 }
 
 /// Without root, a test checks only how an unprivileged agent behaves, and is reported as skipped.
 fn is_root() -> bool {
-    husk_prerequisites::ROOT.check(own().0 == 0)
+    husk_prerequisites::ROOT.check(own_ids().0 == 0)
 }
 
 fn volume(world: &World, pod: &Value, name: &str) -> PathBuf {
@@ -42,7 +42,7 @@ fn with_data(mut spec: Value) -> Value {
 #[test]
 fn file_modes_ignore_the_agents_umask() {
     let mut world = World::without_agent(&[]);
-    world.under = &["sh", "-c", "umask 077; exec \"$0\" \"$@\""];
+    world.wrapper = &["sh", "-c", "umask 077; exec \"$0\" \"$@\""];
     world.start();
     let mut spec = with_data(shell("cat /etc/hosts > /data/hosts && cat /etc/hostname > /data/hostname; sleep 1000"));
     spec["securityContext"] = json!({"runAsUser": 1000, "fsGroup": 3000});
@@ -98,12 +98,12 @@ fn file_access_uses_the_pods_user_and_groups() {
     let data = volume(&world, &pod, "data");
     let read = |name: &str| fs::read_to_string(data.join(name)).expect("it exists");
     if !is_root() {
-        assert_eq!([owner(&host.join("folder/file")), owner(&data.join("made"))], [own(); 2]);
+        assert_eq!([owner(&host.join("folder/file")), owner(&data.join("made"))], [own_ids(); 2]);
         return;
     }
-    let of_pod = (1000, 2000);
+    let pod_ids = (1000, 2000);
     for made in ["folder", "folder/file", "probed"] {
-        assert_eq!(owner(&host.join(made)), of_pod, "{made}");
+        assert_eq!(owner(&host.join(made)), pod_ids, "{made}");
     }
     // As with any setgid directory, new files inherit its group.
     assert_eq!((owner(&data), owner(&data.join("made"))), ((0, 3000), (1000, 3000)));
@@ -125,11 +125,11 @@ fn run_as_non_root_defaults_to_nobody() {
     let pod = world.running("web");
     let made = volume(&world, &pod, "data").join("made");
     world.until("it has written", |_| made.exists().then_some(()));
-    assert_eq!(owner(&made), if is_root() { (65_534, 65_534) } else { own() });
+    assert_eq!(owner(&made), if is_root() { (65_534, 65_534) } else { own_ids() });
 }
 
 /// Returns `user.linux` and `volumeMounts` from a container's status.
-fn shown(pod: &Value, list: &str, n: usize) -> (Value, Value) {
+fn user_and_mounts(pod: &Value, list: &str, n: usize) -> (Value, Value) {
     let status = &pod["status"][list][n];
     (status["user"]["linux"].clone(), status["volumeMounts"].clone())
 }
@@ -157,29 +157,29 @@ fn status_reports_user_and_volume_mounts() {
     world.create("web", &spec);
     let runs = |pod: &Value| !pod["status"]["containerStatuses"][0]["state"]["running"].is_null();
     let pod = world.pod_until("web", runs);
-    let (user, group) = own();
+    let (user, group) = own_ids();
     let mounted = json!({"name": "data", "mountPath": "/data"});
-    let expected = |mine: Value, own_group: u32| match is_root() {
-        true => mine,
+    let expected = |as_root: Value, own_group: u32| match is_root() {
+        true => as_root,
         false => json!({"uid": user, "gid": own_group}),
     };
-    let without_more = |mut linux: Value| {
+    let without_extra_groups = |mut linux: Value| {
         if !is_root() {
             linux.as_object_mut().expect("a user").remove("supplementalGroups").expect("some groups");
         }
         linux
     };
     let check = |pod: &Value| {
-        let (linux, mounts) = shown(pod, "containerStatuses", 0);
-        let mine = json!({"uid": 1000, "gid": 2000, "supplementalGroups": [2000, 3000, 4000]});
-        assert_eq!(without_more(linux), expected(mine, group));
+        let (linux, mounts) = user_and_mounts(pod, "containerStatuses", 0);
+        let as_root = json!({"uid": 1000, "gid": 2000, "supplementalGroups": [2000, 3000, 4000]});
+        assert_eq!(without_extra_groups(linux), expected(as_root, group));
         let plain = json!({"name": "data", "mountPath": "/plain", "readOnly": true, "recursiveReadOnly": "Disabled"});
         let all = json!({"name": "data", "mountPath": "/all", "readOnly": true, "recursiveReadOnly": "Enabled"});
         assert_eq!(mounts, json!([mounted, plain, all]));
-        assert_eq!(shown(pod, "containerStatuses", 1), (Value::Null, json!([mounted])));
-        let (linux, mounts) = shown(pod, "initContainerStatuses", 0);
-        let mine = json!({"uid": 7, "gid": 2000, "supplementalGroups": [2000, 3000, 4000]});
-        assert_eq!((without_more(linux), mounts), (expected(mine, group), Value::Null));
+        assert_eq!(user_and_mounts(pod, "containerStatuses", 1), (Value::Null, json!([mounted])));
+        let (linux, mounts) = user_and_mounts(pod, "initContainerStatuses", 0);
+        let as_root = json!({"uid": 7, "gid": 2000, "supplementalGroups": [2000, 3000, 4000]});
+        assert_eq!((without_extra_groups(linux), mounts), (expected(as_root, group), Value::Null));
     };
     check(&pod);
     // The status of a completed init container survives an agent restart.
@@ -203,18 +203,18 @@ fn user_namespaced_pod_gets_its_own_id_range() {
         let data = volume(world, &pod, "data");
         world.until("it has written", |_| data.join("done").exists().then_some(()));
         if is_root() {
-            let asked = json!(pod["spec"]["securityContext"]["runAsUser"].as_i64().unwrap_or(0));
-            assert_eq!(shown(&pod, "containerStatuses", 0).0["uid"], asked, "the pod's own ids are shown");
+            let requested = json!(pod["spec"]["securityContext"]["runAsUser"].as_i64().unwrap_or(0));
+            assert_eq!(user_and_mounts(&pod, "containerStatuses", 0).0["uid"], requested, "the pod's own ids are shown");
         }
         (owner(&data), owner(&data.join("made")))
     };
     let (first, second) = (range(&mut world, "first"), range(&mut world, "second"));
     if !is_root() {
-        assert_eq!([first.0, first.1, second.0, second.1], [own(); 4]);
+        assert_eq!([first.0, first.1, second.0, second.1], [own_ids(); 4]);
         return;
     }
     for (uid, gid) in [first.0, second.0] {
-        assert!(uid == gid && uid >= IDS && uid % IDS == 0, "{uid} {gid}");
+        assert!(uid == gid && uid >= IDS_PER_POD && uid % IDS_PER_POD == 0, "{uid} {gid}");
     }
     assert_ne!(first.0, second.0);
     assert_eq!(first.1, first.0);
@@ -227,21 +227,21 @@ fn user_namespaced_pod_gets_its_own_id_range() {
     world.create("third", &spec);
     let third = range(&mut world, "third");
     assert!(![first.0, second.0].contains(&third.0), "{third:?}");
-    let figure = |world: &World, name: &str| {
+    let metric = |world: &World, name: &str| {
         let text = world.get("/metrics").expect("a response").body;
         let text = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
         text.unwrap_or_else(|| panic!("no {name}"))
     };
-    assert_eq!(figure(&world, "kubelet_started_user_namespaced_pods_total"), 3.0);
-    assert_eq!(figure(&world, "kubelet_started_user_namespaced_pods_errors_total"), 0.0);
+    assert_eq!(metric(&world, "kubelet_started_user_namespaced_pods_total"), 3.0);
+    assert_eq!(metric(&world, "kubelet_started_user_namespaced_pods_errors_total"), 0.0);
 
     // A pod cannot use IDs outside its range.
-    spec["securityContext"]["runAsUser"] = IDS.into();
+    spec["securityContext"]["runAsUser"] = IDS_PER_POD.into();
     world.create("beyond", &spec);
-    let waits = |pod: &Value| {
+    let has_config_error = |pod: &Value| {
         pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "CreateContainerConfigError"
     };
-    let pod = world.pod_until("beyond", waits);
+    let pod = world.pod_until("beyond", has_config_error);
     let message = &pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"];
     assert_eq!(message, "runAsUser: 65536 is outside the 65536 IDs of a pod with hostUsers: false");
 }
@@ -257,10 +257,10 @@ fn ids_per_pod_is_configurable() {
     let pod = world.running("web");
     let made = volume(&world, &pod, "data").join("made");
     world.until("it has written", |_| made.exists().then_some(()));
-    let expected = if is_root() { (2 * IDS + 100_000, 2 * IDS) } else { own() };
+    let expected = if is_root() { (2 * IDS_PER_POD + 100_000, 2 * IDS_PER_POD) } else { own_ids() };
     assert_eq!(owner(&made), expected);
-    world.end();
+    world.terminate();
     world.configure("userNamespaces: {idsPerPod: 1000}\n");
-    assert_eq!(world.ends(), Some(2));
+    assert_eq!(world.run_to_exit(), Some(2));
     assert!(world.log().contains("userNamespaces.idsPerPod: must be a multiple of 65536"), "{}", world.log());
 }

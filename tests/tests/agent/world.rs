@@ -8,49 +8,49 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::client::{Answer, ask};
+use crate::client::{Response, send_request};
 use crate::husk::command;
 
 /// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
-const LOOKS: u32 = 4000;
-const PAUSE: Duration = Duration::from_millis(30);
+const MAX_POLLS: u32 = 4000;
+const POLL_INTERVAL: Duration = Duration::from_millis(30);
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 
 /// A temporary directory and the agent that runs in it, if one is running.
 pub(crate) struct World {
-    folder: TempDir,
+    dir: TempDir,
     agent: Option<Child>,
     /// Additional command-line flags of the agent.
-    pub(crate) more: Vec<String>,
+    pub(crate) extra_args: Vec<String>,
     /// Data directory of the agent.
     pub(crate) data: PathBuf,
     /// Additional environment variables of the agent.
     pub(crate) environment: Vec<(&'static str, PathBuf)>,
     /// Wrapper command through which the agent is started, if any.
-    pub(crate) under: &'static [&'static str],
+    pub(crate) wrapper: &'static [&'static str],
 }
 
 impl World {
     /// Starts an agent whose code cache contains the compiled shell.
-    pub(crate) fn new(more: &[&str]) -> Self {
-        let world = Self::without_code(more);
-        world.spare_compiling();
+    pub(crate) fn new(extra_args: &[&str]) -> Self {
+        let world = Self::with_empty_cache(extra_args);
+        world.seed_code_cache();
         world
     }
 
     /// Starts an agent with an empty code cache.
-    pub(crate) fn without_code(more: &[&str]) -> Self {
-        let mut world = Self::without_agent(more);
+    pub(crate) fn with_empty_cache(extra_args: &[&str]) -> Self {
+        let mut world = Self::without_agent(extra_args);
         world.start();
         world
     }
 
     /// Creates the directory without starting an agent.
-    pub(crate) fn without_agent(more: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a directory");
-        std::fs::create_dir(folder.path().join("manifests")).expect("a directory");
-        let (data, more) = (folder.path().join("data"), more.iter().map(|word| (*word).to_owned()).collect());
-        Self { folder, agent: None, more, data, environment: Vec::new(), under: &[] }
+    pub(crate) fn without_agent(extra_args: &[&str]) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join("manifests")).expect("a directory");
+        let (data, extra_args) = (dir.path().join("data"), extra_args.iter().map(|arg| (*arg).to_owned()).collect());
+        Self { dir, agent: None, extra_args, data, environment: Vec::new(), wrapper: &[] }
     }
 
     /// Starts an agent with a configuration file.
@@ -58,14 +58,14 @@ impl World {
         let mut world = Self::without_agent(&[]);
         world.configure(text);
         world.start();
-        world.spare_compiling();
+        world.seed_code_cache();
         world
     }
 
     /// Copies the compiled shell into the agent's cache. Compiling it takes seconds, longer than most tests need otherwise.
-    fn spare_compiling(&self) {
+    fn seed_code_cache(&self) {
         let shared = compiled_shell();
-        let file = NamedTempFile::new_in(self.folder.path()).expect("a file");
+        let file = NamedTempFile::new_in(self.dir.path()).expect("a file");
         std::fs::copy(&shared, file.path()).expect("copied");
         file.persist(self.data.join("modules").join(shared.file_name().expect("a name"))).expect("moved");
     }
@@ -74,28 +74,28 @@ impl World {
     pub(crate) fn configure(&mut self, text: &str) {
         let file = self.path("config.yaml");
         std::fs::write(&file, text).expect("written");
-        if self.more.is_empty() {
-            self.more = vec!["--config".into(), file.display().to_string()];
+        if self.extra_args.is_empty() {
+            self.extra_args = vec!["--config".into(), file.display().to_string()];
         }
     }
 
     /// Starts or restarts the agent and waits until it serves requests.
     pub(crate) fn start(&mut self) {
         self.launch();
-        self.answers();
+        self.wait_until_serving();
     }
 
     /// Waits until the agent serves requests.
-    pub(crate) fn answers(&mut self) {
-        self.until("the agent responds", |world| world.get("/version").filter(|answer| answer.code == 200));
+    pub(crate) fn wait_until_serving(&mut self) {
+        self.until("the agent responds", |world| world.get("/version").filter(|response| response.code == 200));
     }
 
     /// Starts the agent without waiting for it.
     pub(crate) fn launch(&mut self) {
-        let mut agent = under(self.under, command());
+        let mut agent = under(self.wrapper, command());
         agent.args(["agent", "--node-name", "edge-7", "--data-dir"]).arg(&self.data);
         agent.arg("--socket").arg(self.path("husk.sock")).arg("--static-pods").arg(self.path("manifests"));
-        agent.args(&self.more);
+        agent.args(&self.extra_args);
         self.launch_as(agent);
     }
 
@@ -109,7 +109,7 @@ impl World {
 
     /// Returns a path in the temporary directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Returns the agent's process ID.
@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Stops the agent with SIGTERM, as a service manager does, and returns its exit code.
-    pub(crate) fn end(&mut self) -> Option<i32> {
+    pub(crate) fn terminate(&mut self) -> Option<i32> {
         self.signal("TERM");
         let mut agent = self.agent.take().expect("the agent is running");
         agent.wait().expect("it ends").code()
@@ -142,24 +142,24 @@ impl World {
     /// Sends a signal to the agent.
     pub(crate) fn signal(&self, name: &str) {
         let mut kill = Command::new("kill");
-        let told = kill.arg(format!("-{name}")).arg(self.pid().to_string()).status().expect("kill runs");
-        assert!(told.success());
+        let status = kill.arg(format!("-{name}")).arg(self.pid().to_string()).status().expect("kill runs");
+        assert!(status.success());
     }
 
     /// Starts an agent that is expected to exit on its own, and returns its exit code.
-    pub(crate) fn ends(&mut self) -> Option<i32> {
+    pub(crate) fn run_to_exit(&mut self) -> Option<i32> {
         self.launch();
-        self.ended()
+        self.wait_for_exit()
     }
 
     /// Waits for the agent to exit, with a timeout, and returns its exit code.
-    pub(crate) fn ended(&mut self) -> Option<i32> {
+    pub(crate) fn wait_for_exit(&mut self) -> Option<i32> {
         let mut agent = self.agent.take().expect("the agent was started");
-        for _ in 0..LOOKS {
+        for _ in 0..MAX_POLLS {
             if let Some(status) = agent.try_wait().expect("the agent is a child process") {
                 return status.code();
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         self.agent = Some(agent);
         panic!("the agent did not exit:\n{}", self.log());
@@ -172,12 +172,12 @@ impl World {
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
     }
 
-    pub(crate) fn get(&self, path: &str) -> Option<Answer> {
-        ask(&self.path("husk.sock"), "GET", path, None)
+    pub(crate) fn get(&self, path: &str) -> Option<Response> {
+        send_request(&self.path("husk.sock"), "GET", path, None)
     }
 
-    pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> Answer {
-        ask(&self.path("husk.sock"), method, path, Some(body)).expect("a response")
+    pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> Response {
+        send_request(&self.path("husk.sock"), method, path, Some(body)).expect("a response")
     }
 
     /// Returns a `husk` client command that connects to this agent.
@@ -188,7 +188,7 @@ impl World {
     }
 
     /// Returns a container's log so far.
-    pub(crate) fn written_by(&self, pod: &str, container: &str) -> Option<String> {
+    pub(crate) fn container_log(&self, pod: &str, container: &str) -> Option<String> {
         let log = self.get(&format!("{PODS}/{pod}/log?container={container}"))?;
         (log.code == 200).then_some(log.body)
     }
@@ -200,17 +200,17 @@ impl World {
     }
 
     /// Runs a `husk` client command, asserts that it succeeds and returns its standard output.
-    pub(crate) fn husk_says(&self, arguments: &[&str]) -> String {
+    pub(crate) fn husk_stdout(&self, arguments: &[&str]) -> String {
         let output = self.husk(arguments).output().expect("husk starts");
-        let [said, wrong] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        assert!(output.status.success(), "husk {arguments:?}: {wrong}");
-        said
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        assert!(output.status.success(), "husk {arguments:?}: {stderr}");
+        stdout
     }
 
     /// Returns a pod, if it exists.
     pub(crate) fn pod(&self, name: &str) -> Option<Value> {
-        let answer = self.get(&format!("{PODS}/{name}"))?;
-        (answer.code != 404).then(|| answer.ok())
+        let response = self.get(&format!("{PODS}/{name}"))?;
+        (response.code != 404).then(|| response.ok())
     }
 
     pub(crate) fn delete(&self, name: &str) {
@@ -218,8 +218,8 @@ impl World {
     }
 
     /// Waits until a pod satisfies the predicate, and returns it.
-    pub(crate) fn pod_until(&mut self, name: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-        self.until(name, |world| world.pod(name).filter(|pod| is_so(pod)))
+    pub(crate) fn pod_until(&mut self, name: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+        self.until(name, |world| world.pod(name).filter(|pod| predicate(pod)))
     }
 
     pub(crate) fn running(&mut self, name: &str) -> Value {
@@ -228,12 +228,12 @@ impl World {
 
     /// Waits for an event of the named object with this reason and a message that contains the text. Returns the
     /// message.
-    pub(crate) fn event(&mut self, pod: &str, reason: &str, says: &str) -> String {
-        self.until(&format!("{reason} of {pod}: {says}"), |world| {
+    pub(crate) fn event(&mut self, pod: &str, reason: &str, text: &str) -> String {
+        self.until(&format!("{reason} of {pod}: {text}"), |world| {
             let events = world.get("/api/v1/namespaces/default/events")?.ok();
             let is_of_pod = |event: &&Value| event["involvedObject"]["name"] == pod && event["reason"] == reason;
             let mut messages = events["items"].as_array()?.iter().filter(is_of_pod).map(|event| &event["message"]);
-            messages.find_map(|message| message.as_str().filter(|message| message.contains(says)).map(str::to_owned))
+            messages.find_map(|message| message.as_str().filter(|message| message.contains(text)).map(str::to_owned))
         })
     }
 
@@ -242,17 +242,17 @@ impl World {
     }
 
     /// Polls until the closure returns a value. Panics on timeout or if the agent exits.
-    pub(crate) fn until<T>(&mut self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
-        for _ in 0..LOOKS {
-            if let Some(seen) = look(self) {
-                return seen;
+    pub(crate) fn until<T>(&mut self, what: &str, mut poll: impl FnMut(&Self) -> Option<T>) -> T {
+        for _ in 0..MAX_POLLS {
+            if let Some(value) = poll(self) {
+                return value;
             }
             if let Some(agent) = &mut self.agent
                 && let Ok(Some(status)) = agent.try_wait()
             {
                 panic!("the agent exited ({status}) while waiting for: {what}:\n{}", self.log());
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         panic!("timed out waiting for: {what}:\n{}", self.log());
     }
@@ -276,11 +276,11 @@ fn compiled_shell() -> PathBuf {
 
     // The code is compiled again whenever husk or the shell has been rebuilt.
     let inputs = [PathBuf::from(command().get_program()), shared.join("../../guests/toolbox.wasm")];
-    let version = format!("{:?}", inputs.map(|file| file.metadata().and_then(|about| about.modified()).ok()));
+    let version = format!("{:?}", inputs.map(|file| file.metadata().and_then(|metadata| metadata.modified()).ok()));
     let (code, version_file) = (shared.join("code"), shared.join("version"));
     let only_file = |dir: &Path| dir.read_dir().expect("a directory").flatten().next().expect("code").path();
     if !std::fs::read_to_string(&version_file).is_ok_and(|stored| stored == version) {
-        let mut first = World::without_code(&[]);
+        let mut first = World::with_empty_cache(&[]);
         let container = json!({"name": "app", "image": "busybox", "command": ["sleep", "100000"]});
         first.create("shell", &json!({"containers": [container]}));
         first.running("shell");
@@ -321,12 +321,12 @@ pub(crate) fn shell(script: &str) -> Value {
 }
 
 /// Returns the text of a module that sleeps forever. The string is embedded to give the module a distinct digest.
-pub(crate) fn sleeper(own: &str) -> String {
+pub(crate) fn sleeper(marker: &str) -> String {
     format!(
         r#"(module
   (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
   (memory (export "memory") 1)
-  (data (i32.const 1024) {own:?})
+  (data (i32.const 1024) {marker:?})
   (func (export "_start")
     (i32.store (i32.const 16) (i32.const 1))
     (i64.store (i32.const 24) (i64.const 3600000000000))

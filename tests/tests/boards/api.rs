@@ -11,14 +11,14 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::board::{Board, READY, until};
-use crate::client::{Answer, ask_by};
+use crate::client::{Response, send_request_over};
 
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 pub(crate) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 impl Board {
     /// Sends one request with these header lines. Returns `None` if there is no response.
-    pub(crate) fn ask_as(&self, head: &str, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
+    pub(crate) fn request_with_headers(&self, head: &str, method: &str, path: &str, body: Option<&Value>) -> Option<Response> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.workstation.path("data/credentials/tls.crt")).ok()?).ok()?;
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
@@ -27,30 +27,30 @@ impl Board {
         let tls = ClientConnection::new(Arc::new(config), "husk".try_into().ok()?).ok()?;
         let tcp = TcpStream::connect(self.address?).ok()?;
         tcp.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
-        ask_by(StreamOwned::new(tls, tcp), head, method, path, body)
+        send_request_over(StreamOwned::new(tls, tcp), head, method, path, body)
     }
 
     /// Sends one request with the kubeconfig's token. Returns `None` if there is no response.
-    pub(crate) fn try_ask(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Answer> {
+    pub(crate) fn try_request(&self, method: &str, path: &str, body: Option<&Value>) -> Option<Response> {
         let config: Value = std::fs::read_to_string(self.workstation.path("kubeconfig")).ok()?.parse().ok()?;
         let token = config["users"][0]["user"]["token"].as_str()?;
-        self.ask_as(&format!("Authorization: Bearer {token}\r\n"), method, path, body)
+        self.request_with_headers(&format!("Authorization: Bearer {token}\r\n"), method, path, body)
     }
 
     /// Sends a request with the kubeconfig's token, retrying until the board responds.
-    pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> Answer {
-        self.shows(READY);
-        self.shows("eth0: 10.0.2.15/24");
-        until(path, || self.try_ask(method, path, body))
+    pub(crate) fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Response {
+        self.wait_for_console(READY);
+        self.wait_for_console("eth0: 10.0.2.15/24");
+        until(path, || self.try_request(method, path, body))
     }
 
     pub(crate) fn create(&self, pod: &Value) {
-        self.ask("POST", PODS, Some(pod)).ok();
+        self.request("POST", PODS, Some(pod)).ok();
     }
 
     /// Waits until a pod satisfies the predicate. The names of pods from bundles end in `-husk`.
-    pub(crate) fn pod(&self, name: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-        until(name, || self.ask("GET", &format!("{PODS}/{name}"), None).body.parse().ok().filter(&is_so))
+    pub(crate) fn pod(&self, name: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+        until(name, || self.request("GET", &format!("{PODS}/{name}"), None).body.parse().ok().filter(&predicate))
     }
 
     pub(crate) fn ready(&self, name: &str) -> Value {
@@ -58,7 +58,7 @@ impl Board {
     }
 
     /// Waits until a pod's container has terminated, and returns its exit code and reason.
-    pub(crate) fn ended(&self, name: &str) -> String {
+    pub(crate) fn wait_for_exit(&self, name: &str) -> String {
         let pod = self.pod(name, |pod| app(pod)["state"]["terminated"].is_object());
         let end = &app(&pod)["state"]["terminated"];
         format!("{} {}", end["exitCode"], end["reason"].as_str().unwrap_or_default())
@@ -66,7 +66,7 @@ impl Board {
 
     /// Waits until a pod's log contains the text, and returns the log.
     pub(crate) fn log(&self, name: &str, wanted: &str) -> String {
-        let log = || Some(self.ask("GET", &format!("{PODS}/{name}/log"), None));
+        let log = || Some(self.request("GET", &format!("{PODS}/{name}/log"), None));
         until(wanted, || log().filter(|log| log.code == 200 && log.body.contains(wanted))).body
     }
 }

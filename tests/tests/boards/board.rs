@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::kind::KIND;
-use crate::workstation::{Workstation, said};
+use crate::workstation::{Workstation, stdout_of};
 
 /// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Message that init prints when the API is serving.
 pub(crate) const READY: &str = "the agent is ready";
@@ -23,7 +23,7 @@ pub(crate) struct Board {
     pub(crate) address: Option<SocketAddr>,
     pub(crate) memory: &'static str,
     /// Additional arguments for the emulator. The next two fields extend the kernel command line and the disk options.
-    pub(crate) more: Vec<String>,
+    pub(crate) extra_args: Vec<String>,
     pub(crate) kernel: &'static str,
     pub(crate) disk: &'static str,
     emulator: Option<Child>,
@@ -38,21 +38,21 @@ impl Board {
         let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |slot| slot.parse().expect("a slot below 256"));
         let ip = Ipv4Addr::new(127, 0, slot, NEXT.fetch_add(1, Ordering::Relaxed));
         let address = Some(TcpListener::bind((ip, 0)).and_then(|free| free.local_addr()).expect("a port"));
-        Self { workstation, address, memory: &KIND.memory, more: Vec::new(), kernel: "", disk: "", emulator: None }
+        Self { workstation, address, memory: &KIND.memory, extra_args: Vec::new(), kernel: "", disk: "", emulator: None }
     }
 
     /// Adds emulator arguments for subsequent boots. Paths are relative to the workstation's directory.
-    pub(crate) fn add(&mut self, words: &str) {
-        self.more.extend(words.split(' ').map(str::to_owned));
+    pub(crate) fn add_args(&mut self, args: &str) {
+        self.extra_args.extend(args.split(' ').map(str::to_owned));
     }
 
     /// Powers the board on.
-    pub(crate) fn on(&mut self) {
+    pub(crate) fn power_on(&mut self) {
         let disk = format!("file={}{}", self.workstation.partition().display(), self.disk);
-        let own =
-            |word: &String| word.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel));
+        let customize =
+            |arg: &String| arg.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel));
         let mut emulator = Command::new(&KIND.command[0]);
-        emulator.args(KIND.command[1..].iter().map(own)).args(["-m", self.memory]).args(&self.more);
+        emulator.args(KIND.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
         match self.address {
             Some(address) => {
                 let network = format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443");
@@ -71,30 +71,30 @@ impl Board {
     }
 
     /// Types a line on the console.
-    pub(crate) fn say(&self, line: &str) {
+    pub(crate) fn type_line(&self, line: &str) {
         let mut keys = self.emulator.as_ref().and_then(|emulator| emulator.stdin.as_ref()).expect("it is on");
         writeln!(keys, "{line}").expect("typed");
     }
 
     /// Waits until the console output contains the text, and returns the rest of that line.
-    pub(crate) fn shows(&self, wanted: &str) -> String {
+    pub(crate) fn wait_for_console(&self, wanted: &str) -> String {
         until(wanted, || Some(self.console().split_once(wanted)?.1.split_once('\n')?.0.trim().to_owned()))
     }
 
     /// Waits until the agent has become ready `times` times since the board was powered on.
-    pub(crate) fn started(&self, times: usize) {
+    pub(crate) fn wait_for_starts(&self, times: usize) {
         until(READY, || (self.console().matches(READY).count() == times).then_some(()));
     }
 
     /// Types a command repeatedly until new console output contains the text.
-    pub(crate) fn answers(&self, question: &str, wanted: &str) {
-        self.shows(READY);
-        let (before, mut looks) = (self.console().matches(wanted).count(), 0);
+    pub(crate) fn query_console(&self, command: &str, wanted: &str) {
+        self.wait_for_console(READY);
+        let (before, mut polls) = (self.console().matches(wanted).count(), 0);
         until(wanted, || {
-            if looks % 15 == 0 {
-                self.say(question);
+            if polls % 15 == 0 {
+                self.type_line(command);
             }
-            looks += 1;
+            polls += 1;
             (self.console().matches(wanted).count() > before).then_some(())
         });
     }
@@ -102,7 +102,7 @@ impl Board {
     /// Runs a script in the bundled pod `shell` and asserts that it succeeds.
     pub(crate) fn run(&self, script: &str) {
         self.ready("shell-husk");
-        said(&mut self.kubectl(&["exec", "shell-husk", "--", "sh", "-c", script]));
+        stdout_of(&mut self.kubectl(&["exec", "shell-husk", "--", "sh", "-c", script]));
     }
 
     /// Cuts the power.
@@ -114,19 +114,19 @@ impl Board {
     }
 
     /// Shuts the board down gracefully.
-    pub(crate) fn off(&mut self) {
-        self.say("poweroff");
-        self.shows("Power down");
+    pub(crate) fn power_off(&mut self) {
+        self.type_line("poweroff");
+        self.wait_for_console("Power down");
         self.cut();
     }
 }
 
 /// Polls until the closure returns a value. Panics on timeout.
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + TIMEOUT;
     while Instant::now() < end {
-        if let Some(seen) = look() {
-            return seen;
+        if let Some(value) = poll() {
+            return value;
         }
         std::thread::sleep(Duration::from_millis(200));
     }
@@ -137,8 +137,8 @@ impl Drop for Board {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let pods = self
-                .try_ask("GET", crate::api::PODS, None)
-                .and_then(|answer| answer.body.parse::<serde_json::Value>().ok());
+                .try_request("GET", crate::api::PODS, None)
+                .and_then(|response| response.body.parse::<serde_json::Value>().ok());
             for pod in pods.unwrap_or_default()["items"].as_array().into_iter().flatten() {
                 let status = &pod["status"];
                 eprintln!(

@@ -28,13 +28,13 @@ fn idle_memory_is_within_budget() {
     // Guests run inside the agent's process, so this small one reads the agent's own memory statistics.
     let mut board =
         Board::new(Workstation::with(&[job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup"])]));
-    board.on();
+    board.power_on();
     // Send no requests, because they would keep the agent from idling.
-    board.shows("1 image, 1 pod");
+    board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(14));
-    let shown = board.log("scales-husk", "Pss:");
-    let bytes = numbers(shown.split_once("Pss:").expect("it was waited for").1)[0] as u64 * 1024;
-    println!("the agent idles with {bytes} bytes\n{shown}");
+    let log = board.log("scales-husk", "Pss:");
+    let bytes = numbers(log.split_once("Pss:").expect("it was waited for").1)[0] as u64 * 1024;
+    println!("the agent idles with {bytes} bytes\n{log}");
     assert!(bytes <= budget);
 }
 
@@ -44,11 +44,11 @@ fn idle_memory_is_within_budget() {
 fn boot_to_first_pod_is_within_budget() {
     let Some(budget) = applicable(KIND.budget.boot, "boot") else { return };
     let mut board = Board::new(Workstation::with(&[script("first", "cat /proc/uptime; sleep 100000")]));
-    board.add("-icount shift=0");
-    board.on();
-    let kernel = numbers(&board.shows("kernel boot CPU time"))[0];
+    board.add_args("-icount shift=0");
+    board.power_on();
+    let kernel = numbers(&board.wait_for_console("kernel boot CPU time"))[0];
     // Send no requests, because they would add to the time.
-    board.shows("1 image, 1 pod");
+    board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(5));
     let [up, idle] = numbers(&board.log("first-husk", "\n"))[..] else { panic!("no times") };
     let seconds = up - idle - kernel;

@@ -12,7 +12,7 @@ use crate::workstation::{Workstation, pod};
 
 const CUTS: u64 = 20;
 /// Interval, in power cuts, at which a cut hits the board while it boots after the previous one.
-const AGAIN: u64 = 4;
+const BOOT_CUT_INTERVAL: u64 = 4;
 /// One pod from the bundle and one created through the API.
 const PODS: [&str; 2] = ["bundled-husk", "applied"];
 
@@ -28,7 +28,7 @@ fn scribe(name: &str) -> Value {
 
 /// State of a pod as a client observes it.
 #[derive(Debug)]
-struct Seen {
+struct Observed {
     uid: Value,
     /// Restart counts of the app container and the init container.
     restarts: [u64; 2],
@@ -36,10 +36,10 @@ struct Seen {
     numbers: Vec<u64>,
 }
 
-fn look(board: &Board, name: &str) -> Seen {
+fn observe(board: &Board, name: &str) -> Observed {
     let pod = board.ready(name);
     let restarts = |status: &Value| status["restartCount"].as_u64().expect("a count");
-    Seen {
+    Observed {
         uid: pod["metadata"]["uid"].clone(),
         restarts: [app(&pod), &pod["status"]["initContainerStatuses"][0]].map(restarts),
         numbers: board.log(name, "\n").lines().map(|line| line.parse().expect(line)).collect(),
@@ -58,41 +58,41 @@ fn cut_within(board: &mut Board, time: Duration) {
 #[test]
 fn pods_and_data_survive_twenty_power_cuts() {
     let mut board = Board::new(Workstation::with(&[scribe("bundled")]));
-    board.on();
-    board.shows("init: husk");
-    let begun = Instant::now();
+    board.power_on();
+    board.wait_for_console("init: husk");
+    let start = Instant::now();
     board.ready(PODS[0]);
-    let getting_up = begun.elapsed();
+    let boot_time = start.elapsed();
     board.create(&scribe("applied"));
-    let (mut before, mut cuts, mut written) = (PODS.map(|name| look(&board, name)), 0, 0);
+    let (mut before, mut cuts, mut written) = (PODS.map(|name| observe(&board, name)), 0, 0);
     while cuts < CUTS {
         written += 1;
         let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("note-{written}")}});
-        board.ask("POST", CONFIG_MAPS, Some(&object)).ok();
+        board.request("POST", CONFIG_MAPS, Some(&object)).ok();
         cut_within(&mut board, Duration::from_millis(500));
-        let boots = if (cuts + 2) % AGAIN == 0 { 2 } else { 1 };
+        let boots = if (cuts + 2) % BOOT_CUT_INTERVAL == 0 { 2 } else { 1 };
         if boots == 2 {
-            board.on();
-            board.shows("init: husk");
-            cut_within(&mut board, getting_up);
+            board.power_on();
+            board.wait_for_console("init: husk");
+            cut_within(&mut board, boot_time);
         }
         cuts += boots;
-        board.on();
-        let after = PODS.map(|name| look(&board, name));
+        board.power_on();
+        let after = PODS.map(|name| observe(&board, name));
         for (before, after) in before.iter().zip(&after) {
             // An interrupted boot may or may not have started a container.
             let is_counted =
                 |n: usize| (before.restarts[n] + 1..=before.restarts[n] + boots).contains(&after.restarts[n]);
-            let is_whole = after.numbers.first() >= before.numbers.last();
+            let is_intact = after.numbers.first() >= before.numbers.last();
             assert!(
-                after.uid == before.uid && is_counted(0) && is_counted(1) && is_whole,
+                after.uid == before.uid && is_counted(0) && is_counted(1) && is_intact,
                 "cut {cuts}: {before:?}, then {after:?}"
             );
         }
-        assert_eq!(board.ask("GET", CONFIG_MAPS, None).ok()["items"].as_array().map(Vec::len), Some(written));
+        assert_eq!(board.request("GET", CONFIG_MAPS, None).ok()["items"].as_array().map(Vec::len), Some(written));
         before = after;
     }
-    board.off();
-    let left = board.workstation.examine("ls husk/containers");
+    board.power_off();
+    let left = board.workstation.debugfs("ls husk/containers");
     assert!(left.matches("husk-").count() < CUTS as usize / 2, "power cuts leak directories: {left}");
 }

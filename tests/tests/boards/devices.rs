@@ -5,11 +5,11 @@ use serde_json::json;
 
 use crate::board::{Board, until};
 use crate::kind::KIND;
-use crate::monitor::{Monitor, Wire};
+use crate::monitor::{Monitor, LineSocket};
 use crate::workstation::Workstation;
 
 /// Monitor command that reads the GPIO controller's data register.
-const PINS: &str = "xp /1wx 0x090303fc";
+const READ_PINS: &str = "xp /1wx 0x090303fc";
 const RELAY: u32 = 1 << 0;
 const LED: u32 = 1 << 1;
 const BUTTON: u32 = 2;
@@ -52,14 +52,14 @@ fn example(name: &str) -> String {
 impl Monitor {
     /// Returns the levels of all pins.
     fn pins(&mut self) -> u32 {
-        let said = self.human(PINS);
-        let word = said.trim().rsplit("0x").next().unwrap_or_default();
-        u32::from_str_radix(word, 16).unwrap_or_else(|_| panic!("{said}"))
+        let output = self.execute_hmp(READ_PINS);
+        let word = output.trim().rsplit("0x").next().unwrap_or_default();
+        u32::from_str_radix(word, 16).unwrap_or_else(|_| panic!("{output}"))
     }
 
     /// Returns the QOM path of the GPIO controller.
     fn chip(&mut self) -> String {
-        let tree = self.human("info qom-tree /machine/unattached");
+        let tree = self.execute_hmp("info qom-tree /machine/unattached");
         let line = tree.lines().find(|line| line.contains("(pl061)")).unwrap_or_else(|| panic!("no pins: {tree}"));
         let name = line.split_whitespace().next().expect("a name").trim_start_matches('/');
         format!("/machine/unattached/{name}")
@@ -69,16 +69,16 @@ impl Monitor {
 // spec: RES-14
 #[test]
 fn examples_drive_pins_from_bus_on_smallest_machine() {
-    let (here, has_chip) = (Workstation::new(), !KIND.has("gpio-husk-sim"));
+    let (workstation, has_chip) = (Workstation::new(), !KIND.has("gpio-husk-sim"));
     let (gateway, blinky) = (example("edge-gateway.yaml"), example("blinky.yaml"));
     let manifests = format!("{gateway}\n---\n{blinky}{WEATHER}{}", if has_chip { DOORBELL } else { "" });
-    here.bundle("data/bundles/pods.tar", &manifests, &KIND.code);
-    let mut board = Board::new(here);
+    workstation.bundle("data/bundles/pods.tar", &manifests, &KIND.code);
+    let mut board = Board::new(workstation);
     if !KIND.has_compiler {
         board.memory = &KIND.budget.memory;
     }
     board.kernel = if has_chip { "" } else { "loglevel=7" };
-    board.add("-qtest unix:wires,server=on,wait=off -qtest-log none -no-shutdown");
+    board.add_args("-qtest unix:wires,server=on,wait=off -qtest-log none -no-shutdown");
     let mut monitor = Monitor::switch_on(&mut board);
     let pins = |monitor: &mut Monitor| match has_chip {
         true => Some(monitor.pins()),
@@ -88,28 +88,28 @@ fn examples_drive_pins_from_bus_on_smallest_machine() {
     board.ready("weather-husk");
     // The relay follows the temperature while the LED blinks.
     for (temperature, is_on) in [(30000, true), (20500, false), (30000, true)] {
-        let order = format!("echo {temperature} > /sensor/temperature");
-        crate::workstation::said(&mut board.kubectl(&["exec", "weather-husk", "--", "sh", "-c", &order]));
+        let script = format!("echo {temperature} > /sensor/temperature");
+        crate::workstation::stdout_of(&mut board.kubectl(&["exec", "weather-husk", "--", "sh", "-c", &script]));
         for pin in [RELAY, LED] {
             until("a pin follows", || pins(&mut monitor).filter(|pins| (pins & pin != 0) == is_on));
         }
     }
     if has_chip {
-        let (chip, mut wires) = (monitor.chip(), Wire::to(&board.workstation.path("wires")));
+        let (chip, mut wires) = (monitor.chip(), LineSocket::connect(&board.workstation.path("wires")));
         board.log("doorbell-husk", "watching");
         for (level, word) in [(1, "rising"), (0, "falling")] {
-            wires.tell(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
+            wires.send(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
             assert_eq!(wires.line().trim(), "OK");
             board.log("doorbell-husk", word);
         }
         board.log("doorbell-husk", "rung");
-        monitor.ask(&json!({"execute": "system_powerdown"}));
-        board.shows("the power button was pressed");
+        monitor.execute(&json!({"execute": "system_powerdown"}));
+        board.wait_for_console("the power button was pressed");
     } else {
-        board.say("poweroff");
+        board.type_line("poweroff");
     }
     // After shutdown, the pins are unclaimed and off, whatever their last state was.
-    board.shows("Power down");
+    board.wait_for_console("Power down");
     assert_eq!(pins(&mut monitor).map(|pins| pins & (RELAY | LED)), Some(0));
     assert!(!board.console().contains("the agent exited"));
 }

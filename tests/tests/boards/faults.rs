@@ -8,39 +8,39 @@ use crate::api::{CONFIG_MAPS, app};
 use crate::board::{Board, READY, until};
 use crate::kind::KIND;
 use crate::wat::guest_with;
-use crate::workstation::{Workstation, idler, job, manifest, said, script};
+use crate::workstation::{Workstation, idler, job, manifest, stdout_of, script};
 
 #[test]
 fn corrupt_partition_runs_from_memory_then_reboots() {
-    let here = Workstation::new();
-    let mut bytes = std::fs::read(here.partition()).expect("a partition");
+    let workstation = Workstation::new();
+    let mut bytes = std::fs::read(workstation.partition()).expect("a partition");
     // Overwrite everything after the superblock, which holds the label.
     bytes[2048..].fill(0x5a);
-    here.write("data.ext4", bytes);
-    let mut board = Board::new(here);
-    board.on();
-    board.shows("kept in memory");
-    board.answers("status", " Ready");
+    workstation.write("data.ext4", bytes);
+    let mut board = Board::new(workstation);
+    board.power_on();
+    board.wait_for_console("kept in memory");
+    board.query_console("status", " Ready");
     board.cut();
     // With these options, the emulated clock skips idle time.
-    board.add("-icount shift=0,sleep=off -no-reboot");
-    board.on();
-    board.shows("no data partition: stopping pods");
-    board.shows("Restarting system");
+    board.add_args("-icount shift=0,sleep=off -no-reboot");
+    board.power_on();
+    board.wait_for_console("no data partition: stopping pods");
+    board.wait_for_console("Restarting system");
 }
 
 #[test]
 fn board_reboots_when_partition_turns_read_only() {
-    let here = Workstation::with(&[idler("neighbour"), script("shell", "sleep 100000")]);
-    here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 25}");
+    let workstation = Workstation::with(&[idler("neighbour"), script("shell", "sleep 100000")]);
+    workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 25}");
     // Make errors remount the file system read-only, as any journal write error does.
-    said(Command::new("/sbin/tune2fs").args(["-e", "remount-ro"]).arg(here.partition()));
-    let mut board = Board::new(here);
-    board.on();
+    stdout_of(Command::new("/sbin/tune2fs").args(["-e", "remount-ro"]).arg(workstation.partition()));
+    let mut board = Board::new(workstation);
+    board.power_on();
     let before = board.ready("neighbour-husk");
     board.run("echo worn > /sys/fs/ext4/vda/trigger_fs_error");
-    board.shows("data partition is no longer writable: stopping pods");
-    board.started(2);
+    board.wait_for_console("data partition is no longer writable: stopping pods");
+    board.wait_for_starts(2);
     assert_eq!(board.ready("neighbour-husk")["metadata"]["uid"], before["metadata"]["uid"]);
     board.create(&idler("applied"));
     board.ready("applied");
@@ -48,15 +48,15 @@ fn board_reboots_when_partition_turns_read_only() {
 
 #[test]
 fn board_reboots_when_agent_cannot_start() {
-    let here = Workstation::new();
-    here.write("data/husk", "a file where its folder would be");
-    here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 8}");
-    let mut board = Board::new(here);
-    board.add("-no-reboot");
-    board.on();
-    board.shows("the agent exited with code");
-    board.shows("no healthy agent: stopping pods");
-    board.shows("Restarting system");
+    let workstation = Workstation::new();
+    workstation.write("data/husk", "a file where its folder would be");
+    workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 8}");
+    let mut board = Board::new(workstation);
+    board.add_args("-no-reboot");
+    board.power_on();
+    board.wait_for_console("the agent exited with code");
+    board.wait_for_console("no healthy agent: stopping pods");
+    board.wait_for_console("Restarting system");
 }
 
 #[test]
@@ -64,17 +64,17 @@ fn pods_survive_read_only_disk_bad_config_missing_module() {
     let mut board = Board::new(Workstation::with(&[idler("bundled")]));
     board.workstation.write("data/config.yaml", "maxPod: 3");
     board.kernel = "module_blacklist=i2c_dev";
-    board.on();
-    board.shows("i2c_dev.ko: cannot load kernel module");
-    board.shows("falling back to /etc/husk/config.yaml");
-    board.shows("/dev/i2c-0");
+    board.power_on();
+    board.wait_for_console("i2c_dev.ko: cannot load kernel module");
+    board.wait_for_console("falling back to /etc/husk/config.yaml");
+    board.wait_for_console("/dev/i2c-0");
     board.ready("bundled-husk");
     board.create(&idler("applied"));
     board.ready("applied");
-    board.off();
+    board.power_off();
     board.disk = ",readonly=on";
-    board.on();
-    board.shows("mounted read-only; changes will not be saved");
+    board.power_on();
+    board.wait_for_console("mounted read-only; changes will not be saved");
     board.ready("bundled-husk");
     board.ready("applied");
 }
@@ -82,14 +82,14 @@ fn pods_survive_read_only_disk_bad_config_missing_module() {
 #[test]
 fn console_noise_is_harmless() {
     let mut board = Board::new(Workstation::new());
-    board.on();
-    board.shows(READY);
+    board.power_on();
+    board.wait_for_console(READY);
     // EOF, XOFF, and a break (QEMU's escape sequence) followed by the SysRq key for power-off.
     for noise in ["\x04", "\x13", "\x01bo"] {
-        board.say(noise);
-        board.answers("help", "as in kubectl");
+        board.type_line(noise);
+        board.query_console("help", "as in kubectl");
     }
-    board.off();
+    board.power_off();
 }
 
 #[test]
@@ -100,14 +100,14 @@ fn watchdog_resets_only_a_frozen_board() {
     let mut board = Board::new(Workstation::with(&[idler("neighbour"), script("frost", freeze)]));
     board.workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 15}");
     board.kernel = "suspend.pm_test_delay=100000";
-    board.on();
+    board.power_on();
     let before = board.ready("neighbour-husk");
-    board.shows("softdog: Initiating system reboot");
-    board.started(2);
+    board.wait_for_console("softdog: Initiating system reboot");
+    board.wait_for_starts(2);
     let after = board.ready("neighbour-husk");
     assert_eq!((&after["metadata"]["uid"], &app(&after)["restartCount"]), (&before["metadata"]["uid"], &json!(1)));
-    board.off();
-    assert_eq!(board.workstation.examine("cat frozen"), "now\n", "the watchdog fired early");
+    board.power_off();
+    assert_eq!(board.workstation.debugfs("cat frozen"), "now\n", "the watchdog fired early");
 }
 
 /// Guest code that writes to a file in the first preopened directory until a write fails, then exits with the error
@@ -118,56 +118,56 @@ const FILL: &str = "(local $error i32) (call $must (call $open {filler} (i32.con
 
 #[test]
 fn board_survives_oom_full_disk_and_crashes() {
-    let here = Workstation::new();
-    here.write("filler.wasm", ::wat::parse_str(guest_with(17, "", FILL)).expect("a module"));
+    let workstation = Workstation::new();
+    workstation.write("filler.wasm", ::wat::parse_str(guest_with(17, "", FILL)).expect("a module"));
     // These pods only put their images into the bundle. The filler's volume is read-only for now.
     let mut filler = job("brings-filler", "filler", &[]);
     filler["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = true.into();
     let pods =
         [idler("neighbour"), filler, job("brings-vandal", "vandal", &["twice"]), script("shell", "sleep 100000")];
-    here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
-    let mut board = Board::new(here);
+    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+    let mut board = Board::new(workstation);
     if KIND.has("ramoops") {
         // The last megabyte of RAM is hidden from the kernel and keeps its content across a reset.
         board.kernel = "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
     }
-    board.on();
+    board.power_on();
     let restarts = || app(&board.ready("neighbour-husk"))["restartCount"].clone();
     board.ready("shell-husk");
 
     board.create(&job("hog", "vandal", &["hoard"]));
     // Either the node's memory limit for pods or the eviction check triggers first.
     let hog = board.pod("hog", |pod| pod["status"]["phase"] == "Failed");
-    assert!(board.ended("hog") == "137 OOMKilled" || hog["status"]["reason"] == "Evicted", "{hog}");
+    assert!(board.wait_for_exit("hog") == "137 OOMKilled" || hog["status"]["reason"] == "Evicted", "{hog}");
     assert_eq!(restarts(), 0);
 
     // The node may still be under memory pressure, so it admits only pods with a memory request.
     let create = |mut pod: serde_json::Value| {
         pod["spec"]["containers"][0]["resources"] = json!({"requests": {"memory": "1Mi"}});
-        board.try_ask("POST", crate::api::PODS, Some(&pod));
+        board.try_request("POST", crate::api::PODS, Some(&pod));
     };
     create(job("filler", "filler", &[]));
-    assert_eq!(board.ended("filler"), "51 Error", "ENOSPC");
+    assert_eq!(board.wait_for_exit("filler"), "51 Error", "ENOSPC");
     let big = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "big-"}, "data": {"a": "x".repeat(300_000)}});
     let refused =
-        until("a rejection", || Some(board.ask("POST", CONFIG_MAPS, Some(&big))).filter(|answer| answer.code != 201));
+        until("a rejection", || Some(board.request("POST", CONFIG_MAPS, Some(&big))).filter(|response| response.code != 201));
     assert!(refused.body.contains("No space left"), "{refused:?}");
     board.run("rm /books/filler");
-    until("room", || (board.ask("POST", CONFIG_MAPS, Some(&big)).code == 201).then_some(()));
+    until("room", || (board.request("POST", CONFIG_MAPS, Some(&big)).code == 201).then_some(()));
     assert_eq!(restarts(), 0);
 
     // Delay until the agent has recorded that the pod is running, or the pod would run again after the crash.
-    let magic = |key: char| script(&format!("key-{key}"), &format!("sleep 3; echo {key} > /proc/sysrq-trigger"));
+    let sysrq = |key: char| script(&format!("key-{key}"), &format!("sleep 3; echo {key} > /proc/sysrq-trigger"));
     // SysRq-f invokes the kernel's OOM killer.
-    create(magic('f'));
-    board.started(2);
+    create(sysrq('f'));
+    board.wait_for_starts(2);
     assert_eq!(restarts(), 1);
-    create(magic('c'));
-    board.started(3);
+    create(sysrq('c'));
+    board.wait_for_starts(3);
     assert_eq!(restarts(), 2);
-    board.answers("messages", "kernel: Out of memory: Killed process");
-    board.answers("messages", "init: the agent exited on signal 9");
+    board.query_console("messages", "kernel: Out of memory: Killed process");
+    board.query_console("messages", "init: the agent exited on signal 9");
     if KIND.has("ramoops") {
-        board.answers("crashes", "Kernel panic - not syncing: sysrq triggered crash");
+        board.query_console("crashes", "Kernel panic - not syncing: sysrq triggered crash");
     }
 }

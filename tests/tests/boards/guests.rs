@@ -62,30 +62,30 @@ fn limited(name: &str, end: &str) -> Value {
 // spec: TERM-04
 #[test]
 fn attacks_terminate_and_foreign_code_is_not_run() {
-    let (here, attacks) = (Workstation::new(), attacks());
+    let (workstation, attacks) = (Workstation::new(), attacks());
     let mut pods = vec![idler("neighbour")];
     for (name, text, end) in &attacks {
-        here.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
+        workstation.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
         pods.push(limited(name, end));
     }
-    here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
-    here.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
+    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+    workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
     // Otherwise an unsigned module is rejected before the agent checks for native code.
     let config = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
-    here.write("data/config.yaml", config.replace("requireSignedBundles: true", "requireSignedBundles: false"));
-    here.write("data/plain.wasm", ::wat::parse_str(module("", "")).expect("a module"));
-    let mut board = Board::new(here);
-    board.on();
-    let ends: Vec<_> = attacks.iter().map(|(name, _, end)| (name, board.ended(&format!("{name}-husk")), end)).collect();
-    assert!(ends.iter().all(|(_, seen, end)| seen == *end), "{ends:?}");
+    workstation.write("data/config.yaml", config.replace("requireSignedBundles: true", "requireSignedBundles: false"));
+    workstation.write("data/plain.wasm", ::wat::parse_str(module("", "")).expect("a module"));
+    let mut board = Board::new(workstation);
+    board.power_on();
+    let ends: Vec<_> = attacks.iter().map(|(name, _, end)| (name, board.wait_for_exit(&format!("{name}-husk")), end)).collect();
+    assert!(ends.iter().all(|(_, actual, end)| actual == *end), "{ends:?}");
     assert_eq!(app(&board.ready("neighbour-husk"))["restartCount"], 0);
     if KIND.has_compiler {
-        assert_eq!(board.ended("foreign-husk"), "0 Completed");
+        assert_eq!(board.wait_for_exit("foreign-husk"), "0 Completed");
     } else {
         let remedy = format!("`husk bundle build --target {}", KIND.code);
-        let refusal = board.shows("foreign.tar: this husk has no compiler");
+        let refusal = board.wait_for_console("foreign.tar: this husk has no compiler");
         assert!(refusal.contains(&remedy), "{refusal}");
-        assert_eq!(board.ask("GET", &format!("{PODS}/foreign-husk"), None).code, 404);
+        assert_eq!(board.request("GET", &format!("{PODS}/foreign-husk"), None).code, 404);
         board.create(&job("plain", "/data/plain.wasm", &[]));
         board.pod("plain", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains(&remedy));
     }

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::board::{Board, until};
 
 /// A line-based socket of the emulator.
-pub(crate) struct Wire(BufReader<UnixStream>);
+pub(crate) struct LineSocket(BufReader<UnixStream>);
 
-impl Wire {
-    pub(crate) fn to(socket: &Path) -> Self {
+impl LineSocket {
+    pub(crate) fn connect(socket: &Path) -> Self {
         Self(BufReader::new(until("the emulator listens", || UnixStream::connect(socket).ok())))
     }
 
@@ -22,38 +22,38 @@ impl Wire {
         line
     }
 
-    pub(crate) fn tell(&mut self, line: &str) {
+    pub(crate) fn send(&mut self, line: &str) {
         self.0.get_mut().write_all(format!("{line}\n").as_bytes()).expect("told");
     }
 }
 
 /// The emulator's QMP monitor.
-pub(crate) struct Monitor(Wire);
+pub(crate) struct Monitor(LineSocket);
 
 impl Monitor {
     /// Powers a board on with a monitor, and connects to it.
     pub(crate) fn switch_on(board: &mut Board) -> Self {
-        board.add("-qmp unix:monitor,server=on,wait=off");
-        board.on();
-        let mut monitor = Self(Wire::to(&board.workstation.path("monitor")));
+        board.add_args("-qmp unix:monitor,server=on,wait=off");
+        board.power_on();
+        let mut monitor = Self(LineSocket::connect(&board.workstation.path("monitor")));
         monitor.0.line();
-        monitor.ask(&json!({"execute": "qmp_capabilities"}));
+        monitor.execute(&json!({"execute": "qmp_capabilities"}));
         monitor
     }
 
-    pub(crate) fn ask(&mut self, question: &Value) -> Value {
-        self.0.tell(&question.to_string());
+    pub(crate) fn execute(&mut self, request: &Value) -> Value {
+        self.0.send(&request.to_string());
         loop {
-            let answer: Value = serde_json::from_str(&self.0.line()).expect("JSON");
+            let response: Value = serde_json::from_str(&self.0.line()).expect("JSON");
             // All other messages are events.
-            if answer.get("return").is_some() || answer.get("error").is_some() {
-                return answer["return"].clone();
+            if response.get("return").is_some() || response.get("error").is_some() {
+                return response["return"].clone();
             }
         }
     }
 
-    pub(crate) fn human(&mut self, line: &str) -> String {
-        let question = json!({"execute": "human-monitor-command", "arguments": {"command-line": line}});
-        self.ask(&question).as_str().expect("text").to_owned()
+    pub(crate) fn execute_hmp(&mut self, line: &str) -> String {
+        let request = json!({"execute": "human-monitor-command", "arguments": {"command-line": line}});
+        self.execute(&request).as_str().expect("text").to_owned()
     }
 }

@@ -4,16 +4,16 @@ use std::process::Command;
 
 use crate::api::PODS;
 use crate::board::{Board, until};
-use crate::workstation::{Workstation, manifest, said, script};
+use crate::workstation::{Workstation, manifest, stdout_of, script};
 
 impl Board {
     /// Returns a `kubectl` command that uses the kubeconfig from `husk kubeconfig`.
-    pub(crate) fn kubectl(&self, words: &[&str]) -> Command {
+    pub(crate) fn kubectl(&self, args: &[&str]) -> Command {
         let mut kubectl = Command::new(husk_prerequisites::kubectl::newest().expect("board tests need kubectl"));
         let server = format!("--server=https://{}", self.address.expect("a network"));
         // `--server` discards the TLS server name from the kubeconfig.
         kubectl.args(["--kubeconfig=kubeconfig", &server, "--tls-server-name=husk", "--cache-dir=cache"]);
-        kubectl.args(words).current_dir(self.workstation.path(""));
+        kubectl.args(args).current_dir(self.workstation.path(""));
         kubectl
     }
 }
@@ -21,10 +21,10 @@ impl Board {
 #[test]
 fn kubectl_works_with_token_and_fails_without() {
     let mut board = Board::new(Workstation::with(&[script("first", "sleep 100000")]));
-    board.on();
+    board.power_on();
     board.ready("first-husk");
     board.workstation.write("second.yaml", manifest(&[script("second", "echo hello; sleep 100000")]));
-    let kubectl = |line: &str| said(&mut board.kubectl(&line.split(' ').collect::<Vec<_>>()));
+    let kubectl = |line: &str| stdout_of(&mut board.kubectl(&line.split(' ').collect::<Vec<_>>()));
     assert_eq!(kubectl("apply -f second.yaml"), "pod/second created\n");
     kubectl("wait --for=condition=Ready pod/second --timeout=3m");
     until("its log", || (kubectl("logs second") == "hello\n").then_some(()));
@@ -32,11 +32,11 @@ fn kubectl_works_with_token_and_fails_without() {
     kubectl("delete pod second --grace-period=1");
     assert_eq!(kubectl("get pods -o name"), "pod/first-husk\n");
 
-    let kept = std::fs::read_to_string(board.workstation.path("data/credentials/tokens")).expect("a file");
+    let token_file = std::fs::read_to_string(board.workstation.path("data/credentials/tokens")).expect("a file");
     let bearer = |token: &str| format!("Authorization: Bearer {token}\r\n");
-    for head in [String::new(), bearer(""), bearer("guess"), bearer(&kept[..64])] {
+    for head in [String::new(), bearer(""), bearer("guess"), bearer(&token_file[..64])] {
         for path in [PODS, "/metrics"] {
-            assert_eq!(board.ask_as(&head, "GET", path, None).expect("a response").code, 401, "{head}");
+            assert_eq!(board.request_with_headers(&head, "GET", path, None).expect("a response").code, 401, "{head}");
         }
     }
 }

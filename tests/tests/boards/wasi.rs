@@ -14,13 +14,13 @@ use serde_json::{Value, json};
 
 use crate::board::Board;
 use crate::kind::KIND;
-use crate::workstation::{Workstation, job, manifest, said, set_mounts};
+use crate::workstation::{Workstation, job, manifest, stdout_of, set_mounts};
 
 /// Name prefix of skipped cases. They count environment variables, and a pod has additional ones such as `HOSTNAME`.
-const LEFT_OUT: &str = "environ_";
+const SKIPPED_PREFIX: &str = "environ_";
 
 /// Number of cases per boot, limited by the board's resources.
-const AT_ONCE: usize = 16;
+const CASES_PER_BOOT: usize = 16;
 
 /// Content of the `NAME.json` next to `NAME.wasm`. Unknown fields are errors, so that no expectation is silently
 /// ignored.
@@ -53,17 +53,17 @@ impl Case {
     }
 
     /// Prepares the case's files and returns its pod. Directories are copied, because cases run concurrently.
-    fn prepare(&self, here: &Workstation) -> Value {
+    fn prepare(&self, workstation: &Workstation) -> Value {
         let (name, Specification { args, dirs, root, env, .. }) = (&self.name, &self.specification);
-        here.write(&format!("{name}.wasm"), fs::read(&self.module).expect("a module"));
+        workstation.write(&format!("{name}.wasm"), fs::read(&self.module).expect("a module"));
         let mut pod = job(name, name, &args.iter().map(String::as_str).collect::<Vec<_>>());
         pod["spec"]["containers"][0]["env"] =
             env.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
         let dirs = root.iter().map(|dir| (dir, "/")).chain(dirs.iter().map(|dir| (dir, dir.as_str())));
         let mounts = dirs.enumerate().map(|(index, (dir, mount_path))| {
-            let place = format!("data/{name}-{index}");
-            copy(&self.module.with_file_name(dir), &here.path(&place));
-            (format!("/{place}"), mount_path.to_owned())
+            let host_path = format!("data/{name}-{index}");
+            copy(&self.module.with_file_name(dir), &workstation.path(&host_path));
+            (format!("/{host_path}"), mount_path.to_owned())
         });
         set_mounts(&mut pod, mounts);
         pod
@@ -71,10 +71,10 @@ impl Case {
 
     /// Waits for the case to exit and returns a description of its failure, if any. The log interleaves both streams,
     /// so each expected output is searched for in it.
-    fn fault(&self, board: &Board) -> Option<String> {
+    fn failure(&self, board: &Board) -> Option<String> {
         let (pod, Specification { exit_code, stdout, stderr, .. }) =
             (format!("{}-husk", self.name), &self.specification);
-        let (end, log) = (board.ended(&pod), board.log(&pod, ""));
+        let (end, log) = (board.wait_for_exit(&pod), board.log(&pod, ""));
         println!("{}: {end}", self.module.display());
         let is_right = end.starts_with(&format!("{exit_code} ")) && log.contains(stdout) && log.contains(stderr);
         (!is_right).then(|| format!("{}: {end}\n{log}", self.module.display()))
@@ -82,25 +82,25 @@ impl Case {
 }
 
 fn copy(from: &Path, to: &Path) {
-    said(Command::new("cp").arg("-r").args([from, to]));
+    stdout_of(Command::new("cp").arg("-r").args([from, to]));
 }
 
 /// Returns the sorted files in a directory that have this extension. Panics if there are none.
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let entries = folder.read_dir().unwrap_or_else(|error| panic!("{folder:?}: {error}")).flatten();
+fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let entries = directory.read_dir().unwrap_or_else(|error| panic!("{directory:?}: {error}")).flatten();
     let mut files: Vec<_> =
         entries.map(|entry| entry.path()).filter(|file| file.extension() == Some(extension.as_ref())).collect();
-    assert!(!files.is_empty(), "{folder:?} has no file *.{extension}");
+    assert!(!files.is_empty(), "{directory:?} has no file *.{extension}");
     files.sort();
     files
 }
 
 /// Creates a suite from Husk's own cases, which all use the same module.
-fn own_suite(here: &Workstation) -> PathBuf {
-    let suite = here.path("suite");
+fn own_suite(workstation: &Workstation) -> PathBuf {
+    let suite = workstation.path("suite");
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("guests/inspector/suite"), &suite);
     for case in files(&suite, "json") {
-        copy(&here.path("inspector.wasm"), &case.with_extension("wasm"));
+        copy(&workstation.path("inspector.wasm"), &case.with_extension("wasm"));
     }
     suite
 }
@@ -110,19 +110,19 @@ fn wasi_conforms_to_its_specification() {
     let (scratch, others) = (Workstation::new(), env::var_os("HUSK_WASI_TESTSUITE"));
     let suites = [own_suite(&scratch)].into_iter().chain(others.iter().flat_map(env::split_paths));
     let is_wanted =
-        |module: &PathBuf| module.file_name().is_some_and(|name| !name.to_string_lossy().starts_with(LEFT_OUT));
+        |module: &PathBuf| module.file_name().is_some_and(|name| !name.to_string_lossy().starts_with(SKIPPED_PREFIX));
     let cases: Vec<_> =
         suites.flat_map(|suite| files(&suite, "wasm")).filter(is_wanted).enumerate().map(Case::read).collect();
-    let mut faults = Vec::new();
-    for cases in cases.chunks(AT_ONCE) {
-        let here = Workstation::new();
-        let pods: Vec<_> = cases.iter().map(|case| case.prepare(&here)).collect();
-        here.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+    let mut failures = Vec::new();
+    for cases in cases.chunks(CASES_PER_BOOT) {
+        let workstation = Workstation::new();
+        let pods: Vec<_> = cases.iter().map(|case| case.prepare(&workstation)).collect();
+        workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
         // A module with debug information takes several megabytes.
-        here.partition_of("512M");
-        let mut board = Board::new(here);
-        board.on();
-        faults.extend(cases.iter().filter_map(|case| case.fault(&board)));
+        workstation.partition_with_size("512M");
+        let mut board = Board::new(workstation);
+        board.power_on();
+        failures.extend(cases.iter().filter_map(|case| case.failure(&board)));
     }
-    assert!(faults.is_empty(), "{} of {} cases:\n{}", faults.len(), cases.len(), faults.join("\n"));
+    assert!(failures.is_empty(), "{} of {} cases:\n{}", failures.len(), cases.len(), failures.join("\n"));
 }

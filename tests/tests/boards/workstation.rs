@@ -15,26 +15,26 @@ pub(crate) struct Workstation(TempDir);
 
 impl Workstation {
     pub(crate) fn new() -> Self {
-        let here = Self(tempfile::tempdir().expect("a directory"));
-        here.husk(&["bundle", "keygen", "key"]);
-        here.write("data/trust.d/key.pem", fs::read(here.path("key.pub.pem")).expect("a key"));
+        let workstation = Self(tempfile::tempdir().expect("a directory"));
+        workstation.husk(&["bundle", "keygen", "key"]);
+        workstation.write("data/trust.d/key.pem", fs::read(workstation.path("key.pub.pem")).expect("a key"));
         // On a busy machine, the emulator may stall for longer than the default watchdog timeout.
-        here.write("data/board.yaml", "watchdog: {timeoutSeconds: 45}");
-        let config = here.husk(&["kubeconfig", "--credentials", "data/credentials", "--server", "https://board"]);
-        here.write("kubeconfig", config);
+        workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45}");
+        let config = workstation.husk(&["kubeconfig", "--credentials", "data/credentials", "--server", "https://board"]);
+        workstation.write("kubeconfig", config);
         for guest in ["scribe", "inspector", "vandal"] {
             let built =
                 Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{guest}.p1.wasm"));
-            here.write(&format!("{guest}.wasm"), fs::read(built).expect("`cargo xtask guests` has built it"));
+            workstation.write(&format!("{guest}.wasm"), fs::read(built).expect("`cargo xtask guests` has built it"));
         }
-        here
+        workstation
     }
 
     /// Creates a workstation whose data partition contains a bundle with these pods.
     pub(crate) fn with(pods: &[Value]) -> Self {
-        let here = Self::new();
-        here.bundle("data/bundles/pods.tar", &manifest(pods), &KIND.code);
-        here
+        let workstation = Self::new();
+        workstation.bundle("data/bundles/pods.tar", &manifest(pods), &KIND.code);
+        workstation
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -47,8 +47,8 @@ impl Workstation {
     }
 
     /// Runs `husk` in this directory, asserts that it succeeds and returns its standard output.
-    pub(crate) fn husk(&self, words: &[&str]) -> String {
-        said(crate::husk::command().args(words).current_dir(self.0.path()))
+    pub(crate) fn husk(&self, args: &[&str]) -> String {
+        stdout_of(crate::husk::command().args(args).current_dir(self.0.path()))
     }
 
     /// Builds a signed bundle with native code for a target. The image `NAME` is built from `NAME.wasm` in this
@@ -65,41 +65,41 @@ impl Workstation {
             .filter(|name| manifest.contains(&format!("\"image\":\"{name}\"")))
             .map(|name| format!("--image={name}={name}.wasm"))
             .collect();
-        let mut words = vec!["bundle", "build", "pods.yaml", "--target", target, "-o", file];
-        words.extend(images.iter().map(String::as_str));
-        self.husk(&words);
+        let mut args = vec!["bundle", "build", "pods.yaml", "--target", target, "-o", file];
+        args.extend(images.iter().map(String::as_str));
+        self.husk(&args);
         self.husk(&["bundle", "sign", file, "--key", "key.pem"]);
     }
 
     /// Returns the data partition, which is built from `data` on first use.
     pub(crate) fn partition(&self) -> PathBuf {
-        self.partition_of("64M")
+        self.partition_with_size("64M")
     }
 
     /// Returns the data partition, which is built with this size on first use.
-    pub(crate) fn partition_of(&self, size: &str) -> PathBuf {
+    pub(crate) fn partition_with_size(&self, size: &str) -> PathBuf {
         let image = self.path("data.ext4");
         if !image.exists() {
             let mut make = Command::new("/sbin/mke2fs");
             make.args(["-q", "-t", "ext4", "-b", "4096", "-m", "0", "-L", "husk-data", "-d"]);
-            said(make.arg(self.path("data")).arg(&image).arg(size));
+            stdout_of(make.arg(self.path("data")).arg(&image).arg(size));
         }
         image
     }
 
     /// Runs a `debugfs` command such as `cat FILE` on the partition of a powered-off board. Asserts that the file
     /// system is clean.
-    pub(crate) fn examine(&self, order: &str) -> String {
-        said(Command::new("/sbin/e2fsck").arg("-fn").arg(self.partition()));
-        said(Command::new("/sbin/debugfs").args(["-R", order]).arg(self.partition()))
+    pub(crate) fn debugfs(&self, request: &str) -> String {
+        stdout_of(Command::new("/sbin/e2fsck").arg("-fn").arg(self.partition()));
+        stdout_of(Command::new("/sbin/debugfs").args(["-R", request]).arg(self.partition()))
     }
 }
 
 /// Runs a command, asserts that it succeeds and returns its standard output.
-pub(crate) fn said(command: &mut Command) -> String {
-    let done = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(done.status.success(), "{command:?}: {done:?}");
-    String::from_utf8_lossy(&done.stdout).into_owned()
+pub(crate) fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 pub(crate) fn manifest(pods: &[Value]) -> String {

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::device::{Device, line_with, until};
-use crate::verbs::WEB;
+use crate::agent::{TestAgent, line_with, until};
+use crate::subcommands::WEB;
 
 /// Timeout for any wait.
-const STUCK: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two lines of input.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A pod that echoes each line of its input.
-const ANSWERS: &str = r#"
+const ECHO_POD: &str = r#"
 apiVersion: v1
 kind: Pod
 metadata: {name: answers}
@@ -44,7 +44,7 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn of(device: &Device, arguments: &str) -> Self {
+    fn spawn(device: &TestAgent, arguments: &str) -> Self {
         let husk = device.command(&[]);
         let line = format!("{} {arguments}", husk.get_program().display());
         let mut script = Command::new("script");
@@ -63,25 +63,25 @@ impl Terminal {
         Self { child, keys, screen, shown: String::new() }
     }
 
-    fn types(&mut self, keys: &str) {
+    fn type_keys(&mut self, keys: &str) {
         self.keys.write_all(keys.as_bytes()).expect("it reads");
     }
 
     /// Waits until this text appears on the screen after the previously awaited text.
     #[track_caller]
-    fn shows(&mut self, wanted: &str) {
+    fn wait_for(&mut self, wanted: &str) {
         while !self.shown.contains(wanted) {
-            match self.screen.recv_timeout(STUCK) {
+            match self.screen.recv_timeout(TIMEOUT) {
                 Ok(piece) => self.shown.push_str(&String::from_utf8_lossy(&piece)),
                 Err(error) => panic!("{error}: no {wanted:?} in {:?}", self.shown),
             }
         }
-        let place = self.shown.find(wanted).expect("it was found");
-        self.shown.drain(..place + wanted.len());
+        let position = self.shown.find(wanted).expect("it was found");
+        self.shown.drain(..position + wanted.len());
     }
 
     /// Waits for the command to exit, and returns its exit code and remaining output.
-    fn ends(mut self) -> (Option<i32>, String) {
+    fn wait_for_exit(mut self) -> (Option<i32>, String) {
         let code = self.child.wait().expect("it ends").code();
         for piece in self.screen.iter() {
             self.shown.push_str(&String::from_utf8_lossy(&piece));
@@ -92,24 +92,24 @@ impl Terminal {
 
 #[test]
 fn interactive_shell_works_in_exec_and_debug() {
-    let device = Device::start();
+    let device = TestAgent::start();
     device.apply(WEB);
     device.ready("web");
-    for (arguments, last_word) in [
+    for (arguments, last_line) in [
         ("exec -it web -c app -- sh", "command terminated with exit code 5\r\n"),
         ("debug -it web --image busybox --target app -c looker -- sh", "container looker terminated: Error\r\n"),
     ] {
-        let mut terminal = Terminal::of(&device, arguments);
+        let mut terminal = Terminal::spawn(&device, arguments);
         // The first prompt may have been printed before the client attached.
-        terminal.types("echo $((6 * 7)) $PLAIN\r");
-        terminal.shows("42 one two\r\n$ ");
-        terminal.types("sleep 86400\r");
-        terminal.shows("sleep 86400\r\n");
-        terminal.types("\x03");
-        terminal.shows("^C\r\n$ ");
-        terminal.types("exit 5\r");
-        let (code, shown) = terminal.ends();
-        assert!(shown.ends_with(last_word), "{arguments}: {shown:?}");
+        terminal.type_keys("echo $((6 * 7)) $PLAIN\r");
+        terminal.wait_for("42 one two\r\n$ ");
+        terminal.type_keys("sleep 86400\r");
+        terminal.wait_for("sleep 86400\r\n");
+        terminal.type_keys("\x03");
+        terminal.wait_for("^C\r\n$ ");
+        terminal.type_keys("exit 5\r");
+        let (code, shown) = terminal.wait_for_exit();
+        assert!(shown.ends_with(last_line), "{arguments}: {shown:?}");
         assert_eq!(code, Some(5), "{arguments}");
     }
     let pod = device.json(&["get", "pod", "web"]);
@@ -120,27 +120,27 @@ fn interactive_shell_works_in_exec_and_debug() {
 
 #[test]
 fn attach_connects_to_container_terminal() {
-    let device = Device::start();
-    device.apply(&ANSWERS.replace("stdin: true", "stdin: true\n    tty: true"));
+    let device = TestAgent::start();
+    device.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    tty: true"));
     device.ready("answers");
-    let mut terminal = Terminal::of(&device, "attach -it answers");
-    terminal.shows("If you don't see a command prompt, try pressing enter.");
+    let mut terminal = Terminal::spawn(&device, "attach -it answers");
+    terminal.wait_for("If you don't see a command prompt, try pressing enter.");
     // A ready container may not have printed its first line yet. That line precedes the first answer.
-    terminal.types("first\r");
-    terminal.shows("got first\r\n");
-    terminal.types("a word\r");
-    terminal.shows("a word\r\ngot a word\r\n");
+    terminal.type_keys("first\r");
+    terminal.wait_for("got first\r\n");
+    terminal.type_keys("a word\r");
+    terminal.wait_for("a word\r\ngot a word\r\n");
     // Ctrl-D.
-    terminal.types("\x04");
-    let (code, shown) = terminal.ends();
+    terminal.type_keys("\x04");
+    let (code, shown) = terminal.wait_for_exit();
     assert!(shown.contains("over\r\n"), "{shown:?}");
     assert_eq!(code, Some(0));
 }
 
 #[test]
 fn detaching_leaves_container_running() {
-    let device = Device::start();
-    device.apply(ANSWERS);
+    let device = TestAgent::start();
+    device.apply(ECHO_POD);
     device.ready("answers");
     for word in ["first", "second"] {
         let mut attach = device.command(&["attach", "-i", "answers"]);
@@ -155,10 +155,10 @@ fn detaching_leaves_container_running() {
     // Without `-i`, attach shows only output from after it connected, so a second client keeps writing until then.
     let mut watch = device.command(&["attach", "answers"]);
     let mut watch = watch.stdout(Stdio::piped()).spawn().expect("husk starts");
-    let talk = device.command(&["attach", "-i", "answers"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
-    let mut talk = talk.expect("husk starts");
-    let mut stdin = talk.stdin.take().expect("piped");
-    let talking = thread::spawn(move || {
+    let writer = device.command(&["attach", "-i", "answers"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
+    let mut writer = writer.expect("husk starts");
+    let mut stdin = writer.stdin.take().expect("piped");
+    let writer_thread = thread::spawn(move || {
         // Write until the container exits, which ends the attached client.
         while stdin.write_all(b"third\n").is_ok() {
             thread::sleep(PAUSE);
@@ -166,10 +166,10 @@ fn detaching_leaves_container_running() {
     });
     line_with(&mut watch, &["got third"]);
     device.husk(&["delete", "pod", "answers"]).ok();
-    for mut child in [watch, talk] {
+    for mut child in [watch, writer] {
         assert!(child.wait().expect("it ends with the container").code().is_some());
     }
-    talking.join().expect("it ends with its reader");
+    writer_thread.join().expect("it ends with its reader");
 }
 
 /// A pod whose container exits twice on request, with a different code each time.
@@ -190,17 +190,17 @@ spec:
 
 #[test]
 fn attach_returns_exit_code_of_attached_instance() {
-    let device = Device::start();
+    let device = TestAgent::start();
     device.apply(TWICE);
     device.ready("twice");
     let end = |n: u8| device.husk(&["exec", "twice", "--", "sh", "-c", &format!("echo > /data/end-{n}")]).ok();
-    let gate = Gate::before(&device);
-    let shown = gate.folder.path().join("shown");
+    let gate = Gate::proxy_for(&device);
+    let shown = gate.dir.path().join("shown");
     let mut attach = device.command(&["attach", "twice"]);
     attach.env("HUSK_SOCKET", gate.socket()).stdout(File::create(&shown).expect("a file"));
     let mut attach = attach.spawn().expect("husk starts");
     // Restart the container after the client has fetched the pod but before it connects.
-    gate.asked.recv_timeout(STUCK).expect("an attach request");
+    gate.requested.recv_timeout(TIMEOUT).expect("an attach request");
     end(1);
     device.husk(&["wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/twice"]).ok();
     device.ready("twice");
@@ -212,24 +212,24 @@ fn attach_returns_exit_code_of_attached_instance() {
 
 /// A proxy for the agent's socket that holds attach requests until it is opened.
 struct Gate {
-    folder: TempDir,
-    asked: Receiver<()>,
+    dir: TempDir,
+    requested: Receiver<()>,
     open: Sender<()>,
 }
 
 impl Gate {
-    fn before(device: &Device) -> Self {
-        let folder = tempfile::tempdir().expect("a directory");
-        let listener = UnixListener::bind(folder.path().join("gate.sock")).expect("a socket");
+    fn proxy_for(device: &TestAgent) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let listener = UnixListener::bind(dir.path().join("gate.sock")).expect("a socket");
         let agent = device.socket();
-        let ((asks, asked), (open, opened)) = (channel(), channel());
+        let ((notify, requested), (open, opened)) = (channel(), channel());
         thread::spawn(move || {
             for mut client in listener.incoming().map_while(Result::ok) {
                 let mut first = vec![0; 8192];
                 let length = client.read(&mut first).expect("a request");
                 first.truncate(length);
                 if first.windows(8).any(|word| word == b"/attach?") {
-                    asks.send(()).expect("the test is waiting");
+                    notify.send(()).expect("the test is waiting");
                     opened.recv().expect("it is opened");
                 }
                 let mut server = UnixStream::connect(&agent).expect("the agent listens");
@@ -245,21 +245,21 @@ impl Gate {
                 });
             }
         });
-        Self { folder, asked, open }
+        Self { dir, requested, open }
     }
 
     fn socket(&self) -> PathBuf {
-        self.folder.path().join("gate.sock")
+        self.dir.path().join("gate.sock")
     }
 }
 
 #[test]
 fn stdin_once_closes_after_first_client() {
-    let device = Device::start();
-    device.apply(&ANSWERS.replace("stdin: true", "stdin: true\n    stdinOnce: true"));
+    let device = TestAgent::start();
+    device.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    stdinOnce: true"));
     device.ready("answers");
-    let said = device.with_input(&["attach", "-i", "answers"], "a word\n");
-    assert_eq!((said.code, said.out.as_str(), said.err.as_str()), (0, "got a word\n", "over\n"));
+    let output = device.with_input(&["attach", "-i", "answers"], "a word\n");
+    assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "got a word\n", "over\n"));
     device.husk(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/answers", "--timeout=60s"]).ok();
     let late = device.husk(&["attach", "answers"]).failed();
     assert!(late.contains("cannot exec into a container in a completed pod; current phase is Succeeded"), "{late}");
@@ -267,24 +267,24 @@ fn stdin_once_closes_after_first_client() {
 
 #[test]
 fn debug_adds_container_to_running_pod() {
-    let device = Device::start();
+    let device = TestAgent::start();
     device.apply(WEB);
     device.ready("web");
-    let look = ["debug", "web", "--image", "busybox", "--target", "app", "--env", "WHO=me"];
+    let debug = ["debug", "web", "--image", "busybox", "--target", "app", "--env", "WHO=me"];
     let script = ["--", "sh", "-c", "echo $WHO $PLAIN; cat /proc/1/comm; exit 3"];
-    let said = device.husk(&[&look[..], &["-c", "looker"], &script].concat());
-    assert_eq!((said.code, said.out.as_str(), said.err.as_str()), (0, "", ""));
+    let output = device.husk(&[&debug[..], &["-c", "looker"], &script].concat());
+    assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "", ""));
     let ended = "jsonpath={.status.ephemeralContainerStatuses[0].state.terminated.exitCode}=3";
     device.husk(&["wait", &format!("--for={ended}"), "pod/web", "--timeout=60s"]).ok();
     assert_eq!(device.husk(&["logs", "web", "-c", "looker"]).ok(), "me one two\nsh\n");
-    let again = device.husk(&[&look[..], &["-c", "looker"]].concat()).failed();
+    let again = device.husk(&[&debug[..], &["-c", "looker"]].concat()).failed();
     assert!(again.contains("container with name \"looker\" already exists in pod web"), "{again}");
     // With `-i`, the client forwards its input and returns the container's exit code.
     let script = ["-i", "--", "sh", "-c", "read line; echo got $line; exit 4"];
-    let said = device.with_input(&[&look[..], &script].concat(), "a word\n");
-    let named = said.out.strip_prefix("Defaulting debug container name to debugger-");
-    let named = named.unwrap_or_else(|| panic!("{said:?}"));
-    assert_eq!((said.code, named.get(5..)), (4, Some(".\ngot a word\n")));
+    let output = device.with_input(&[&debug[..], &script].concat(), "a word\n");
+    let named = output.out.strip_prefix("Defaulting debug container name to debugger-");
+    let named = named.unwrap_or_else(|| panic!("{output:?}"));
+    assert_eq!((output.code, named.get(5..)), (4, Some(".\ngot a word\n")));
     let pod = device.json(&["get", "pod", "web"]);
     assert_eq!(pod["status"]["phase"], "Running");
     assert_eq!(pod["status"]["containerStatuses"][0]["restartCount"], 0);

@@ -1,6 +1,6 @@
 //! Container details in the output of `husk describe` (STATE-08).
 
-use crate::device::Device;
+use crate::agent::TestAgent;
 
 const POD: &str = r#"
 apiVersion: v1
@@ -18,7 +18,7 @@ spec:
 "#;
 
 /// Returns the lines about a container as name-value pairs.
-fn about<'a>(described: &'a str, container: &str) -> Vec<(&'a str, &'a str)> {
+fn container_fields<'a>(described: &'a str, container: &str) -> Vec<(&'a str, &'a str)> {
     let head = format!("  {container}:");
     let lines = described.lines().skip_while(|line| *line != head).skip(1);
     let own = lines.take_while(|line| line.starts_with("    "));
@@ -26,7 +26,7 @@ fn about<'a>(described: &'a str, container: &str) -> Vec<(&'a str, &'a str)> {
 }
 
 /// Returns the line named `state` and the detail lines that follow it.
-fn part<'a>(lines: &[(&'a str, &'a str)], state: &str) -> Vec<(&'a str, &'a str)> {
+fn state_fields<'a>(lines: &[(&'a str, &'a str)], state: &str) -> Vec<(&'a str, &'a str)> {
     let parts = ["Reason", "Message", "Exit Code", "Signal", "Started", "Finished"];
     let from = lines.iter().position(|(name, _)| *name == state).unwrap_or_else(|| panic!("no {state}: {lines:?}"));
     let more = lines[from + 1..].iter().take_while(|(name, _)| parts.contains(name));
@@ -36,27 +36,27 @@ fn part<'a>(lines: &[(&'a str, &'a str)], state: &str) -> Vec<(&'a str, &'a str)
 // spec: STATE-08
 #[test]
 fn every_container_is_described_with_its_states() {
-    let device = Device::start();
+    let device = TestAgent::start();
     device.apply(POD);
-    let waits =
+    let condition =
         "--for=jsonpath={.status.containerStatuses[?(@.name==\"crashes\")].state.waiting.reason}=CrashLoopBackOff";
-    device.husk(&["wait", waits, "pod/mixed", "--timeout=60s"]).ok();
+    device.husk(&["wait", condition, "pod/mixed", "--timeout=60s"]).ok();
     let described = device.husk(&["describe", "pod", "mixed"]).ok();
     let is_time = |(_, value): &(&str, &str)| value.contains(':') && value.contains(',');
     for (container, state) in [("prepare", "State"), ("done", "State"), ("crashes", "Last State")] {
-        let lines = about(&described, container);
-        let ended = part(&lines, state);
+        let lines = container_fields(&described, container);
+        let ended = state_fields(&lines, state);
         let (reason, code) = if container == "crashes" { ("Error", "3") } else { ("Completed", "0") };
         assert_eq!(ended[..3], [(state, "Terminated"), ("Reason", reason), ("Exit Code", code)], "{described}");
         assert_eq!(ended.iter().skip(3).map(|(name, _)| *name).collect::<Vec<_>>(), ["Started", "Finished"]);
         assert!(ended[3..].iter().all(is_time), "{ended:?}");
     }
-    let crashes = about(&described, "crashes");
-    assert_eq!(part(&crashes, "State")[..2], [("State", "Waiting"), ("Reason", "CrashLoopBackOff")], "{described}");
-    let stays = part(&about(&described, "stays"), "State");
+    let crashes = container_fields(&described, "crashes");
+    assert_eq!(state_fields(&crashes, "State")[..2], [("State", "Waiting"), ("Reason", "CrashLoopBackOff")], "{described}");
+    let stays = state_fields(&container_fields(&described, "stays"), "State");
     assert_eq!(stays[0], ("State", "Running"), "{described}");
     assert!(stays[1].0 == "Started" && is_time(&stays[1]), "{stays:?}");
     let count =
-        |container: &str| about(&described, container).iter().find(|(name, _)| *name == "Restart Count").copied();
+        |container: &str| container_fields(&described, container).iter().find(|(name, _)| *name == "Restart Count").copied();
     assert_eq!((count("stays"), count("crashes")), (Some(("Restart Count", "0")), Some(("Restart Count", "1"))));
 }

@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use crate::device::Device;
+use crate::agent::TestAgent;
 use crate::kubectl::Kubectl;
 
 const MEMBERS: &str = r#"
@@ -32,7 +32,7 @@ spec: {terminationGracePeriodSeconds: 1, containers: [{name: app, image: busybox
 
 #[test]
 fn drain_waits_for_disruption_budget() {
-    let device = Device::start();
+    let device = TestAgent::start();
     let Some(kubectl) = Kubectl::on(&device) else { return };
     device.apply(MEMBERS);
     device.apply(BUDGET);
@@ -42,8 +42,8 @@ fn drain_waits_for_disruption_budget() {
     let drain = ["drain", "device", "--force", "--timeout=100s"];
     let mut draining =
         kubectl.command(&drain).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kubectl starts");
-    let mut said = BufReader::new(draining.stderr.take().expect("piped")).lines().map_while(Result::ok);
-    let refused = said.find(|line| line.contains("will retry after"));
+    let mut stderr = BufReader::new(draining.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    let refused = stderr.find(|line| line.contains("will retry after"));
     let refused = refused.expect("an eviction is refused");
     assert!(refused.contains("Cannot evict pod as it would violate the pod's disruption budget"), "{refused}");
     // Meanwhile no new pod is scheduled, and the protected pods keep running.
@@ -53,11 +53,11 @@ fn drain_waits_for_disruption_budget() {
     assert_eq!(device.husk(&["get", "pods", "-l", "app=zk", "-o", "name"]).ok(), "pod/zk-0\npod/zk-1\n");
     device.husk(&["wait", "--for=delete", "pod/other", "--timeout=60s"]).ok();
     device.husk(&["delete", "pdb", "zk"]).ok();
-    let rest: Vec<String> = said.collect();
+    let rest: Vec<String> = stderr.collect();
     assert!(draining.wait().expect("it ends").success(), "{rest:#?}");
     assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "pod/late\n");
-    let waits = device.json(&["get", "pod", "late"]);
-    assert_eq!(waits["status"]["phase"], "Pending");
+    let pending = device.json(&["get", "pod", "late"]);
+    assert_eq!(pending["status"]["phase"], "Pending");
     // Uncordoning schedules the pending pod.
     assert_eq!(kubectl.run(&["uncordon", "device"]).ok(), "node/device uncordoned\n");
     device.ready("late");

@@ -9,15 +9,15 @@ use std::thread;
 
 use tempfile::TempDir;
 
-use crate::device::{Device, Said};
-use crate::verbs::{SETTINGS, WEB};
+use crate::agent::{TestAgent, CommandOutput};
+use crate::subcommands::{SETTINGS, WEB};
 
 /// Number of attempts per command, because ages can change between the two runs.
 const ATTEMPTS: usize = 5;
 
 #[test]
 fn output_is_identical_to_kubectl() {
-    let device = Device::start();
+    let device = TestAgent::start();
     let Some(kubectl) = Kubectl::on(&device) else { return };
     device.apply(WEB);
     device.apply(SETTINGS);
@@ -59,10 +59,10 @@ fn output_is_identical_to_kubectl() {
         "delete pod web --dry-run=server",
     ] {
         let arguments: Vec<&str> = line.split(' ').collect();
-        let what = |said: Said| (said.code, said.out, said.err);
+        let parts = |output: CommandOutput| (output.code, output.out, output.err);
         let mut last = None;
         let agree = (0..ATTEMPTS).any(|_| {
-            let (ours, theirs) = (what(device.husk(&arguments)), what(kubectl.run(&arguments)));
+            let (ours, theirs) = (parts(device.husk(&arguments)), parts(kubectl.run(&arguments)));
             let is_same = ours == theirs;
             last = Some((ours, theirs));
             is_same
@@ -74,10 +74,10 @@ fn output_is_identical_to_kubectl() {
 #[test]
 fn kubectl_works_over_the_agents_tcp_port() {
     let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
-    let device = Device::with(&["--listen", &free.to_string()]);
+    let device = TestAgent::with(&["--listen", &free.to_string()]);
     let Some(kubectl) = Kubectl::at(free) else { return };
-    let folder = tempfile::tempdir().expect("a directory");
-    let file = folder.path().join("web.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("web.yaml");
     std::fs::write(&file, WEB).expect("written");
     let file = file.display().to_string();
     assert_eq!(kubectl.run(&["apply", "-f", &file]).ok(), "pod/web created\n");
@@ -86,8 +86,8 @@ fn kubectl_works_over_the_agents_tcp_port() {
         "pod/web condition met\n"
     );
     assert_eq!(kubectl.run(&["logs", "web", "-c", "app"]).ok(), "first\nsecond\n");
-    let said = kubectl.run(&["exec", "web", "-c", "app", "--", "sh", "-c", "echo $NAME; exit 5"]);
-    assert_eq!((said.code, said.out.as_str()), (5, "web\n"), "{said:?}");
+    let output = kubectl.run(&["exec", "web", "-c", "app", "--", "sh", "-c", "echo $NAME; exit 5"]);
+    assert_eq!((output.code, output.out.as_str()), (5, "web\n"), "{output:?}");
     assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "pod/web\n", "it is the same API");
     assert_eq!(kubectl.run(&["delete", "-f", &file]).code, 0);
     assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "");
@@ -102,8 +102,8 @@ pub(crate) struct Kubectl {
 
 impl Kubectl {
     /// Connects to the agent's socket through a proxy. Returns `None` if `kubectl` is not installed.
-    pub(crate) fn on(device: &Device) -> Option<Self> {
-        Self::at(door_to(device.socket()))
+    pub(crate) fn on(device: &TestAgent) -> Option<Self> {
+        Self::at(tcp_proxy(device.socket()))
     }
 
     /// Connects to a TCP address. Returns `None` if `kubectl` is not installed.
@@ -116,8 +116,8 @@ impl Kubectl {
     }
 
     /// Runs a command to completion.
-    pub(crate) fn run(&self, arguments: &[&str]) -> Said {
-        Said::of(self.command(arguments).output().expect("kubectl starts"))
+    pub(crate) fn run(&self, arguments: &[&str]) -> CommandOutput {
+        CommandOutput::new(self.command(arguments).output().expect("kubectl starts"))
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
@@ -135,23 +135,23 @@ impl Kubectl {
 
 /// Forwards a TCP port to a Unix socket, which `kubectl` cannot use directly. The proxy runs until the test process
 /// exits.
-fn door_to(socket: PathBuf) -> SocketAddr {
+fn tcp_proxy(socket: PathBuf) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {
         for outside in listener.incoming().map_while(Result::ok) {
             let Ok(inside) = UnixStream::connect(&socket) else { return };
             let (from_inside, to_outside) = (inside.try_clone().expect("a copy"), outside.try_clone().expect("a copy"));
-            thread::spawn(move || carry(outside, inside, |inside: &UnixStream| inside.shutdown(Shutdown::Write)));
+            thread::spawn(move || forward(outside, inside, |inside: &UnixStream| inside.shutdown(Shutdown::Write)));
             thread::spawn(move || {
-                carry(from_inside, to_outside, |outside: &TcpStream| outside.shutdown(Shutdown::Write))
+                forward(from_inside, to_outside, |outside: &TcpStream| outside.shutdown(Shutdown::Write))
             });
         }
     });
     address
 }
 
-fn carry<R: Read, W: Write>(mut from: R, mut to: W, end: impl FnOnce(&W) -> std::io::Result<()>) {
+fn forward<R: Read, W: Write>(mut from: R, mut to: W, end: impl FnOnce(&W) -> std::io::Result<()>) {
     // An error on either side ends the connection like EOF.
     let _ = std::io::copy(&mut from, &mut to);
     let _ = end(&to);

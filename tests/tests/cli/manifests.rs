@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::device::Device;
+use crate::agent::TestAgent;
 
 fn pod(name: &str, image: &str) -> String {
     format!(
@@ -13,15 +13,15 @@ fn pod(name: &str, image: &str) -> String {
 // spec: POD-01
 #[test]
 fn documents_apply_in_order_and_errors_have_locations() {
-    let device = Device::start();
+    let device = TestAgent::start();
     let map = |name: &str| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n");
     let stream = [map("first"), pod("second", "busybox"), map("third")].join("---\n");
-    let said = device.with_input(&["apply", "-f", "-"], &stream).ok();
-    assert_eq!(said, "configmap/first created\npod/second created\nconfigmap/third created\n");
+    let result = device.with_input(&["apply", "-f", "-"], &stream).ok();
+    assert_eq!(result, "configmap/first created\npod/second created\nconfigmap/third created\n");
     let json = r#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "fourth"}}
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "fifth"}}"#;
-    let said = device.with_input(&["apply", "-f", "-"], json).ok();
-    assert_eq!(said, "configmap/fourth created\nconfigmap/fifth created\n");
+    let result = device.with_input(&["apply", "-f", "-"], json).ok();
+    assert_eq!(result, "configmap/fourth created\nconfigmap/fifth created\n");
     // A client-side error prevents the whole stream from being applied. A server-side error does not.
     let broken = [map("sixth"), pod("seventh", "busybox").replace("name: app", "name: App")].join("---\n");
     let err = device.with_input(&["apply", "-f", "-"], &broken).failed();
@@ -32,7 +32,7 @@ fn documents_apply_in_order_and_errors_have_locations() {
 // spec: POD-02
 #[test]
 fn unknown_fields_fail_and_ignored_fields_warn() {
-    let device = Device::start();
+    let device = TestAgent::start();
     let misspelt = pod("web", "busybox").replace("    image", "    livenesProbe: {}\n    image");
     let err = device.with_input(&["apply", "-f", "-"], &misspelt).failed();
     let wanted = "spec.containers[0].livenesProbe: unknown field; did you mean `livenessProbe`?";
@@ -42,43 +42,43 @@ fn unknown_fields_fail_and_ignored_fields_warn() {
         device.with_input(&["apply", "-f", "-"], &spec("volumes: [{name: v, nfs: {server: a, path: /b}}]")).failed();
     assert!(err.contains("spec.volumes[0].nfs"), "{err}");
     // Only fields that have no effect anywhere cause a warning, not fields that only an agent honors.
-    let said = device.with_input(&["apply", "-f", "-"], &spec("shareProcessNamespace: true\n  priority: 7"));
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.err.contains("warning: spec.shareProcessNamespace: it has no effect"), "{}", said.err);
-    assert!(!said.err.contains("spec.priority"), "{}", said.err);
+    let result = device.with_input(&["apply", "-f", "-"], &spec("shareProcessNamespace: true\n  priority: 7"));
+    assert_eq!(result.code, 0, "{result:?}");
+    assert!(result.err.contains("warning: spec.shareProcessNamespace: it has no effect"), "{}", result.err);
+    assert!(!result.err.contains("spec.priority"), "{}", result.err);
 }
 
 #[test]
 fn image_path_is_relative_to_its_manifest() {
-    let device = Device::start();
-    let folder = tempfile::tempdir().expect("a directory");
+    let device = TestAgent::start();
+    let directory = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("written");
         path.display().to_string()
     };
     write("own.wat", r#"(module (memory (export "memory") 1) (func (export "_start")))"#);
-    let ends = |name: &str| {
+    let wait_for_success = |name: &str| {
         let wanted = ["wait", "--for=jsonpath={.status.phase}=Succeeded", &format!("pod/{name}"), "--timeout=60s"];
         device.husk(&wanted).ok();
     };
-    let of_file = |name: &str, image: &str| {
+    let manifest = |name: &str, image: &str| {
         let kind = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:\n  restartPolicy: Never\n");
         format!("{kind}  containers:\n  - name: app\n    image: {image}\n")
     };
-    let file = write("web.yaml", &of_file("web", "./own.wat"));
+    let file = write("web.yaml", &manifest("web", "./own.wat"));
     assert_eq!(device.husk(&["apply", "-f", &file]).ok(), "pod/web created\n");
-    ends("web");
+    wait_for_success("web");
     assert_eq!(device.husk(&["apply", "-f", &file]).ok(), "pod/web unchanged\n");
     let image = device.husk(&["get", "pod", "web", "-o", "jsonpath={.spec.containers[0].image}"]).ok();
     assert!(Path::new(&image).is_absolute() && image.ends_with("/own.wat"), "{image}");
     // The manifest's own path may be relative too.
-    write("db.yaml", &of_file("db", "own.wat"));
+    write("db.yaml", &manifest("db", "own.wat"));
     let mut create = device.command(&["create", "-f", "db.yaml"]);
-    let output = create.current_dir(folder.path()).output().expect("husk starts");
+    let output = create.current_dir(directory.path()).output().expect("husk starts");
     assert!(output.status.success(), "{output:?}");
-    ends("db");
-    let lost = write("lost.yaml", &of_file("lost", "missing.wasm"));
+    wait_for_success("db");
+    let lost = write("lost.yaml", &manifest("lost", "missing.wasm"));
     let err = device.husk(&["apply", "-f", &lost]).failed();
     let wanted = "lost.yaml:8: error: spec.containers[0].image: ";
     assert!(

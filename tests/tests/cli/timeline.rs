@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::device::Device;
+use crate::agent::TestAgent;
 
 /// A pod that crashes twice, each time shortly after it has become ready.
 const FLAKY: &str = r#"
@@ -36,7 +36,7 @@ fn has_in_order(all: &[&str], wanted: &[&str]) -> bool {
 
 #[test]
 fn timeline_covers_crashes_agent_restart_and_deletion() {
-    let mut device = Device::start();
+    let mut device = TestAgent::start();
     device.apply(FLAKY);
     let restarted = ["wait", "pod/flaky", "--for=jsonpath={.status.containerStatuses[0].restartCount}=2"];
     device.husk(&[&restarted[..], &["--timeout=60s"]].concat()).ok();
@@ -55,8 +55,8 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
     assert!(app["probes"].as_array().is_some_and(|probes| probes.iter().any(|probe| probe["success"] == true)));
     assert!(timeline["start"].is_string() && timeline["completeSince"].is_null(), "{timeline}");
 
-    let folder = tempfile::tempdir().expect("a directory");
-    let picture = folder.path().join("flaky.svg");
+    let directory = tempfile::tempdir().expect("a directory");
+    let picture = directory.path().join("flaky.svg");
     let table = device.husk(&["timeline", "pod/flaky", "--svg", &picture.display().to_string()]).ok();
     assert!(table.starts_with("TIME ") && table.contains("default/flaky is Running after"), "{table}");
     assert!(table.contains("Restarts: app 2."), "{table}");
@@ -65,7 +65,7 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
         assert!(svg.contains(word), "no {word}");
     }
 
-    device.kill_and_start_again();
+    device.kill_and_restart();
     device.ready("flaky");
     let after = device.json(&["timeline", "flaky"]);
     assert_eq!(changes(&after, "node", None), ["AgentRestarted"]);
@@ -89,6 +89,6 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
 
 #[test]
 fn unknown_pod_is_not_found() {
-    let device = Device::start();
+    let device = TestAgent::start();
     assert!(device.husk(&["timeline", "nobody"]).failed().contains("pods \"nobody\" not found"));
 }

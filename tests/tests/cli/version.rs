@@ -4,14 +4,14 @@ use std::process::Command;
 
 use husk_prerequisites::MOUNT_NAMESPACE;
 
-use crate::device::{Device, Said};
+use crate::agent::{TestAgent, CommandOutput};
 use crate::husk::command;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[test]
 fn prints_client_and_server_versions() {
-    let device = Device::start();
+    let device = TestAgent::start();
     let versions = device.json(&["version"]);
     assert_eq!(versions["clientVersion"]["gitVersion"], format!("v{VERSION}"));
     let server = versions["serverVersion"]["gitVersion"].as_str().expect("a server version");
@@ -26,7 +26,7 @@ fn unreachable_named_agent_is_an_error() {
     let directory = tempfile::tempdir().expect("a directory");
     let version = |more: &[&str]| {
         let mut husk = command();
-        Said::of(
+        CommandOutput::new(
             husk.args(["version", "--socket"]).arg(directory.path().join("none")).args(more).output().expect("starts"),
         )
     };
@@ -47,7 +47,7 @@ fn succeeds_without_an_agent() {
     if !MOUNT_NAMESPACE.check(isolated("true".as_ref()).is_ok_and(|output| output.status.success())) {
         return;
     }
-    let result = Said::of(isolated(command().get_program()).expect("unshare starts"));
+    let result = CommandOutput::new(isolated(command().get_program()).expect("unshare starts"));
     assert!(result.err.starts_with("no server version: "), "{result:?}");
     assert_eq!(result.ok(), format!("Client Version: v{VERSION}\n"));
 }

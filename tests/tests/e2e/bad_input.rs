@@ -7,18 +7,18 @@ use std::process::Output;
 use crate::husk::{BAD_INPUT, SUCCEEDED, command, output};
 
 /// Runs a manifest in a directory that may contain other files, asserts that it is rejected, and returns the error.
-fn refuse(folder: &Path, manifest: &str) -> String {
-    let path = folder.join("pod.yaml");
+fn run_rejected(directory: &Path, manifest: &str) -> String {
+    let path = directory.join("pod.yaml");
     fs::write(&path, manifest).expect("written");
     let refused = output(&["run", &path.display().to_string(), "-o", "json"]);
-    said(&refused)
+    rejection(&refused)
 }
 
-fn said(refused: &Output) -> String {
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_eq!(refused.status.code(), Some(BAD_INPUT), "{said}");
+fn rejection(refused: &Output) -> String {
+    let rejection = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert_eq!(refused.status.code(), Some(BAD_INPUT), "{rejection}");
     assert!(refused.stdout.is_empty(), "something was started: {}", String::from_utf8_lossy(&refused.stdout));
-    said
+    rejection
 }
 
 fn pod(spec: &str) -> String {
@@ -31,9 +31,9 @@ fn with_image(image: &str) -> String {
 
 #[test]
 fn invalid_manifests_are_rejected() {
-    let folder = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     let app = "  containers:\n  - {name: app, image: busybox";
-    for (manifest, words) in [
+    for (manifest, fragments) in [
         ("a: [b\nc: }".to_owned(), &["pod.yaml:", "this is not YAML"][..]),
         (pod(&format!("{app}}}\n  - {{name: app, image: busybox}}")), &["spec.containers[1].name", "app"]),
         (
@@ -69,34 +69,34 @@ fn invalid_manifests_are_rejected() {
             &["spec.containers[0].name"],
         ),
     ] {
-        let said = refuse(folder.path(), &manifest);
-        for word in words {
-            assert!(said.contains(word), "`{word}` is not in: {said}\n{manifest}");
+        let rejection = run_rejected(directory.path(), &manifest);
+        for fragment in fragments {
+            assert!(rejection.contains(fragment), "`{fragment}` is not in: {rejection}\n{manifest}");
         }
-        assert!(said.contains("pod.yaml:") && said.contains("nothing was started"), "{said}");
+        assert!(rejection.contains("pod.yaml:") && rejection.contains("nothing was started"), "{rejection}");
     }
 }
 
 #[test]
 fn all_errors_are_reported_at_once() {
-    let folder = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     let manifest = pod("  restartPolicy: Sometimes\n  containers:\n  - {name: A, image: busybox}\n  - {name: ok}");
-    let said = refuse(folder.path(), &manifest);
+    let rejection = run_rejected(directory.path(), &manifest);
     for field in ["spec.restartPolicy", "spec.containers[0].name", "spec.containers[1].image"] {
-        assert!(said.contains(field), "{said}");
+        assert!(rejection.contains(field), "{rejection}");
     }
 }
 
 #[test]
 fn unusable_images_are_rejected() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let at = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| directory.path().join(name);
     fs::write(at("text.wasm"), "#!/bin/sh\necho hello\n").expect("written");
     fs::write(at("entry.wat"), "(module (func (export \"helper\")))").expect("written");
     let imports = "(component (import \"acme:rocket/launch@1.0.0\" (instance (export \"fire\" (func)))))";
     fs::write(at("rocket.wat"), imports).expect("written");
     fs::write(at("cut.wasm"), b"\0asm\x01\0\0\0\x01\x40\x01\x60").expect("written");
-    for (image, words) in [
+    for (image, fragments) in [
         ("mysql:8", &["mysql", "--image"][..]),
         ("./missing.wasm", &["missing.wasm"]),
         ("./text.wasm", &["text.wasm", "not a Wasm file"]),
@@ -104,35 +104,35 @@ fn unusable_images_are_rejected() {
         ("./rocket.wat", &["rocket.wat", "acme:rocket/launch"]),
         ("./entry.wat", &["entry.wat", "entry"]),
     ] {
-        let said = refuse(folder.path(), &with_image(image));
-        for word in words {
-            assert!(said.contains(word), "`{word}` is not in: {said}");
+        let rejection = run_rejected(directory.path(), &with_image(image));
+        for fragment in fragments {
+            assert!(rejection.contains(fragment), "`{fragment}` is not in: {rejection}");
         }
-        assert!(said.contains("spec.containers[0].image"), "{said}");
+        assert!(rejection.contains("spec.containers[0].image"), "{rejection}");
     }
 }
 
 #[test]
 fn missing_host_path_is_rejected() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let missing = folder.path().join("missing");
+    let directory = tempfile::tempdir().expect("a directory");
+    let missing = directory.path().join("missing");
     let spec = format!(
         "  volumes:\n  - {{name: v, hostPath: {{path: {}}}}}\n  containers:\n  - {{name: app, image: busybox}}",
         missing.display()
     );
-    let said = refuse(folder.path(), &pod(&spec));
-    assert!(said.contains("spec.volumes[0].hostPath.path") && said.contains("DirectoryOrCreate"), "{said}");
+    let rejection = run_rejected(directory.path(), &pod(&spec));
+    assert!(rejection.contains("spec.volumes[0].hostPath.path") && rejection.contains("DirectoryOrCreate"), "{rejection}");
 }
 
 #[test]
 fn oversized_and_missing_files_are_rejected() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("big.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("big.yaml");
     let line = "# nothing but a very long comment, line after line after line\n";
     fs::write(&path, line.repeat(100_000_000 / line.len() + 1)).expect("written");
     let refused = output(&["run", &path.display().to_string()]);
-    let said_of_big = said(&refused);
-    assert!(said_of_big.contains("big.yaml") && said_of_big.contains("is longer than"), "{said_of_big}");
+    let size_error = rejection(&refused);
+    assert!(size_error.contains("big.yaml") && size_error.contains("is longer than"), "{size_error}");
 
     let bomb = "a: &a [x,x,x,x,x,x,x,x,x]\n".to_owned()
         + &('b'..='i')
@@ -143,11 +143,11 @@ fn oversized_and_missing_files_are_rejected() {
     let indented: String = bomb.lines().map(|line| format!("    {line}\n")).collect();
     let carrier = with_image("busybox")
         .replace("metadata: {name: bad}", &format!("metadata:\n  name: bad\n  labels:\n{indented}"));
-    let said_of_bomb = refuse(folder.path(), &carrier);
-    assert!(said_of_bomb.contains("pod.yaml") && said_of_bomb.contains("unfold"), "{said_of_bomb}");
+    let bomb_error = run_rejected(directory.path(), &carrier);
+    assert!(bomb_error.contains("pod.yaml") && bomb_error.contains("unfold"), "{bomb_error}");
 
     let missing = output(&["run", "no/such/pod.yaml"]);
-    assert!(said(&missing).contains("no/such/pod.yaml"));
+    assert!(rejection(&missing).contains("no/such/pod.yaml"));
 
     let nothing = command().args(["run"]).output().expect("husk starts");
     assert_eq!(nothing.status.code(), Some(BAD_INPUT));
@@ -155,42 +155,42 @@ fn oversized_and_missing_files_are_rejected() {
 
 #[test]
 fn manifest_without_pods_is_rejected() {
-    let folder = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("a directory");
     for nothing in ["", "---\n", "apiVersion: v1\nkind: List\nitems: []\n"] {
-        let said = refuse(folder.path(), nothing);
-        assert!(said.contains("pod.yaml") && (said.contains("no object") || said.contains("no pod")), "{said}");
+        let rejection = run_rejected(directory.path(), nothing);
+        assert!(rejection.contains("pod.yaml") && (rejection.contains("no object") || rejection.contains("no pod")), "{rejection}");
     }
 }
 
 #[test]
 fn unusable_directories_are_reported() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let (path, file) = (folder.path().join("pod.yaml"), folder.path().join("file"));
-    fs::write(folder.path().join("tiny.wat"), "(module (func (export \"_start\")))").expect("written");
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, file) = (directory.path().join("pod.yaml"), directory.path().join("file"));
+    fs::write(directory.path().join("tiny.wat"), "(module (func (export \"_start\")))").expect("written");
     fs::write(&path, pod("  restartPolicy: Never\n  containers:\n  - {name: app, image: ./tiny.wat}"))
         .expect("written");
     fs::write(&file, "").expect("written");
     let (path, file) = (path.display().to_string(), file.display().to_string());
     for flag in ["--data-dir", "--cache-dir"] {
-        let said = said(&output(&["run", &path, flag, &file]));
-        assert!(said.contains(&file), "{said}");
+        let rejection = rejection(&output(&["run", &path, flag, &file]));
+        assert!(rejection.contains(&file), "{rejection}");
     }
     // An unusable default cache directory is only a warning.
     let mut run = command();
     run.args(["run", &path]).env_remove("HUSK_CACHE").env("XDG_CACHE_HOME", &file);
     let ran = run.output().expect("husk starts");
-    let said = String::from_utf8_lossy(&ran.stderr);
-    assert_eq!(ran.status.code(), Some(SUCCEEDED), "{said}");
-    assert!(said.contains("warning") && said.contains(&file), "{said}");
+    let rejection = String::from_utf8_lossy(&ran.stderr);
+    assert_eq!(ran.status.code(), Some(SUCCEEDED), "{rejection}");
+    assert!(rejection.contains("warning") && rejection.contains(&file), "{rejection}");
 }
 
 #[test]
 fn check_reports_location_and_exits_with_2() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     fs::write(&path, pod("  containers:\n  - name: App\n    image: busybox")).expect("written");
     let checked = output(&["check", &path.display().to_string()]);
     assert_eq!(checked.status.code(), Some(BAD_INPUT));
-    let said = String::from_utf8_lossy(&checked.stderr);
-    assert!(said.contains("pod.yaml:6: error: spec.containers[0].name"), "{said}");
+    let rejection = String::from_utf8_lossy(&checked.stderr);
+    assert!(rejection.contains("pod.yaml:6: error: spec.containers[0].name"), "{rejection}");
 }

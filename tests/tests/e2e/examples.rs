@@ -35,14 +35,14 @@ fn init_containers_run_in_order_before_the_app() {
     let ended = run(&example("init-order.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
     assert_eq!(ended.log("app"), ["first", "second", "app"]);
-    let places = [
+    let positions = [
         ended.event("first", "Started"),
         ended.end("first"),
         ended.event("second", "Started"),
         ended.end("second"),
         ended.event("app", "Started"),
     ];
-    assert!(places.is_sorted(), "{places:?}");
+    assert!(positions.is_sorted(), "{positions:?}");
     let names: Vec<_> =
         ended.status()["initContainerStatuses"].as_array().expect("two").iter().map(|c| &c["name"]).collect();
     assert_eq!(names, ["first", "second"]);
@@ -70,9 +70,9 @@ fn probes_gate_readiness_and_restart_container() {
     run.wait_for(|o| o["status"]["containerStatuses"][0]["restartCount"] == 1);
     run.interrupt();
     let ended = run.finish();
-    let started = ended.place(|o| o["status"]["containerStatuses"][0]["started"] == true);
-    let ready = ended.place(|o| o["status"]["containerStatuses"][0]["ready"] == true);
-    let unhealthy = ended.place(|o| o["message"].as_str().is_some_and(|m| m.starts_with("Liveness probe failed")));
+    let started = ended.position(|o| o["status"]["containerStatuses"][0]["started"] == true);
+    let ready = ended.position(|o| o["status"]["containerStatuses"][0]["ready"] == true);
+    let unhealthy = ended.position(|o| o["message"].as_str().is_some_and(|m| m.starts_with("Liveness probe failed")));
     let killing = ended.event("server", "Killing");
     assert!(started <= ready && ready < unhealthy && unhealthy < killing);
     assert!(ended.seen[killing]["message"].as_str().is_some_and(|m| m.contains("failed liveness probe")));
@@ -98,9 +98,9 @@ fn crash_loop_restarts_immediately_then_backs_off() {
     run.interrupt();
     let ended = run.finish();
     assert!(ended.reasons("flaky").contains(&"BackOff"));
-    let first_restart = ended.place(|o| o["status"]["containerStatuses"][0]["restartCount"] == 1);
+    let first_restart = ended.position(|o| o["status"]["containerStatuses"][0]["restartCount"] == 1);
     let first_wait =
-        ended.place(|o| o["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "CrashLoopBackOff");
+        ended.position(|o| o["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "CrashLoopBackOff");
     assert!(first_restart < first_wait, "the first restart is at once");
 }
 
@@ -125,12 +125,12 @@ fn pod_stops_in_order() {
     run.wait_for_log("listener", "at work");
     run.interrupt();
     let ended = run.finish();
-    let words = ["at work", "preStop: no new guests", "TERM: putting things away", "done"];
+    let expected = ["at work", "preStop: no new guests", "TERM: putting things away", "done"];
     // `tail -F` prints a notice if it starts before the file exists.
-    let heard: Vec<_> = ended.log("listener").into_iter().filter(|line| !line.starts_with("tail: ")).collect();
+    let shipped: Vec<_> = ended.log("listener").into_iter().filter(|line| !line.starts_with("tail: ")).collect();
     // The sidecar may be stopped before it has read the last line, but it counts all lines when it stops.
-    assert_eq!(heard.last(), Some(&"4 words were spoken"));
-    assert!(words.starts_with(&heard[..heard.len() - 1]), "{heard:?}");
+    assert_eq!(shipped.last(), Some(&"4 words were spoken"));
+    assert!(expected.starts_with(&shipped[..shipped.len() - 1]), "{shipped:?}");
     assert_eq!(ended.terminated("app")["exitCode"], 0);
     assert!(ended.end("app") < ended.end("listener"));
     assert_eq!(ended.phases().last(), Some(&"Succeeded"));
@@ -151,13 +151,13 @@ fn two_pods_use_the_same_port() {
     let mut run = start(&example("two-webs.yaml"), &[]);
     run.wait_until(|seen| {
         ["red", "blue"].iter().all(|pod| {
-            let of_pod = || seen.iter().filter(|o| o["pod"] == **pod);
+            let pod_objects = || seen.iter().filter(|o| o["pod"] == **pod);
             let is_ready = |o: &serde_json::Value| {
                 let containers = o["status"]["containerStatuses"].as_array();
                 containers.is_some_and(|all| all.iter().all(|container| container["ready"] == true))
             };
             let answer = format!("{pod} answers");
-            of_pod().any(is_ready) && of_pod().any(|o| o["text"] == answer)
+            pod_objects().any(is_ready) && pod_objects().any(|o| o["text"] == answer)
         })
     });
     run.interrupt();
@@ -177,8 +177,8 @@ fn demo_runs_a_complete_lifecycle() {
     assert_eq!(demo.log("ticket-printer").len(), 5, "{:?}", demo.log("ticket-printer"));
     assert_eq!(demo.phases(), ["Pending", "Running", "Succeeded"]);
     assert!(demo.statuses().any(|status| crate::husk::container(status, "cook")["ready"] == true));
-    let places = [demo.end("kitchen-setup"), demo.event("ticket-printer", "Started"), demo.event("cook", "Started")];
-    assert!(places.is_sorted(), "{places:?}");
+    let positions = [demo.end("kitchen-setup"), demo.event("ticket-printer", "Started"), demo.event("cook", "Started")];
+    assert!(positions.is_sorted(), "{positions:?}");
     assert_eq!(
         ended(demo.seen.last().expect("something"), "cook"),
         &serde_json::Value::Null,

@@ -11,11 +11,11 @@ fn probed(script: &str, probe: &str, more: &str) -> (tempfile::TempDir, Run) {
          - name: app\n    image: busybox\n    env: [{{name: PLACE, value: edge}}]\n    command: [sh, -c, {script:?}]\n    \
          readinessProbe: {{{more}, exec: {{command: [sh, -c, {probe:?}]}}}}\n"
     );
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, pod).expect("written");
     let run = start(&path, &[]);
-    (folder, run)
+    (directory, run)
 }
 
 fn is_ready(object: &Value) -> bool {
@@ -25,7 +25,7 @@ fn is_ready(object: &Value) -> bool {
 // spec: PROBE-13
 #[test]
 fn exec_probe_shares_container_files_and_environment() {
-    let (_folder, mut run) = probed(
+    let (_directory, mut run) = probed(
         "until [ -e /probed ]; do sleep 0.1; done; touch /made; sleep 3600",
         "[ -e /made ] && [ $PLACE = edge ] && exit 0; touch /probed; echo $PLACE; exit 1",
         "periodSeconds: 1",
@@ -41,7 +41,7 @@ fn exec_probe_shares_container_files_and_environment() {
 // spec: PROBE-13
 #[test]
 fn slow_exec_probe_fails_and_is_killed() {
-    let (_folder, mut run) = probed(
+    let (_directory, mut run) = probed(
         "while true; do sleep 1; wc -l < /beats; done",
         "while true; do echo x >> /beats; sleep 0.1; done",
         // The probe runs only once.

@@ -27,20 +27,20 @@ fn guest(module: &str, command: &[&str], more: serde_json::Value) -> (Run, TempD
         "metadata": { "name": "guest" },
         "spec": { "restartPolicy": "Never", "containers": [container] },
     });
-    let folder = tempfile::tempdir().expect("a directory");
-    let manifest = folder.path().join("pod.json");
+    let directory = tempfile::tempdir().expect("a directory");
+    let manifest = directory.path().join("pod.json");
     std::fs::write(&manifest, pod.to_string()).expect("written");
-    (start(&manifest, &["--image", &format!("guest={}", module.display())]), folder)
+    (start(&manifest, &["--image", &format!("guest={}", module.display())]), directory)
 }
 
 fn run(module: &str, command: &[&str]) -> Ended {
-    let (run, _folder) = guest(module, command, json!({}));
+    let (run, _directory) = guest(module, command, json!({}));
     run.finish()
 }
 
 /// Runs a guest until it logs the line `up`, then stops it.
 fn stopped(module: &str, command: &[&str], up: &str) -> Ended {
-    let (mut run, _folder) = guest(module, command, json!({}));
+    let (mut run, _directory) = guest(module, command, json!({}));
     run.wait_for_log("c", up);
     run.interrupt();
     run.finish()
@@ -123,12 +123,12 @@ fn crasher_failures_map_to_exit_codes() {
             let ended = run(module, command);
             let terminated = ended.terminated("c");
             assert_eq!(terminated["exitCode"], code, "{module}: {command:?}");
-            let why = terminated["message"].as_str().unwrap_or_default();
+            let message = terminated["message"].as_str().unwrap_or_default();
             let trapped = code > 133 && code < 255;
-            assert_eq!(why.contains("wasm trap"), trapped, "{module}: {command:?}: {why}");
+            assert_eq!(message.contains("wasm trap"), trapped, "{module}: {command:?}: {message}");
         }
         let limit = json!({ "resources": { "limits": { "memory": "32Mi" } } });
-        let (greedy, _folder) = guest(module, &["out-of-memory"], limit);
+        let (greedy, _directory) = guest(module, &["out-of-memory"], limit);
         let ended = greedy.finish();
         assert_eq!(ended.terminated("c")["exitCode"], 137, "{module}");
         assert_eq!(ended.terminated("c")["reason"], "OOMKilled", "{module}");
@@ -139,7 +139,7 @@ fn crasher_failures_map_to_exit_codes() {
 #[test]
 fn guest_without_lifecycle_interface_stops_immediately() {
     for (module, way) in [("crasher.wasm", "loop"), ("crasher.wasm", "sleep"), ("crasher.p1.wasm", "sleep")] {
-        let (mut run, _folder) = guest(module, &[way], json!({}));
+        let (mut run, _directory) = guest(module, &[way], json!({}));
         run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
         run.interrupt();
         assert_eq!(run.finish().terminated("c")["exitCode"], 143, "{module} {way}");
@@ -149,7 +149,7 @@ fn guest_without_lifecycle_interface_stops_immediately() {
 #[test]
 fn pause_exits_with_0_when_stopped() {
     for module in ["pause.wasm", "pause.p1.wasm"] {
-        let (mut run, _folder) = guest(module, &[], json!({}));
+        let (mut run, _directory) = guest(module, &[], json!({}));
         run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
         run.interrupt();
         assert_eq!(run.finish().terminated("c")["exitCode"], 0, "{module}");
@@ -161,14 +161,14 @@ fn c_guest_exits_cleanly() {
     let ended = stopped("c-hello.p1.wasm", &["60000"], "hello from C, world");
     assert_eq!(ended.log("c"), ["hello from C, world", "signal 15: good bye after 0 steps"]);
     assert_eq!(ended.terminated("c")["exitCode"], 0);
-    let (run, _folder) = guest("c-hello.p1.wasm", &["1", "2"], json!({ "env": [{ "name": "NAME", "value": "Husk" }] }));
+    let (run, _directory) = guest("c-hello.p1.wasm", &["1", "2"], json!({ "env": [{ "name": "NAME", "value": "Husk" }] }));
     assert_eq!(run.finish().log("c"), ["hello from C, Husk", "step 1", "step 2"]);
 }
 
 #[test]
 fn the_web_server_answers_probes_and_drains() {
     let probes = json!({ "readinessProbe": { "httpGet": { "path": "/healthz", "port": 8080 }, "periodSeconds": 1 } });
-    let (mut run, _folder) = guest("web.wasm", &["--port", "8080"], probes);
+    let (mut run, _directory) = guest("web.wasm", &["--port", "8080"], probes);
     run.wait_for(|o| o["status"]["containerStatuses"][0]["ready"] == true);
     run.interrupt();
     let ended = run.finish();
@@ -183,7 +183,7 @@ fn probe_target_supports_exec_probes() {
     let exec = |aspect: &str| json!({ "exec": { "command": ["probe-target", "check", aspect] }, "periodSeconds": 1 });
     let probes = json!({ "readinessProbe": exec("healthz"), "livenessProbe": exec("readyz") });
     let command = ["--ready-for", "2s", "--exit-code", "9"];
-    let (run, _folder) = guest("probe-target.wasm", &command, probes);
+    let (run, _directory) = guest("probe-target.wasm", &command, probes);
     let ended = run.finish();
     // The container was ready, then failed its liveness probe, and `restartPolicy: Never` kept it from restarting.
     assert!(ended.statuses().any(|status| status["containerStatuses"][0]["ready"] == true));

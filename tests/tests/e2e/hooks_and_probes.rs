@@ -23,7 +23,7 @@ fn next_container_waits_for_post_start() {
     let ended = run(&fault("post-start-holds-next.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
     assert_eq!((ended.log("proxy"), ended.log("app")), (vec!["hook done"], vec!["app started"]));
-    let hook_ended = ended.place(|object| container(&object["status"], "proxy")["state"]["running"].is_object());
+    let hook_ended = ended.position(|object| container(&object["status"], "proxy")["state"]["running"].is_object());
     assert!(hook_ended < ended.event("app", "Started"));
 }
 

@@ -60,11 +60,11 @@ impl Server {
         };
         let containers: String = gets.iter().map(container).collect();
         let pod = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: probed}}\nspec:\n  containers:\n{containers}");
-        let folder = tempfile::tempdir().expect("a directory");
-        let path = folder.path().join("pod.yaml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("pod.yaml");
         std::fs::write(&path, pod).expect("written");
         let run = start(&path, &[]);
-        (folder, run)
+        (directory, run)
     }
 }
 
@@ -78,11 +78,11 @@ fn statuses_200_to_399_succeed_and_headers_apply() {
     let server = Server::start();
     let own =
         ", httpHeaders: [{name: User-Agent, value: ''}, {name: Accept, value: text/plain}, {name: Host, value: me}]";
-    let (_folder, mut run) = server.probed(&[("well", "fine", ""), ("ill", "/bad", ""), ("own", "/own", own)]);
+    let (_directory, mut run) = server.probed(&[("well", "fine", ""), ("ill", "/bad", ""), ("own", "/own", own)]);
     run.wait_until(|seen| {
-        let said = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "Unhealthy");
+        let failed = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "Unhealthy");
         let ready = seen.iter().any(|o| crate::husk::container(&o["status"], "well")["ready"] == true);
-        said("ill") && said("own") && ready
+        failed("ill") && failed("own") && ready
     });
     run.interrupt();
     let ended = run.finish();
@@ -100,7 +100,7 @@ fn statuses_200_to_399_succeed_and_headers_apply() {
 #[test]
 fn redirects_are_followed_on_the_same_host_only() {
     let server = Server::start();
-    let (_folder, mut run) = server.probed(&[("hop", "/hop", ""), ("away", "/away", ""), ("loop", "/loop", "")]);
+    let (_directory, mut run) = server.probed(&[("hop", "/hop", ""), ("away", "/away", ""), ("loop", "/loop", "")]);
     run.wait_until(|seen| {
         let warned = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "ProbeWarning");
         let all = ["hop", "away", "loop"];

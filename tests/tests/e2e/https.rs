@@ -28,9 +28,9 @@ impl Server {
                 let request = match &config {
                     Some(config) => {
                         let connection = ServerConnection::new(config.clone()).expect("valid");
-                        answer(StreamOwned::new(connection, stream), status)
+                        serve(StreamOwned::new(connection, stream), status)
                     }
-                    None => answer(stream, status),
+                    None => serve(stream, status),
                 };
                 if let Some(request) = request {
                     seen.lock().unwrap_or_else(PoisonError::into_inner).push(request);
@@ -56,15 +56,15 @@ impl Server {
 
 /// Returns a configuration with a self-signed certificate for an unrelated name.
 fn tls_config() -> Arc<ServerConfig> {
-    let own = rcgen::generate_simple_self_signed(["elsewhere.example".to_owned()]).expect("a certificate");
-    let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).expect("a key");
+    let generated = rcgen::generate_simple_self_signed(["elsewhere.example".to_owned()]).expect("a certificate");
+    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).expect("a key");
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
-    Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key).expect("the key matches"))
+    Arc::new(config.with_single_cert(vec![generated.cert.der().clone()], key).expect("the key matches"))
 }
 
 /// Serves one connection. Returns the request's head if it is an HTTP GET.
-fn answer(mut stream: impl Read + Write, status: &str) -> Option<String> {
+fn serve(mut stream: impl Read + Write, status: &str) -> Option<String> {
     let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
     while !request.ends_with(b"\r\n\r\n") && (request.is_empty() || request.starts_with(b"GET ")) {
         match stream.read(&mut buffer) {
@@ -78,13 +78,13 @@ fn answer(mut stream: impl Read + Write, status: &str) -> Option<String> {
 }
 
 /// Runs a pod with one container until an object satisfies `wanted`, then deletes it.
-fn live_and_die(more: &str, wanted: impl Fn(&serde_json::Value) -> bool) -> Ended {
+fn run_until(more: &str, wanted: impl Fn(&serde_json::Value) -> bool) -> Ended {
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: secure}}\nspec:\n  terminationGracePeriodSeconds: 20\n  \
          containers:\n  - name: app\n    image: busybox\n    command: [sleep, 1h]\n    {more}\n"
     );
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, pod).expect("written");
     let mut run = start(&path, &[]);
     run.wait_for(wanted);
@@ -104,13 +104,13 @@ fn edge_34_hook_ignores_status_and_certificate() {
         let server = Server::start(tls, "500 Broken");
         let get = |path| server.get(path, if tls { "HTTPS" } else { "HTTP" });
         let hooks = format!("lifecycle: {{postStart: {}, preStop: {}}}", get("/began"), get("/ends"));
-        let ended = live_and_die(&hooks, is_running);
+        let ended = run_until(&hooks, is_running);
         let reasons = ended.reasons("app");
         assert!(!reasons.iter().any(|reason| reason.contains("Hook") || reason.contains("HTTP")), "{reasons:?}");
         let requests = server.requests();
-        let [began, ends] = &requests[..] else { panic!("expected one request per hook: {requests:?}") };
-        assert!(began.starts_with("GET /began HTTP/1.1") && ends.starts_with("GET /ends HTTP/1.1"), "{requests:?}");
-        assert!(began.contains("User-Agent: kube-lifecycle/") && began.contains("Authorization: secret"), "{began}");
+        let [post_start, pre_stop] = &requests[..] else { panic!("expected one request per hook: {requests:?}") };
+        assert!(post_start.starts_with("GET /began HTTP/1.1") && pre_stop.starts_with("GET /ends HTTP/1.1"), "{requests:?}");
+        assert!(post_start.contains("User-Agent: kube-lifecycle/") && post_start.contains("Authorization: secret"), "{post_start}");
     }
 }
 
@@ -118,7 +118,7 @@ fn edge_34_hook_ignores_status_and_certificate() {
 #[test]
 fn edge_34_https_hook_falls_back_to_http() {
     let server = Server::start(false, "200 OK");
-    let ended = live_and_die(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
+    let ended = run_until(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
     let event = &ended.seen[ended.event("app", "LifecycleHTTPFallback")];
     let port = server.port;
     let message =
@@ -133,9 +133,9 @@ fn edge_34_https_hook_falls_back_to_http() {
 // spec: EDGE-34
 #[test]
 fn edge_34_hook_fails_when_connection_is_refused() {
-    let nobody = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port").local_addr().expect("bound").port();
-    let server = Server { port: nobody, requests: Arc::default() };
-    let ended = live_and_die(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
+    let closed_port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port").local_addr().expect("bound").port();
+    let server = Server { port: closed_port, requests: Arc::default() };
+    let ended = run_until(&format!("lifecycle: {{preStop: {}}}", server.get("/ends", "HTTPS")), is_running);
     let reasons = ended.reasons("app");
     assert!(reasons.contains(&"FailedPreStopHook") && !reasons.contains(&"LifecycleHTTPFallback"), "{reasons:?}");
 }
@@ -143,25 +143,25 @@ fn edge_34_hook_fails_when_connection_is_refused() {
 // spec: PROBE-09
 #[test]
 fn https_probe_checks_status_but_not_certificate() {
-    let (well, ill) = (Server::start(true, "200 OK"), Server::start(true, "503 Busy"));
+    let (healthy, unhealthy) = (Server::start(true, "200 OK"), Server::start(true, "503 Busy"));
     let probe = |server: &Server| {
         let get = server.get("/healthz", "HTTPS");
         format!("readinessProbe: {{periodSeconds: 1, {}", &get[1..])
     };
     let is_ready = |object: &serde_json::Value| container(&object["status"], "app")["ready"] == true;
-    let ended = live_and_die(&probe(&well), is_ready);
+    let ended = run_until(&probe(&healthy), is_ready);
     assert!(!ended.reasons("app").contains(&"Unhealthy"));
-    let requests = well.requests();
+    let requests = healthy.requests();
     assert!(
         requests[0].starts_with("GET /healthz ") && requests[0].contains("User-Agent: kube-probe/"),
         "{requests:?}"
     );
-    let ended = live_and_die(&probe(&ill), |object| object["reason"] == "Unhealthy");
+    let ended = run_until(&probe(&unhealthy), |object| object["reason"] == "Unhealthy");
     let message = &ended.seen[ended.event("app", "Unhealthy")]["message"];
     assert_eq!(message, "Readiness probe failed: HTTP probe failed with statuscode: 503");
     // Unlike a hook, a probe does not fall back to plain HTTP.
     let plain = Server::start(false, "200 OK");
-    let ended = live_and_die(&probe(&plain), |object| object["reason"] == "Unhealthy");
+    let ended = run_until(&probe(&plain), |object| object["reason"] == "Unhealthy");
     let message = ended.seen[ended.event("app", "Unhealthy")]["message"].as_str().unwrap_or_default().to_owned();
     assert!(message.ends_with("http: server gave HTTP response to HTTPS client"), "{message}");
     assert!(plain.requests().is_empty());

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 /// Timeout for a whole run. A test that waits longer is stuck.
-const STUCK: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Exit codes of `husk`.
 pub(crate) const SUCCEEDED: i32 = 0;
@@ -33,19 +33,19 @@ pub(crate) fn seed(name: &str) -> PathBuf {
 }
 
 /// Returns the build directory that this test binary belongs to.
-fn build_folder() -> PathBuf {
+fn build_dir() -> PathBuf {
     let exe = std::env::current_exe().expect("tests have a path");
     exe.parent().and_then(Path::parent).expect("tests are in BUILD/deps").to_owned()
 }
 
 /// Returns a command for the `husk` binary that was built with the tests.
 pub(crate) fn command() -> Command {
-    let folder = build_folder();
-    let husk = folder.join("husk");
+    let directory = build_dir();
+    let husk = directory.join("husk");
     assert!(husk.exists(), "{} is missing: run `cargo build -p husk` first, or `cargo xtask test`", husk.display());
     let mut command = Command::new(husk);
     // All tests share one cache, so that each guest is compiled only once.
-    command.env("HUSK_CACHE", folder.join("e2e-cache")).env("NO_COLOR", "1");
+    command.env("HUSK_CACHE", directory.join("e2e-cache")).env("NO_COLOR", "1");
     command
 }
 
@@ -59,8 +59,8 @@ pub(crate) struct Run {
     child: Child,
     objects: Receiver<Value>,
     seen: Vec<Value>,
-    begun: Instant,
-    what: String,
+    started_at: Instant,
+    description: String,
 }
 
 /// Result of a completed `husk run`.
@@ -77,8 +77,8 @@ pub(crate) fn run(manifest: &Path, more: &[&str]) -> Ended {
 
 /// Runs a manifest, given as text, to completion.
 pub(crate) fn run_text(manifest: &str, more: &[&str]) -> Ended {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, manifest).expect("written");
     run(&path, more)
 }
@@ -99,7 +99,7 @@ pub(crate) fn start(manifest: &Path, more: &[&str]) -> Run {
             }
         }
     });
-    Run { child, objects, seen: Vec::new(), begun: Instant::now(), what: manifest.display().to_string() }
+    Run { child, objects, seen: Vec::new(), started_at: Instant::now(), description: manifest.display().to_string() }
 }
 
 impl Run {
@@ -114,7 +114,7 @@ impl Run {
                         return self.seen.last().expect("pushed");
                     }
                 }
-                None => panic!("{}: exited before the expected output: {:#?}", self.what, self.seen),
+                None => panic!("{}: exited before the expected output: {:#?}", self.description, self.seen),
             }
         }
     }
@@ -124,7 +124,7 @@ impl Run {
         while !wanted(&self.seen) {
             match self.next() {
                 Some(object) => self.seen.push(object),
-                None => panic!("{}: exited before the expected output: {:#?}", self.what, self.seen),
+                None => panic!("{}: exited before the expected output: {:#?}", self.description, self.seen),
             }
         }
     }
@@ -154,13 +154,13 @@ impl Run {
     }
 
     fn next(&mut self) -> Option<Value> {
-        let left = STUCK.saturating_sub(self.begun.elapsed());
+        let left = TIMEOUT.saturating_sub(self.started_at.elapsed());
         match self.objects.recv_timeout(left) {
             Ok(object) => Some(object),
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
                 let _ = self.child.kill();
-                panic!("{}: stuck after {:#?}", self.what, self.seen.iter().rev().take(20).collect::<Vec<_>>());
+                panic!("{}: stuck after {:#?}", self.description, self.seen.iter().rev().take(20).collect::<Vec<_>>());
             }
         }
     }
@@ -181,18 +181,18 @@ impl Ended {
     }
 
     /// Returns the position of the first output object that satisfies the predicate.
-    pub(crate) fn place(&self, wanted: impl Fn(&Value) -> bool) -> usize {
+    pub(crate) fn position(&self, wanted: impl Fn(&Value) -> bool) -> usize {
         self.seen.iter().position(wanted).unwrap_or_else(|| panic!("no matching output: {:#?}", self.seen))
     }
 
     /// Returns the position of a container's first event with this reason.
     pub(crate) fn event(&self, container: &str, reason: &str) -> usize {
-        self.place(|o| o["type"] == "event" && o["container"] == container && o["reason"] == reason)
+        self.position(|o| o["type"] == "event" && o["container"] == container && o["reason"] == reason)
     }
 
     /// Returns the position of the first status in which a container's `state` or `lastState` is terminated.
     pub(crate) fn end(&self, container: &str) -> usize {
-        self.place(|o| !ended(o, container).is_null())
+        self.position(|o| !ended(o, container).is_null())
     }
 
     /// Returns the reasons of a container's events, in order.

@@ -10,9 +10,9 @@ use tempfile::TempDir;
 
 use crate::husk::{BAD_INPUT, SUCCEEDED, command};
 
-struct Device(TempDir);
+struct TestNode(TempDir);
 
-impl Device {
+impl TestNode {
     fn new() -> Self {
         let device = Self(tempfile::tempdir().expect("a directory"));
         fs::write(device.0.path().join("app.wat"), r#"(module (func (export "_start")))"#).expect("written");
@@ -34,42 +34,42 @@ impl Device {
         self.command(args).output().expect("husk starts")
     }
 
-    fn said(&self, args: &[&str]) -> String {
+    fn succeeds(&self, args: &[&str]) -> String {
         let output = self.image(args);
         assert_eq!(output.status.code(), Some(SUCCEEDED), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).expect("text")
     }
 
-    fn refused(&self, args: &[&str]) -> String {
+    fn rejects(&self, args: &[&str]) -> String {
         let output = self.image(args);
         assert_eq!(output.status.code(), Some(BAD_INPUT), "{}", String::from_utf8_lossy(&output.stdout));
         String::from_utf8(output.stderr).expect("text")
     }
 
     fn list(&self) -> Vec<Value> {
-        serde_json::from_str(&self.said(&["ls", "-o", "json"])).expect("JSON")
+        serde_json::from_str(&self.succeeds(&["ls", "-o", "json"])).expect("JSON")
     }
 }
 
 #[test]
 fn image_is_imported_listed_and_removed() {
-    let device = Device::new();
-    assert_eq!(device.said(&["ls"]).lines().count(), 1);
+    let device = TestNode::new();
+    assert_eq!(device.succeeds(&["ls"]).lines().count(), 1);
     assert!(!device.path().join("data").exists(), "listing creates no directory");
-    let imported = device.said(&["import", "app.wat", "--name", "team/app:1.0"]);
+    let imported = device.succeeds(&["import", "app.wat", "--name", "team/app:1.0"]);
     assert!(imported.starts_with("imported docker.io/team/app:1.0 sha256:"), "{imported}");
-    device.said(&["import", "app.wat"]);
-    let table = device.said(&["ls"]);
+    device.succeeds(&["import", "app.wat"]);
+    let table = device.succeeds(&["ls"]);
     assert!(table.starts_with("IMAGE ") && table.contains("docker.io/library/app:latest "), "{table}");
     let [image] = device.list().try_into().expect("one image");
     assert_eq!(image["names"], serde_json::json!(["docker.io/library/app:latest", "docker.io/team/app:1.0"]));
     assert_eq!(image["inUse"], false);
-    let inspected: Value = serde_json::from_str(&device.said(&["inspect", "app"])).expect("JSON");
+    let inspected: Value = serde_json::from_str(&device.succeeds(&["inspect", "app"])).expect("JSON");
     assert_eq!(inspected[0]["digest"], image["digest"]);
     assert_eq!(inspected[0]["manifest"]["layers"][0]["mediaType"], "application/wasm");
-    assert_eq!(device.said(&["rm", "app"]), "removed docker.io/library/app:latest\n");
-    assert!(device.said(&["gc"]).starts_with("0 images removed"));
-    assert!(device.said(&["gc", "--all"]).contains("1 images removed"));
+    assert_eq!(device.succeeds(&["rm", "app"]), "removed docker.io/library/app:latest\n");
+    assert!(device.succeeds(&["gc"]).starts_with("0 images removed"));
+    assert!(device.succeeds(&["gc", "--all"]).contains("1 images removed"));
     assert_eq!(device.list(), [Value::Null; 0]);
 }
 
@@ -77,12 +77,12 @@ fn image_is_imported_listed_and_removed() {
 /// place.
 #[test]
 fn killed_import_leaves_a_working_store() {
-    let device = Device::new();
-    let folder = device.path().join("tools");
-    fs::create_dir(&folder).expect("made");
-    fs::copy(device.path().join("app.wat"), folder.join("app.wat")).expect("copied");
+    let device = TestNode::new();
+    let directory = device.path().join("tools");
+    fs::create_dir(&directory).expect("made");
+    fs::copy(device.path().join("app.wat"), directory.join("app.wat")).expect("copied");
     for n in 0..64_u8 {
-        fs::write(folder.join(format!("data-{n}")), vec![n; 256 * 1024]).expect("written");
+        fs::write(directory.join(format!("data-{n}")), vec![n; 256 * 1024]).expect("written");
     }
     let mut killed = 0;
     for round in 0..25 {
@@ -93,13 +93,13 @@ fn killed_import_leaves_a_working_store() {
         killed += u32::from(import.wait().expect("ended").code().is_none());
         for image in device.list() {
             assert_eq!(image["names"], serde_json::json!(["docker.io/library/tools:1"]));
-            device.said(&["inspect", "tools:1"]);
+            device.succeeds(&["inspect", "tools:1"]);
         }
     }
     assert!(killed > 0, "every import finished before it was killed");
-    device.said(&["import", "tools", "--name", "tools:1"]);
+    device.succeeds(&["import", "tools", "--name", "tools:1"]);
     let images = device.path().join("data/images");
-    let count = |folder: &str| fs::read_dir(images.join(folder)).expect("a directory").count();
+    let count = |directory: &str| fs::read_dir(images.join(directory)).expect("a directory").count();
     assert_eq!((count("blobs/sha256"), count("roots"), count("staging")), (3, 1, 0));
 
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec:\n  restartPolicy: Never\n  containers:\n";
@@ -113,9 +113,9 @@ fn killed_import_leaves_a_working_store() {
 
 #[test]
 fn errors_name_their_cause() {
-    let device = Device::new();
+    let device = TestNode::new();
     fs::write(device.path().join("script.wasm"), "#!/bin/sh\n").expect("written");
-    for (args, words) in [
+    for (args, fragments) in [
         (&["import", "script.wasm"][..], &["script.wasm", "not a Wasm file"][..]),
         (&["import", "nowhere.tar"], &["nowhere.tar"]),
         (&["import", "app.wat", "--name", "A B"], &["A B", "invalid reference format"]),
@@ -123,9 +123,9 @@ fn errors_name_their_cause() {
         (&["inspect", "nothing:1"], &["nothing:1"]),
         (&["gc", "--high", "50"], &["imageGCLowThresholdPercent"]),
     ] {
-        let said = device.refused(args);
-        for word in words {
-            assert!(said.contains(word), "`{word}` is not in: {said}");
+        let said = device.rejects(args);
+        for fragment in fragments {
+            assert!(said.contains(fragment), "`{fragment}` is not in: {said}");
         }
     }
     assert_eq!(device.list(), [Value::Null; 0]);

@@ -15,18 +15,18 @@ spec:
 ";
 
 fn stubborn() -> (tempfile::TempDir, crate::husk::Run) {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, STUBBORN).expect("written");
-    let mut run = start(&path, &["--data-dir", &folder.path().join("data").display().to_string()]);
+    let mut run = start(&path, &["--data-dir", &directory.path().join("data").display().to_string()]);
     run.wait_for_log("app", "deaf");
-    (folder, run)
+    (directory, run)
 }
 
 // spec: TERM-05
 #[test]
 fn second_interrupt_shortens_grace_period() {
-    let (_folder, mut run) = stubborn();
+    let (_directory, mut run) = stubborn();
     run.interrupt();
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Killing");
     run.interrupt();
@@ -37,17 +37,17 @@ fn second_interrupt_shortens_grace_period() {
 
 #[test]
 fn third_interrupt_exits_immediately() {
-    let (folder, mut run) = stubborn();
-    for said in ["again to shorten the grace period", "again to kill", "killing"] {
+    let (directory, mut run) = stubborn();
+    for note in ["again to shorten the grace period", "again to kill", "killing"] {
         run.interrupt();
-        run.wait_for(|o| o["type"] == "note" && o["text"].as_str().is_some_and(|text| text.contains(said)));
+        run.wait_for(|o| o["type"] == "note" && o["text"].as_str().is_some_and(|text| text.contains(note)));
     }
     let run = run.finish();
     assert_eq!(run.code, Some(FAILED));
     assert_eq!(run.seen.last().expect("something")["type"], "gone");
     // Unlike the second interrupt, the third does not wait for the container to exit. It still leaves nothing behind.
     assert!(run.seen.iter().all(|o| ended(o, "app").is_null()), "{:#?}", run.seen);
-    let pods = std::fs::read_dir(folder.path().join("data/pods")).into_iter().flatten().flatten();
+    let pods = std::fs::read_dir(directory.path().join("data/pods")).into_iter().flatten().flatten();
     assert_eq!(pods.count(), 0);
 }
 

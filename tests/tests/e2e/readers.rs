@@ -16,16 +16,16 @@ fn pod(script: &str) -> String {
     )
 }
 
-fn written(folder: &tempfile::TempDir, script: &str) -> String {
-    let path = folder.path().join("pod.yaml");
+fn write_manifest(directory: &tempfile::TempDir, script: &str) -> String {
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, pod(script)).expect("written");
     path.display().to_string()
 }
 
 #[test]
 fn closed_stdout_stops_the_pod() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = written(&folder, "while true; do echo tick; sleep 1; done");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = write_manifest(&directory, "while true; do echo tick; sleep 1; done");
     for format in ["lines", "json"] {
         let mut run = command();
         run.args(["run", &path, "-o", format]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -34,16 +34,16 @@ fn closed_stdout_stops_the_pod() {
         assert!(lines.any(|line| line.is_ok_and(|line| line.contains("tick"))));
         drop(lines);
         let ended = child.wait_with_output().expect("a child");
-        let said = String::from_utf8_lossy(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(FAILED), "{said}");
-        assert!(said.contains("standard output was closed"), "{said}");
+        let text = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(FAILED), "{text}");
+        assert!(text.contains("standard output was closed"), "{text}");
     }
 }
 
 #[test]
 fn other_subcommands_tolerate_closed_pipe() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = written(&folder, "exit 0");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = write_manifest(&directory, "exit 0");
     for args in [&["check", &path][..], &["simulate", &path], &["completions", "bash"]] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
@@ -54,8 +54,8 @@ fn other_subcommands_tolerate_closed_pipe() {
 
 #[test]
 fn blocked_reader_does_not_prevent_shutdown() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = written(&folder, "while true; do echo a line that fills the pipe of somebody who does not read; done");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = write_manifest(&directory, "while true; do echo a line that fills the pipe of somebody who does not read; done");
     let mut run = command();
     run.args(["run", &path, "-o", "json", "--timeout", "4s"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
@@ -70,8 +70,8 @@ fn blocked_reader_does_not_prevent_shutdown() {
 #[test]
 fn dropped_lines_are_counted() {
     const LINES: usize = 40_000;
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = written(&folder, &format!("seq {LINES}"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = write_manifest(&directory, &format!("seq {LINES}"));
     let mut run = command();
     run.args(["run", &path, "-o", "json"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
@@ -90,9 +90,9 @@ fn dropped_lines_are_counted() {
 
 #[test]
 fn escape_sequences_are_stripped() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = written(&folder, "printf '\\033[2Jwiped\\n'; exit 1");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = write_manifest(&directory, "printf '\\033[2Jwiped\\n'; exit 1");
     let ended = output(&["run", &path, "-o", "lines"]);
-    let said = String::from_utf8_lossy(&ended.stdout);
-    assert!(said.contains("| wiped") && !said.contains('\x1b'), "{said}");
+    let text = String::from_utf8_lossy(&ended.stdout);
+    assert!(text.contains("| wiped") && !text.contains('\x1b'), "{text}");
 }

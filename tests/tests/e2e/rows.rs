@@ -21,11 +21,11 @@ spec:
 }
 
 fn started(manifest: &str) -> (tempfile::TempDir, crate::husk::Run) {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     std::fs::write(&path, manifest).expect("written");
     let run = start(&path, &[]);
-    (folder, run)
+    (directory, run)
 }
 
 // spec: STATE-07
@@ -57,7 +57,7 @@ fn exit_codes_and_traps_reach_the_status() {
 // spec: TERM-03
 #[test]
 fn sigterm_stops_guest_without_handler_immediately() {
-    let (_folder, mut run) = started(&pod("crasher", "[sleep]", ""));
+    let (_directory, mut run) = started(&pod("crasher", "[sleep]", ""));
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
     run.interrupt();
     let ended = run.finish();
@@ -97,9 +97,9 @@ spec:
         all.into_iter().find(|c| c["type"] == kind).unwrap_or_default()
     };
     let order = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
-    let places = order.map(|kind| ended.place(|o| condition(o, kind)["status"] == "True"));
-    assert!(places.is_sorted(), "{places:?}");
-    let waiting = &ended.seen[ended.place(|o| condition(o, "Initialized")["status"] == "False")];
+    let positions = order.map(|kind| ended.position(|o| condition(o, kind)["status"] == "True"));
+    assert!(positions.is_sorted(), "{positions:?}");
+    let waiting = &ended.seen[ended.position(|o| condition(o, "Initialized")["status"] == "False")];
     let initialized = condition(waiting, "Initialized");
     assert_eq!(initialized["reason"], "ContainersNotInitialized");
     assert_eq!(initialized["message"], "containers with incomplete status: [prepare]");
@@ -142,7 +142,7 @@ spec:
     args: [--ready-for, 4s, --unready-for, 4s]
     readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 1}
 ";
-    let (_folder, mut run) = started(pod);
+    let (_directory, mut run) = started(pod);
     for ready in [true, false, true] {
         run.wait_for(|o| o["status"]["containerStatuses"][0]["ready"] == ready);
     }

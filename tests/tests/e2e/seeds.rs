@@ -66,8 +66,8 @@ fn restart_on_exit_codes_runs_until_timeout() {
 fn ml_worker_is_accepted_with_spelling_warning() {
     let checked = output(&["check", &seed("ml-worker.yaml").display().to_string()]);
     assert!(checked.status.success());
-    let said = String::from_utf8_lossy(&checked.stderr);
-    assert!(said.contains("warning") && said.contains("onExit"), "{said}");
+    let stderr = String::from_utf8_lossy(&checked.stderr);
+    assert!(stderr.contains("warning") && stderr.contains("onExit"), "{stderr}");
     let mut run = start(&seed("ml-worker.yaml"), &[]);
     run.wait_for_log("main-application", "Application is running");
     run.interrupt();

@@ -17,8 +17,8 @@ fn crash_loop_backs_off_as_documented() {
     let played = simulate("crash-loop.yaml", &["--scenario", &scenario]);
     let changes = played["changes"].as_array().expect("changes");
     let at = |what: &'static str| {
-        let of = changes.iter().filter(move |c| c["kind"] == "state" && c["what"] == what);
-        of.filter_map(|c| c["seconds"].as_f64()).collect::<Vec<_>>()
+        let matching = changes.iter().filter(move |c| c["kind"] == "state" && c["what"] == what);
+        matching.filter_map(|c| c["seconds"].as_f64()).collect::<Vec<_>>()
     };
     // Each attempt runs for 4 s, so the starts are 4 s plus the back-off of 0, 10, 20, 40, 80 and 160 s apart.
     let starts = at("ready");
@@ -30,8 +30,8 @@ fn crash_loop_backs_off_as_documented() {
 
 #[test]
 fn svg_has_a_lane_per_container() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let picture = folder.path().join("day.svg").display().to_string();
+    let directory = tempfile::tempdir().expect("a directory");
+    let picture = directory.path().join("day.svg").display().to_string();
     let scenario = example("day-in-the-life.scenario.yaml").display().to_string();
     simulate("day-in-the-life.yaml", &["--scenario", &scenario, "--svg", &picture]);
     let svg = std::fs::read_to_string(&picture).expect("a picture");
@@ -57,12 +57,12 @@ fn equal_scenarios_give_equal_timelines() {
 
 #[test]
 fn invalid_scenario_is_rejected() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let scenario = folder.path().join("bad.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let scenario = directory.path().join("bad.yaml");
     std::fs::write(&scenario, "containers: {nobody: {}}").expect("written");
     let manifest = example("hello.yaml").display().to_string();
     let played = output(&["simulate", &manifest, "--scenario", &scenario.display().to_string()]);
     assert_eq!(played.status.code(), Some(BAD_INPUT));
-    let said = String::from_utf8_lossy(&played.stderr);
-    assert!(said.contains("bad.yaml") && said.contains("containers.nobody"), "{said}");
+    let stderr = String::from_utf8_lossy(&played.stderr);
+    assert!(stderr.contains("bad.yaml") && stderr.contains("containers.nobody"), "{stderr}");
 }

@@ -123,8 +123,8 @@ fn containers_share_the_pods_message_limit() {
 // spec: STATE-06
 #[test]
 fn existing_volume_file_is_preserved_and_ignored() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let file = folder.path().join("termination-log");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("termination-log");
     std::fs::write(&file, "of the host").expect("written");
     let manifest = |host: &str, command: &str| {
         format!(
@@ -133,12 +133,12 @@ fn existing_volume_file_is_preserved_and_ignored() {
              command: [sh, -c, '{command}']\n    volumeMounts: [{{name: dev, mountPath: /dev}}]\n"
         )
     };
-    let host = folder.path().display().to_string();
+    let host = directory.path().display().to_string();
     let silent = run_text(&manifest(&host, "exit 3"), &[]);
     assert_eq!(silent.terminated("app")["message"], Value::Null);
     assert_eq!(std::fs::read_to_string(&file).expect("still there"), "of the host");
-    let speaks = run_text(&manifest(&host, "echo said > /dev/termination-log; exit 3"), &[]);
-    assert_eq!(speaks.terminated("app")["message"], "said\n");
+    let writes = run_text(&manifest(&host, "echo said > /dev/termination-log; exit 3"), &[]);
+    assert_eq!(writes.terminated("app")["message"], "said\n");
     // The container still runs if the file cannot be created.
     let nowhere = run_text(&manifest("/proc/self", "exit 3"), &[]);
     assert_eq!(nowhere.terminated("app")["exitCode"], 3);

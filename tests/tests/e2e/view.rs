@@ -19,7 +19,7 @@ spec:
     )
 }
 
-fn said(ended: &Ended) -> Vec<&str> {
+fn app_log(ended: &Ended) -> Vec<&str> {
     assert_eq!(ended.code, Some(SUCCEEDED), "{} {:?}", ended.stderr, ended.log("app"));
     ended.log("app")
 }
@@ -43,7 +43,7 @@ fn hostname_follows_the_pod_spec() {
         ("  hostname: shop\n  subdomain: sub\n  hostnameOverride: over.ride\n", "over.ride", "over.ride"),
     ] {
         let ended = run_text(&pod(spec, "", script), &[]);
-        let log = said(&ended);
+        let log = app_log(&ended);
         assert_eq!(log[..3], [name; 3], "{spec}");
         let (ip, rest) = log[3].split_once('\t').expect("an address");
         assert!(ip.starts_with("127.") && rest == host, "{spec}: {log:?}");
@@ -60,7 +60,7 @@ fn host_aliases_are_in_etc_hosts_and_resolve() {
     let script = "cat /etc/hosts; wget -q -O - http://here.local:8080/ || true; nslookup there.local | tail -1; echo > /etc/hosts; \
                   cat /var/run/secrets/kubernetes.io/serviceaccount/namespace";
     let ended = run_text(&pod(spec, "", script), &[]);
-    let log = said(&ended);
+    let log = app_log(&ended);
     let wanted = [
         "# Kubernetes-managed hosts file.",
         "127.0.0.1\tlocalhost",
@@ -78,7 +78,7 @@ fn host_aliases_are_in_etc_hosts_and_resolve() {
     assert_eq!(log.last(), Some(&"edge"));
 
     let none = pod("  automountServiceAccountToken: false\n", "", "ls /var/run/secrets 2>/dev/null || echo none");
-    assert_eq!(said(&run_text(&none, &[])), ["none"]);
+    assert_eq!(app_log(&run_text(&none, &[])), ["none"]);
 }
 
 // spec: META-02
@@ -128,7 +128,7 @@ stringData: {A: from-key, TOKEN: t}
 ";
     let script = "echo $1; env; exit 0";
     let ended = run_text(&format!("{objects}{}", pod("", container, script)), &[]);
-    let log = said(&ended);
+    let log = app_log(&ended);
     let value = |name: &str| log.iter().find_map(|line| line.strip_prefix(&format!("{name}=")));
     assert_eq!(log[0], "own-web-$(A)-$(NONE)");
     let wanted = [
@@ -194,14 +194,14 @@ fn read_only_root_rejects_writes() {
         "    securityContext: {readOnlyRootFilesystem: true}\n    volumeMounts: [{name: data, mountPath: /data}]\n";
     let script = "for path in /x /tmp/x /etc/hosts /data/x; do (echo x > $path) 2>/dev/null && echo wrote $path; done; cat /etc/hostname";
     let ended = run_text(&pod("  volumes: [{name: data, emptyDir: {}}]\n", container, script), &[]);
-    assert_eq!(said(&ended), ["wrote /data/x", "web"]);
+    assert_eq!(app_log(&ended), ["wrote /data/x", "web"]);
 }
 
 // spec: META-06
 #[test]
 fn run_as_non_root_rejects_uid_0() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("pod.yaml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("pod.yaml");
     for (shared, own, starts) in [
         ("{runAsNonRoot: true, runAsUser: 0}", "{}", false),
         ("{runAsNonRoot: true}", "{runAsUser: 0}", false),
@@ -245,7 +245,7 @@ fn dropping_all_capabilities_keeps_volumes_and_output() {
     ] {
         let container = format!("{mounts}{ports}    securityContext: {context}\n");
         let ended = run_text(&pod(spec, &container, script), &[]);
-        let log = said(&ended);
+        let log = app_log(&ended);
         assert_eq!(log[..2], ["up", "x"]);
         assert_eq!(log.get(2) == Some(&"1"), has_network, "{context} {ports}: {log:?}");
     }

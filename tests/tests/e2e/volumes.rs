@@ -44,7 +44,7 @@ spec:
     )
 }
 
-fn said(ended: &Ended) -> Vec<&str> {
+fn app_log(ended: &Ended) -> Vec<&str> {
     assert_eq!(ended.code, Some(SUCCEEDED), "{} {:?}", ended.stderr, ended.log("app"));
     ended.log("app")
 }
@@ -90,7 +90,7 @@ cat /etc/app/app.yaml /etc/deep/er.yaml; wc -c < /conf/bytes
 for file in /conf/app.yaml /key/new /all/o /conf/..data/other; do echo x > $file || echo refused; done
 rm /conf/other || echo refused; mkdir /all/d || echo refused";
     let ended = run_text(&pod(volumes, mounts, script, ""), &[]);
-    let log: Vec<&str> = said(&ended)
+    let log: Vec<&str> = app_log(&ended)
         .into_iter()
         .filter(|line| !line.starts_with("sh:") && !line.starts_with("rm:") && !line.starts_with("mkdir:"))
         .collect();
@@ -169,21 +169,21 @@ fn volume_modes_and_owners_follow_the_spec() {
     .replace("  restartPolicy: Never", "  restartPolicy: Never\n  securityContext: {fsGroup: 4321}");
     let path = data.path().join("pod.yaml");
     fs::write(&path, manifest).expect("written");
-    let place = data.path().join("data");
-    let mut run = crate::husk::start(&path, &["--data-dir", place.to_str().expect("text")]);
+    let data_dir = data.path().join("data");
+    let mut run = crate::husk::start(&path, &["--data-dir", data_dir.to_str().expect("text")]);
     run.wait_for(|o| o["status"]["phase"] == "Running");
     while !seen.path().join("up").exists() {
         std::thread::yield_now();
     }
-    let pods: Vec<_> = fs::read_dir(place.join("pods")).expect("pods").flatten().collect();
+    let pods: Vec<_> = fs::read_dir(data_dir.join("pods")).expect("pods").flatten().collect();
     let volumes = pods[0].path().join("volumes");
-    let about = |path: &str| fs::metadata(volumes.join(path)).expect(path);
-    let mode = |path: &str| about(path).permissions().mode() & 0o7777;
+    let metadata = |path: &str| fs::metadata(volumes.join(path)).expect(path);
+    let mode = |path: &str| metadata(path).permissions().mode() & 0o7777;
     // `fsGroup` makes the volume's files readable by the group.
     assert_eq!([mode("conf/a"), mode("conf/b"), mode("data")], [0o440, 0o640, 0o2777]);
     assert_eq!(fs::metadata(&volumes).expect("there").permissions().mode() & 0o777, 0o700);
-    if about("data").uid() == 0 {
-        assert_eq!(["conf/a", "data", "data/made"].map(|path| about(path).gid()), [4321; 3]);
+    if metadata("data").uid() == 0 {
+        assert_eq!(["conf/a", "data", "data/made"].map(|path| metadata(path).gid()), [4321; 3]);
     }
     fs::write(seen.path().join("done"), "").expect("written");
     assert_eq!(run.finish().code, Some(SUCCEEDED));
@@ -192,9 +192,9 @@ fn volume_modes_and_owners_follow_the_spec() {
 // spec: META-05, STATE-05
 #[test]
 fn host_path_types_are_enforced() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let host = folder.path().display().to_string();
-    fs::write(folder.path().join("file"), "of the host\n").expect("written");
+    let directory = tempfile::tempdir().expect("a directory");
+    let host = directory.path().display().to_string();
+    fs::write(directory.path().join("file"), "of the host\n").expect("written");
     let volumes = format!(
         "
   - {{name: folder, hostPath: {{path: {host}, type: Directory}}}}
@@ -210,15 +210,15 @@ fn host_path_types_are_enforced() {
     - {name: file, mountPath: /etc/two/file, readOnly: true}";
     let script = "cat /folder/file /etc/one/file /etc/two/file; echo x > /folder/made/deep/x || echo refused
 echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; echo lost > /etc/two/file; true";
-    let path = folder.path().join("pod.yaml");
+    let path = directory.path().join("pod.yaml");
     fs::write(&path, pod(&volumes, mounts, script, "")).expect("written");
     // The data directory is on the same file system as the mounted files.
-    let ended = crate::husk::run(&path, &["--data-dir", folder.path().join("data").to_str().expect("text")]);
-    let log: Vec<&str> = said(&ended).into_iter().filter(|line| !line.starts_with("sh:")).collect();
+    let ended = crate::husk::run(&path, &["--data-dir", directory.path().join("data").to_str().expect("text")]);
+    let log: Vec<&str> = app_log(&ended).into_iter().filter(|line| !line.starts_with("sh:")).collect();
     assert_eq!(log, ["of the host", "of the host", "of the host", "refused"]);
     let mounted = json!({"name": "folder", "mountPath": "/folder", "readOnly": true, "recursiveReadOnly": "Enabled"});
     assert_eq!(ended.container("app")["volumeMounts"][0], mounted);
-    let text = |name: &str| fs::read_to_string(folder.path().join(name)).expect("there");
+    let text = |name: &str| fs::read_to_string(directory.path().join(name)).expect("there");
     assert_eq!(
         (text("file"), text("new"), text("made/deep/guest")),
         ("changed\n".into(), "new\n".into(), "by the guest\n".into())
@@ -237,14 +237,14 @@ echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; 
         assert_eq!(ended.code, Some(BAD_INPUT), "{kind}");
         assert!(ended.stderr.contains(wanted), "{kind}: {}", ended.stderr);
     }
-    assert!(!folder.path().join("none").exists());
+    assert!(!directory.path().join("none").exists());
 }
 
 // spec: META-05
 #[test]
 fn sub_path_and_sub_path_expr_select_part_of_volume() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let data = folder.path().join("volume");
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = directory.path().join("volume");
     fs::create_dir_all(data.join("here/deep")).expect("made");
     symlink("here", data.join("link")).expect("linked");
     fs::write(data.join("file"), "filed\n").expect("written");
@@ -262,10 +262,10 @@ echo more > /by/file; cat /whole/file; echo x > /by/link/y || echo refused",
         "
     env: [{name: WHERE, value: there}, {name: NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]",
     );
-    let path = folder.path().join("pod.yaml");
+    let path = directory.path().join("pod.yaml");
     fs::write(&path, manifest).expect("written");
-    let ended = crate::husk::run(&path, &["--data-dir", folder.path().join("data").to_str().expect("text")]);
-    let log: Vec<&str> = said(&ended).into_iter().filter(|line| !line.starts_with("sh:")).collect();
+    let ended = crate::husk::run(&path, &["--data-dir", directory.path().join("data").to_str().expect("text")]);
+    let log: Vec<&str> = app_log(&ended).into_iter().filter(|line| !line.starts_with("sh:")).collect();
     assert_eq!(log, ["named", "varied", "named", "filed", "more", "refused"]);
 
     let unknown = pod(&volumes, "    - {name: data, mountPath: /v, subPathExpr: $(WHERE)}", "true", "");
@@ -283,8 +283,8 @@ echo more > /by/file; cat /whole/file; echo x > /by/link/y || echo refused",
 // spec: META-05
 #[test]
 fn paths_cannot_escape_a_volume() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let (volume, outside) = (folder.path().join("volume"), folder.path().join("outside"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (volume, outside) = (directory.path().join("volume"), directory.path().join("outside"));
     fs::create_dir(&volume).expect("made");
     fs::create_dir(&outside).expect("made");
     fs::write(outside.join("secret"), "of the host\n").expect("written");
@@ -309,7 +309,7 @@ mv /host/relative /data/moved 2>/dev/null; cat /data/moved/secret 2>/dev/null &&
 rm -rf /host/absolute/ /host/slashOUTSIDE/secret 2>/dev/null; echo done";
     let script = script.replace("OUTSIDE", outside.to_str().expect("text"));
     let ended = run_text(&pod(&volumes, mounts, &script, ""), &[]);
-    assert_eq!(said(&ended), ["done"]);
+    assert_eq!(app_log(&ended), ["done"]);
     let left: Vec<_> = fs::read_dir(&outside).expect("there").flatten().map(|entry| entry.file_name()).collect();
     assert_eq!(left, ["secret"]);
     assert_eq!(fs::read_to_string(outside.join("secret")).expect("there"), "of the host\n");
@@ -322,7 +322,7 @@ rm -rf /host/absolute/ /host/slashOUTSIDE/secret 2>/dev/null; echo done";
     // The host does not follow escaping symlinks either when it resolves a `subPath`.
     for sub_path in ["relative", "absolute", "file", "relative/new", "slash/tmp/new"] {
         let mounts = format!("    - {{name: host, mountPath: /v, subPath: {sub_path}}}");
-        let path = folder.path().join("pod.yaml");
+        let path = directory.path().join("pod.yaml");
         fs::write(&path, pod(&volumes, &mounts, "cat /v/secret", "")).expect("written");
         let mut run = crate::husk::start(&path, &[]);
         run.wait_for(|o| {
@@ -339,8 +339,8 @@ rm -rf /host/absolute/ /host/slashOUTSIDE/secret 2>/dev/null; echo done";
 fn symlink_swap_race_cannot_escape_sub_path() {
     // One container keeps swapping a directory with a symlink that escapes the volume, while others start and mount
     // that path as a `subPath`.
-    let folder = tempfile::tempdir().expect("a directory");
-    let (volume, outside) = (folder.path().join("volume"), folder.path().join("outside"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (volume, outside) = (directory.path().join("volume"), directory.path().join("outside"));
     fs::create_dir_all(volume.join("real/deep")).expect("made");
     fs::create_dir_all(outside.join("deep")).expect("made");
     fs::write(outside.join("deep/secret"), "of the host").expect("written");
@@ -381,10 +381,10 @@ spec:
 // spec: META-05
 #[test]
 fn image_volume_is_mounted_read_only() {
-    let folder = tempfile::tempdir().expect("a directory");
-    fs::create_dir_all(folder.path().join("site/css")).expect("made");
-    fs::write(folder.path().join("site/index.html"), "hello\n").expect("written");
-    fs::write(folder.path().join("site/css/a.css"), "css\n").expect("written");
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::create_dir_all(directory.path().join("site/css")).expect("made");
+    fs::write(directory.path().join("site/index.html"), "hello\n").expect("written");
+    fs::write(directory.path().join("site/css/a.css"), "css\n").expect("written");
     let manifest = pod(
         "  - {name: site, image: {reference: ./site}}",
         "
@@ -393,13 +393,13 @@ fn image_volume_is_mounted_read_only() {
         "cat /site/index.html /css/a.css; echo x > /site/x || echo refused; mkdir /css/x || echo refused",
         "",
     );
-    let path = folder.path().join("pod.yaml");
+    let path = directory.path().join("pod.yaml");
     fs::write(&path, manifest).expect("written");
     let ended = crate::husk::run(&path, &[]);
     let log: Vec<&str> =
-        said(&ended).into_iter().filter(|line| !line.starts_with("sh:") && !line.starts_with("mkdir:")).collect();
+        app_log(&ended).into_iter().filter(|line| !line.starts_with("sh:") && !line.starts_with("mkdir:")).collect();
     assert_eq!(log, ["hello", "css", "refused", "refused"]);
-    assert_eq!(fs::read_dir(folder.path().join("site")).expect("there").count(), 2);
+    assert_eq!(fs::read_dir(directory.path().join("site")).expect("there").count(), 2);
 }
 
 // spec: INIT-08
@@ -424,5 +424,5 @@ fn init_container_can_read_secret_hidden_from_app() {
   containers:\n",
     );
     let ended = run_text(&manifest, &[]);
-    assert_eq!(said(&ended), ["made with 7 bytes and edge", "no key", "no variable"]);
+    assert_eq!(app_log(&ended), ["made with 7 bytes and edge", "no key", "no variable"]);
 }

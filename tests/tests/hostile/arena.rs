@@ -6,22 +6,22 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::attack::{Attack, End, with_data};
+use crate::attack::{Attack, Outcome, with_data};
 use crate::world::{World, shell};
 
 /// Maximum number of polls, one minute in total. A test that waits longer is stuck.
-const LOOKS: u32 = 3000;
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+const MAX_POLLS: u32 = 3000;
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 /// Number of ticks that the neighbor must produce after each attack.
 const TICKS: u64 = 3;
 /// Allowed growth in bytes of the agent's memory after all attacks. It covers cached compiled modules and memory that
 /// the allocator retains after parsing megabytes of WAT, which production guests do not use.
-const KEPT: u64 = 112 << 20;
+const MAX_RETAINED_BYTES: u64 = 112 << 20;
 /// Allowed number of additional threads. The threads for guest file I/O linger while idle, and a busier machine has
 /// more of them.
 const IDLE_THREADS: usize = 128;
 /// Maximum number of bytes that one attack may add to the agent's own log.
-const SAID: usize = 16 << 10;
+const MAX_LOG_BYTES: usize = 16 << 10;
 
 /// Name of the memfd that holds a module's initial memory image.
 const MEMORY_IMAGE: &str = "/memfd:wasm-memory-image (deleted)";
@@ -39,11 +39,11 @@ pub(crate) struct Arena {
 /// Runs all attacks, split across two concurrent agents because most of the time is spent waiting.
 pub(crate) fn withstand(attacks: impl IntoIterator<Item = Attack>) {
     let (here, there): (Vec<_>, Vec<_>) = attacks.into_iter().zip(0..).partition(|(_, n)| n % 2 == 0);
-    let happen =
-        |attacks: Vec<(Attack, usize)>| Arena::new(&[]).withstands(attacks.into_iter().map(|(attack, _)| attack));
+    let run =
+        |attacks: Vec<(Attack, usize)>| Arena::new(&[]).run_all(attacks.into_iter().map(|(attack, _)| attack));
     std::thread::scope(|scope| {
-        let elsewhere = scope.spawn(|| happen(there));
-        happen(here);
+        let elsewhere = scope.spawn(|| run(there));
+        run(here);
         elsewhere.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
 }
@@ -51,7 +51,7 @@ pub(crate) fn withstand(attacks: impl IntoIterator<Item = Attack>) {
 /// Resources that the agent's process holds.
 #[derive(Debug)]
 struct Held {
-    folders: BTreeSet<PathBuf>,
+    directories: BTreeSet<PathBuf>,
     /// Number of open file descriptors by target.
     files: BTreeMap<PathBuf, usize>,
     threads: usize,
@@ -60,10 +60,10 @@ struct Held {
 
 impl Arena {
     pub(crate) fn new(more: &[&str]) -> Self {
-        Self::of(World::new(more))
+        Self::with_world(World::new(more))
     }
 
-    pub(crate) fn of(mut world: World) -> Self {
+    pub(crate) fn with_world(mut world: World) -> Self {
         let mut neighbour = shell("while true; do echo x >> /data/ticks; sleep 0.02; done");
         with_data(&mut neighbour);
         world.create("neighbour", &neighbour);
@@ -76,36 +76,36 @@ impl Arena {
     }
 
     /// Runs the attacks in sequence and reports all failures together.
-    pub(crate) fn withstands(&mut self, attacks: impl IntoIterator<Item = Attack>) {
+    pub(crate) fn run_all(&mut self, attacks: impl IntoIterator<Item = Attack>) {
         let mut failures = Vec::new();
         for (number, attack) in attacks.into_iter().enumerate() {
-            let begun = std::time::Instant::now();
-            let outcome = self.happens(&attack, number);
-            println!("{:>6} ms  {}", begun.elapsed().as_millis(), attack.name);
+            let start = std::time::Instant::now();
+            let outcome = self.run_attack(&attack, number);
+            println!("{:>6} ms  {}", start.elapsed().as_millis(), attack.name);
             failures.extend(outcome.err().map(|error| format!("{}: {error}", attack.name)));
         }
         let now = held(&self.world);
         if now.threads > self.before.threads + IDLE_THREADS {
             failures.push(format!("{} threads remain, up from {}", now.threads, self.before.threads));
         }
-        if now.memory > self.before.memory + KEPT {
+        if now.memory > self.before.memory + MAX_RETAINED_BYTES {
             failures.push(format!("{} MiB remain, up from {}", now.memory >> 20, self.before.memory >> 20));
         }
         assert!(failures.is_empty(), "{}", failures.join("\n"));
     }
 
     /// Runs one attack and checks its outcome, its effect on the agent and its cleanup.
-    fn happens(&mut self, attack: &Attack, number: usize) -> Result<(), String> {
+    fn run_attack(&mut self, attack: &Attack, number: usize) -> Result<(), String> {
         let name = format!("attack-{number}");
         let memory = held(&self.world).memory;
-        self.forget_peak();
-        let said = self.world.log().len();
+        self.reset_peak_memory();
+        let log_len = self.world.log().len();
         let spec = attack.pod(&self.world.path(""), number);
         self.world.create(&name, &spec);
         let mut last = Value::Null;
         let ended = self.wait(|arena| {
             last = arena.world.pod(&name)?;
-            is_over(arena, &last, &attack.end)
+            outcome_matches(arena, &last, &attack.end)
         });
         let mut failures = Vec::new();
         if ended != Some(true) {
@@ -114,19 +114,19 @@ impl Arena {
                 last["status"]["phase"], last["status"]["message"], last["status"]["containerStatuses"]
             ));
         }
-        failures.extend(self.others_go_on().err());
+        failures.extend(self.check_others_unaffected().err());
         let grown = self.world.peak_memory().saturating_sub(memory);
         if grown > attack.growth {
             failures.push(format!("the agent grew by {} MiB", grown >> 20));
         }
-        if self.world.log().len() > said + SAID {
+        if self.world.log().len() > log_len + MAX_LOG_BYTES {
             failures.push("the agent logged too much".into());
         }
         self.world.delete(&name);
         let is_gone = |arena: &Self| {
             let now = held(&arena.world);
             let open = |held: &Held| held.files.values().sum::<usize>();
-            let nothing_left = now.folders.is_subset(&arena.before.folders) && open(&now) <= open(&arena.before);
+            let nothing_left = now.directories.is_subset(&arena.before.directories) && open(&now) <= open(&arena.before);
             (nothing_left && arena.world.pod(&name).is_none()).then_some(())
         };
         if self.wait(is_gone).is_none() {
@@ -139,10 +139,10 @@ impl Arena {
     }
 
     /// Checks that the agent is ready and the neighbor is still running.
-    fn others_go_on(&self) -> Result<(), String> {
-        let answer = self.world.get("/readyz").ok_or("the agent does not respond")?;
-        if answer.code != 200 {
-            return Err(format!("the agent isn't ready: {}", answer.body));
+    fn check_others_unaffected(&self) -> Result<(), String> {
+        let response = self.world.get("/readyz").ok_or("the agent does not respond")?;
+        if response.code != 200 {
+            return Err(format!("the agent isn't ready: {}", response.body));
         }
         let count = || fs::metadata(&self.ticks).map_or(0, |ticks| ticks.len() / 2);
         let wanted = count() + TICKS;
@@ -153,61 +153,61 @@ impl Arena {
     }
 
     /// Resets the peak of the agent's resident memory.
-    fn forget_peak(&self) {
-        let told = fs::write(format!("/proc/{}/clear_refs", self.world.pid()), "5");
-        told.expect("the process is ours");
+    fn reset_peak_memory(&self) {
+        let result = fs::write(format!("/proc/{}/clear_refs", self.world.pid()), "5");
+        result.expect("the process is ours");
     }
 
     /// Polls until the closure returns a value. Returns `None` on timeout.
-    fn wait<T>(&self, mut look: impl FnMut(&Self) -> Option<T>) -> Option<T> {
-        for _ in 0..LOOKS {
-            if let Some(seen) = look(self) {
-                return Some(seen);
+    fn wait<T>(&self, mut poll: impl FnMut(&Self) -> Option<T>) -> Option<T> {
+        for _ in 0..MAX_POLLS {
+            if let Some(value) = poll(self) {
+                return Some(value);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         None
     }
 }
 
 /// Returns whether an attack had the expected outcome, or `None` if it has no outcome yet.
-fn is_over(arena: &Arena, pod: &Value, wanted: &End) -> Option<bool> {
+fn outcome_matches(arena: &Arena, pod: &Value, wanted: &Outcome) -> Option<bool> {
     let status = &pod["status"];
     let state = &status["containerStatuses"][0]["state"];
     let (ended, waiting) = (&state["terminated"], &state["waiting"]);
-    let says = |at: &Value, text: &str| at["message"].as_str().unwrap_or_default().contains(text);
-    if let End::BacksOff(reason, code) = wanted {
+    let contains = |at: &Value, text: &str| at["message"].as_str().unwrap_or_default().contains(text);
+    if let Outcome::BacksOff(reason, code) = wanted {
         let last = &status["containerStatuses"][0]["lastState"]["terminated"];
-        let is_so = last["reason"] == *reason && last["exitCode"] == *code;
-        return (waiting["reason"] == "CrashLoopBackOff").then_some(is_so);
+        let is_match = last["reason"] == *reason && last["exitCode"] == *code;
+        return (waiting["reason"] == "CrashLoopBackOff").then_some(is_match);
     }
-    if let End::Evicted(message) = wanted {
-        return (status["phase"] == "Failed").then(|| status["reason"] == "Evicted" && says(status, message));
+    if let Outcome::Evicted(message) = wanted {
+        return (status["phase"] == "Failed").then(|| status["reason"] == "Evicted" && contains(status, message));
     }
     if !ended.is_null() {
         let (code, reason) = (ended["exitCode"].as_i64()?, ended["reason"].as_str()?);
         let usual = if code == 0 { "Completed" } else { "Error" };
         return Some(match wanted {
-            End::Exits(wanted) => (code, reason) == (*wanted, usual),
-            End::Says(wanted, is_right) => {
+            Outcome::Exits(wanted) => (code, reason) == (*wanted, usual),
+            Outcome::ExitsWithMessage(wanted, is_right) => {
                 (code, reason) == (*wanted, usual) && is_right(ended["message"].as_str().unwrap_or_default())
             }
-            End::OomKilled => (code, reason) == (137, "OOMKilled"),
+            Outcome::OomKilled => (code, reason) == (137, "OOMKilled"),
             _ => false,
         });
     }
     if ["ErrImagePull", "ImagePullBackOff"].iter().any(|reason| waiting["reason"] == *reason) {
-        return Some(matches!(wanted, End::Refused(message) if says(waiting, message)));
+        return Some(matches!(wanted, Outcome::Rejected(message) if contains(waiting, message)));
     }
     if waiting["reason"] == "CreateContainerError" {
-        return Some(matches!(wanted, End::NotCreated(message) if says(waiting, message)));
+        return Some(matches!(wanted, Outcome::NotCreated(message) if contains(waiting, message)));
     }
     let runs = !state["running"].is_null();
     match wanted {
-        End::GoesOn if runs => Some(true),
-        End::Writes(text) if runs => {
+        Outcome::KeepsRunning if runs => Some(true),
+        Outcome::Writes(text) if runs => {
             let name = pod["metadata"]["name"].as_str()?;
-            arena.world.written_by(name, "app-0")?.contains(text).then_some(true)
+            arena.world.container_log(name, "app-0")?.contains(text).then_some(true)
         }
         _ => None,
     }
@@ -215,7 +215,7 @@ fn is_over(arena: &Arena, pod: &Value, wanted: &End) -> Option<bool> {
 
 fn held(world: &World) -> Held {
     let process = PathBuf::from(format!("/proc/{}", world.pid()));
-    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files = BTreeMap::new();
     for target in entries(process.join("fd")).filter_map(|file| fs::read_link(file).ok()) {
         // Strip the inode number of sockets and pipes, which is not meaningful.
@@ -227,9 +227,9 @@ fn held(world: &World) -> Held {
     }
     // `containers` has one directory per engine, which contains the directories of its containers.
     let engines = entries(world.data.join("containers"));
-    let folders = engines.flat_map(entries).chain(entries(world.data.join("pods"))).collect();
+    let directories = engines.flat_map(entries).chain(entries(world.data.join("pods"))).collect();
     let status = fs::read_to_string(process.join("status")).expect("it runs");
     let kib =
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    Held { folders, files, threads: entries(process.join("task")).count(), memory: kib.unwrap_or(0) << 10 }
+    Held { directories, files, threads: entries(process.join("task")).count(), memory: kib.unwrap_or(0) << 10 }
 }

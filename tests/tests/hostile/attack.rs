@@ -32,19 +32,19 @@ impl From<Vec<u8>> for Guest {
 }
 
 /// Expected outcome of an attack.
-pub(crate) enum End {
+pub(crate) enum Outcome {
     /// Exits with this code. An attack on a host call exits with the error number it received.
     Exits(i64),
     /// Exits with this code and a termination message that satisfies the predicate.
-    Says(i64, fn(&str) -> bool),
+    ExitsWithMessage(i64, fn(&str) -> bool),
     /// Terminates with the reason `OOMKilled`.
     OomKilled,
     /// Never runs, because its image is rejected with a message that contains this text.
-    Refused(&'static str),
+    Rejected(&'static str),
     /// Never runs, because creating the container fails with a message that contains this text.
     NotCreated(&'static str),
     /// Keeps running without doing harm.
-    GoesOn,
+    KeepsRunning,
     /// Keeps running after it has logged this text.
     Writes(&'static str),
     /// Enters `CrashLoopBackOff` after terminating with this reason and exit code.
@@ -56,7 +56,7 @@ pub(crate) enum End {
 /// A guest, its limits and its expected outcome.
 pub(crate) struct Attack {
     pub(crate) name: &'static str,
-    pub(crate) end: End,
+    pub(crate) end: Outcome,
     /// Allowed growth of the agent's memory in bytes.
     pub(crate) growth: u64,
     guest: Guest,
@@ -70,39 +70,39 @@ impl Attack {
     /// Creates an attack that is expected to keep running, unless another outcome is set.
     pub(crate) fn new(name: &'static str, guest: impl Into<Guest>) -> Self {
         let guest = guest.into();
-        Self { name, end: End::GoesOn, growth: GROWTH, guest, beside: Vec::new(), limits: json!({}), spec: |_| {} }
+        Self { name, end: Outcome::KeepsRunning, growth: GROWTH, guest, beside: Vec::new(), limits: json!({}), spec: |_| {} }
     }
 
     pub(crate) fn exits(self, code: i64) -> Self {
-        Self { end: End::Exits(code), ..self }
+        Self { end: Outcome::Exits(code), ..self }
     }
 
-    pub(crate) fn says(self, code: i64, is_right: fn(&str) -> bool) -> Self {
-        Self { end: End::Says(code, is_right), ..self }
+    pub(crate) fn exits_with_message(self, code: i64, is_right: fn(&str) -> bool) -> Self {
+        Self { end: Outcome::ExitsWithMessage(code, is_right), ..self }
     }
 
     pub(crate) fn oom_killed(self) -> Self {
-        Self { end: End::OomKilled, ..self }
+        Self { end: Outcome::OomKilled, ..self }
     }
 
-    pub(crate) fn refused(self, message: &'static str) -> Self {
-        Self { end: End::Refused(message), ..self }
+    pub(crate) fn rejected(self, message: &'static str) -> Self {
+        Self { end: Outcome::Rejected(message), ..self }
     }
 
     pub(crate) fn not_created(self, message: &'static str) -> Self {
-        Self { end: End::NotCreated(message), ..self }
+        Self { end: Outcome::NotCreated(message), ..self }
     }
 
     pub(crate) fn writes(self, text: &'static str) -> Self {
-        Self { end: End::Writes(text), ..self }
+        Self { end: Outcome::Writes(text), ..self }
     }
 
     pub(crate) fn backs_off(self, reason: &'static str, code: i64) -> Self {
-        Self { end: End::BacksOff(reason, code), ..self }
+        Self { end: Outcome::BacksOff(reason, code), ..self }
     }
 
     pub(crate) fn evicted(self, message: &'static str) -> Self {
-        Self { end: End::Evicted(message), ..self }
+        Self { end: Outcome::Evicted(message), ..self }
     }
 
     /// Sets the memory limit in MiB.
@@ -141,10 +141,10 @@ impl Attack {
     }
 
     /// Writes the guests into a directory and returns the pod spec.
-    pub(crate) fn pod(&self, folder: &Path, number: usize) -> Value {
+    pub(crate) fn pod(&self, directory: &Path, number: usize) -> Value {
         let guests = std::iter::once(&self.guest).chain(&self.beside);
         let containers = guests.zip(0..).map(|(guest, n): (_, usize)| {
-            let file = folder.join(format!("guest-{number}-{n}"));
+            let file = directory.join(format!("guest-{number}-{n}"));
             let (image, args) = guest.put(&file);
             json!({"name": format!("app-{n}"), "image": image, "args": args, "resources": {"limits": self.limits}})
         });
@@ -169,7 +169,7 @@ impl Guest {
             Self::Text(text) => (write("wat", text.as_bytes()), Vec::new()),
             Self::Bytes(bytes) => (write("wasm", bytes), Vec::new()),
             Self::Intruder(args) => (built("intruder.wasm"), args.clone()),
-            Self::Vandal(way) => (built("vandal.p1.wasm"), vec![(*way).to_owned()]),
+            Self::Vandal(mode) => (built("vandal.p1.wasm"), vec![(*mode).to_owned()]),
         }
     }
 }

@@ -18,18 +18,18 @@ fn host_buffers_count_against_the_guests_limit() {
         attack.with(|spec| spec["containers"][0]["resources"] = json!({"limits": {"memory": "192Ki"}}))
     };
     let lines = forever(&format!("(call $say {{{}\n}})", "x".repeat(999)));
-    let folder = |files| guest(&format!("{} {LIST}", times(files, MAKE_FILE)));
+    let listing = |files| guest(&format!("{} {LIST}", times(files, MAKE_FILE)));
     withstand([
         intruder("buffers of unread connections", "hoard-buffers").memory(8).exits(HUNG_UP),
         intruder("a few unread connections", "deaf").memory(8).writes("full"),
         intruder("buffers of sockets", "hoard-sockets").memory(8).oom_killed(),
         intruder("listen backlogs", "hoard-listeners").memory(512).oom_killed(),
-        intruder("a 1 MiB write to a stream", "too-much").says(134, |message| message.contains("check-write")),
-        intruder("a write without a permit", "unasked").says(134, |message| message.contains("check-write")),
+        intruder("a 1 MiB write to a stream", "too-much").exits_with_message(134, |message| message.contains("check-write")),
+        intruder("a write without a permit", "unasked").exits_with_message(134, |message| message.contains("check-write")),
         intruder("listings that are never closed", "hoard-listings").memory(8).oom_killed(),
         intruder("listings that are closed", "list").memory(8).exits(0),
-        small(Attack::new("listing a large directory", folder(2000))).oom_killed(),
-        small(Attack::new("listing a small directory", folder(20))).exits(0),
+        small(Attack::new("listing a large directory", listing(2000))).oom_killed(),
+        small(Attack::new("listing a small directory", listing(20))).exits(0),
         small(Attack::new("a log that is bigger than the limit", guest(&lines))).oom_killed(),
     ]);
 }

@@ -8,8 +8,8 @@ const NOT_PERMITTED: i64 = 63;
 /// Exit code that corresponds to SIGSEGV on Linux.
 const FAULT: i64 = 139;
 
-fn vandal(name: &'static str, way: &'static str) -> Attack {
-    Attack::new(name, Guest::Vandal(way)).with(with_data)
+fn vandal(name: &'static str, mode: &'static str) -> Attack {
+    Attack::new(name, Guest::Vandal(mode)).with(with_data)
 }
 
 // spec: RES-04

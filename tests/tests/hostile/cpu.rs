@@ -16,7 +16,7 @@ fn cpu_hogs_are_preempted() {
         Attack::new("an endless loop of host calls", guest(&forever("(drop (call $sched_yield))"))),
         Attack::new("a start function that never ends", module("(func $s (loop (br 0))) (start $s)", "")),
         Attack::new("exponential recursion", module(TWICE, "(call $twice (i32.const 90))")),
-        Attack::new("infinite recursion", module(BOTTOMLESS, "(call $deeper)")).exits(139),
+        Attack::new("infinite recursion", module(INFINITE_RECURSION, "(call $deeper)")).exits(139),
         Attack::new("two functions that call each other through a table", module(MUTUAL, "(call $ping)")).exits(139),
         Attack::new("recursion with host calls", guest_with(2, RANDOM, "(call $deeper)")).exits(139),
         Attack::new("frames of 50,000 values", wide_frames(50_000)).exits(139).grows(160),
@@ -32,7 +32,7 @@ const TWICE: &str = "(func $twice (param i32)
     (if (local.get 0) (then
         (call $twice (i32.sub (local.get 0) (i32.const 1)))
         (call $twice (i32.sub (local.get 0) (i32.const 1))))))";
-const BOTTOMLESS: &str = "(func $deeper (call $deeper) (call $deeper))";
+const INFINITE_RECURSION: &str = "(func $deeper (call $deeper) (call $deeper))";
 const MUTUAL: &str = "(table 2 funcref) (elem (i32.const 0) $ping $pong)
     (func $ping (call_indirect (i32.const 1)) (call_indirect (i32.const 0)))
     (func $pong (call_indirect (i32.const 0)) (call_indirect (i32.const 1)))";
@@ -52,8 +52,8 @@ fn wide_frames(values: u32) -> String {
     module(&format!("(memory 1) (func $wide (local {locals}) {change} (call $wide) {keep})"), "(call $wide)")
 }
 
-fn branches(ways: u32) -> String {
-    let labels = "0 1 2 3 4 ".repeat(ways as usize / 5);
+fn branches(targets: u32) -> String {
+    let labels = "0 1 2 3 4 ".repeat(targets as usize / 5);
     let table = format!("(block (block (block (block (block (br_table {labels} 0 (local.get 0)))))))");
     let next = "(local.set 0 (i32.rem_u (i32.add (local.get 0) (i32.const 7919)) (i32.const 60000)))";
     module(&format!("(func $walk (param i32) (loop $on {table} {next} (br $on)))"), "(call $walk (i32.const 0))")

@@ -76,9 +76,9 @@ fn claimed_peripheral_is_unreachable_for_others() {
     }]});
     world.create("owner", &owner);
     world.until("the fan runs", |world| (duty(world, "fan").len() > 5).then_some(()));
-    let blows = duty(&world, "fan");
-    let mut arena = Arena::of(world);
-    arena.withstands([
+    let initial_duty = duty(&world, "fan");
+    let mut arena = Arena::with_world(world);
+    arena.run_all([
         Attack::new("lists the peripherals of others", call("(call $names (i32.const 64) (i32.const 1024))")).exits(0),
         Attack::new("opens another pod's peripheral", call("(call $fan)")).exits(NOT_CLAIMED),
         Attack::new("opens an unclaimed peripheral", call("(call $own)")).exits(NOT_CLAIMED),
@@ -104,7 +104,7 @@ fn claimed_peripheral_is_unreachable_for_others() {
         )
         .claims(OWN),
     ]);
-    assert_eq!(duty(&arena.world, "fan"), blows, "the fan's duty cycle changed");
+    assert_eq!(duty(&arena.world, "fan"), initial_duty, "the fan's duty cycle changed");
     // The attacker's own peripheral returns to its safe state.
     arena.world.until("it is off", |world| (duty(world, "own") == "0").then_some(()));
 }

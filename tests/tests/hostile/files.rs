@@ -43,7 +43,7 @@ fn file_system_abuse_harms_only_the_guest() {
         Attack::new("8 MB in a 1 MB volume", guest_with(20, "", &fills(8))).with(limited).evicted("data"),
     ];
     let with_volume = |attack: Attack| match attack.end {
-        crate::attack::End::Evicted(_) => attack,
+        crate::attack::Outcome::Evicted(_) => attack,
         _ => attack.with(with_data),
     };
     withstand(attacks.into_iter().map(with_volume));
@@ -53,7 +53,7 @@ fn file_system_abuse_harms_only_the_guest() {
 #[test]
 fn descriptor_exhaustion_spares_the_agent() {
     let mut world = World::without_agent(&[]);
-    world.under = &["prlimit", "--nofile=1024:1024"];
+    world.wrapper = &["prlimit", "--nofile=1024:1024"];
     world.start();
     let opens = || guest(&forever("(call $must (call $open {file} (i32.const 1)))"));
     let together =
@@ -61,7 +61,7 @@ fn descriptor_exhaustion_spares_the_agent() {
     let held = guest(&format!("{} {}", times(300, "(call $must (call $open {file} (i32.const 1)))"), "(call $sleep)"));
     let beside_holder = Attack::new("exhaustion beside another holder", opens()).beside(held);
     let moderate = guest(&times(50, "(call $must (call $open {file} (i32.const 1)))"));
-    Arena::of(world).withstands(
+    Arena::with_world(world).run_all(
         [
             together.exits(ABORTED),
             beside_holder.exits(ABORTED),

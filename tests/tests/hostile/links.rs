@@ -39,10 +39,10 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("the memory of its process", opens("proc/self/mem")).exits(NOENT),
         Attack::new("devices", opens("dev/mem")).exits(NOENT),
         Attack::new("writing to a directory", makes(".")).exits(ISDIR),
-        Attack::new("a file as a directory", guest(FILE_AS_FOLDER)).exits(NOT_DIR),
+        Attack::new("a file as a directory", guest(FILE_AS_DIRECTORY)).exits(NOT_DIR),
         Attack::new("a name of 256 bytes", makes(&longest)).exits(NAME_TOO_LONG),
         Attack::new("a name with a NUL byte", makes("a\0b")).exits(INVAL),
-        Attack::new("a name that is not UTF-8", guest(NO_TEXT)).exits(ILSEQ),
+        Attack::new("a name that is not UTF-8", guest(INVALID_UTF8)).exits(ILSEQ),
         Attack::new("an empty path", makes("")).exits(NOENT),
     ];
     let links = [
@@ -51,7 +51,7 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("a link to an escaping path", follows("a/../../../../../../../../../etc", "link/passwd"))
             .exits(NOENT),
         Attack::new("a chain of links", guest(CHAIN)).exits(PERM),
-        Attack::new("a symlink loop", guest(CIRCLE)).exits(LOOP),
+        Attack::new("a symlink loop", guest(SYMLINK_LOOP)).exits(LOOP),
         Attack::new("creation through a dangling link", guest(DANGLING)).exits(PERM),
         Attack::new("a hard link to an outside file", guest(LINK_IN)).exits(PERM),
         Attack::new("a hard link created outside", guest(LINK_OUT)).exits(PERM),
@@ -77,16 +77,16 @@ fn guests_cannot_escape_their_directories() {
     withstand(names.into_iter().chain(links).map(|attack| attack.with(with_data)));
 }
 
-const FILE_AS_FOLDER: &str = "(call $must (call $open {file} (i32.const 1)))
+const FILE_AS_DIRECTORY: &str = "(call $must (call $open {file} (i32.const 1)))
     (call $exit (call $open {file} (i32.const 2)))";
-const NO_TEXT: &str = "(i32.store (i32.const 64) (i32.const 0xc3ff80))
+const INVALID_UTF8: &str = "(i32.store (i32.const 64) (i32.const 0xc3ff80))
     (call $exit (call $open (i32.const 64) (i32.const 3) (i32.const 1)))";
 const CHAIN: &str = "(call $must (call $path_create_directory (i32.const 3) {a}))
     (call $must (call $path_symlink {..} (i32.const 3) {a/up}))
     (call $must (call $path_symlink {a/up/..} (i32.const 3) {higher}))
     (call $must (call $path_symlink {higher/../../../..} (i32.const 3) {top}))
     (call $exit (call $open {top/etc/passwd} (i32.const 0)))";
-const CIRCLE: &str = "(call $must (call $path_symlink {b} (i32.const 3) {a}))
+const SYMLINK_LOOP: &str = "(call $must (call $path_symlink {b} (i32.const 3) {a}))
     (call $must (call $path_symlink {a} (i32.const 3) {b}))
     (call $exit (call $open {a} (i32.const 0)))";
 const DANGLING: &str = "(call $must (call $path_symlink {../../../mine} (i32.const 3) {link}))

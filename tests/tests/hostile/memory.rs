@@ -21,7 +21,7 @@ fn guest_memory_is_limited() {
         Attack::new("growth, and a write to each page", guest_with(1, "", TOUCHES)).memory(32).oom_killed(),
         Attack::new("an initial memory of 4 GiB", module("(memory 65536)", "")).memory(16).oom_killed(),
         Attack::new("sixteen memories that grow in turn", many_memories(16)).memory(16).oom_killed(),
-        Attack::new("a thousand memories", many_memories(1000)).refused(""),
+        Attack::new("a thousand memories", many_memories(1000)).rejected(""),
         Attack::new("a memory with addresses of 64 bits", module("(memory i64 1)", GROW_64)).memory(16).oom_killed(),
         Attack::new("a memory of 64 bits with 2^48 pages", module("(memory i64 281474976710656)", ""))
             .memory(16)
@@ -33,7 +33,7 @@ fn guest_memory_is_limited() {
             .memory(4)
             .oom_killed(),
         Attack::new("a hundred tables that grow in turn", many_tables(100, &grow_table)).memory(16).oom_killed(),
-        Attack::new("a thousand tables", module(&"(table 1 funcref)".repeat(1000), "")).refused(""),
+        Attack::new("a thousand tables", module(&"(table 1 funcref)".repeat(1000), "")).rejected(""),
         Attack::new("16 MiB of data segments", data_segments(16)).memory(16).grows(160).oom_killed(),
         Attack::new("initializing and dropping passive segments", guest_with(2, DATA, &forever(INIT))).memory(8),
         Attack::new("an element segment of 100,000", elements(100_000)).memory(8).exits(0),

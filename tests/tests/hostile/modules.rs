@@ -8,44 +8,44 @@ use crate::wasm::{body, export, functions, module, number, one_type, raw_section
 #[test]
 fn invalid_modules_are_rejected() {
     let nothing = with_code(&[]);
-    let torn = nothing[..nothing.len() - 3].to_vec();
+    let truncated = nothing[..nothing.len() - 3].to_vec();
     let with_section = |bytes: Vec<u8>| [nothing.clone(), bytes].concat();
     withstand([
-        Attack::new("an empty file", Vec::new()).refused("it is empty"),
-        Attack::new("64 MB of zeros", vec![0; 64 << 20]).refused("").grows(80),
-        Attack::new("a program for Linux", b"\x7fELF\x02\x01\x01".to_vec()).refused("ELF"),
-        Attack::new("the magic number alone", b"\0asm".to_vec()).refused(""),
-        Attack::new("a module of version 99", b"\0asm\x63\0\0\0".to_vec()).refused(""),
-        Attack::new("a truncated module", torn).refused(""),
+        Attack::new("an empty file", Vec::new()).rejected("it is empty"),
+        Attack::new("64 MB of zeros", vec![0; 64 << 20]).rejected("").grows(80),
+        Attack::new("a program for Linux", b"\x7fELF\x02\x01\x01".to_vec()).rejected("ELF"),
+        Attack::new("the magic number alone", b"\0asm".to_vec()).rejected(""),
+        Attack::new("a module of version 99", b"\0asm\x63\0\0\0".to_vec()).rejected(""),
+        Attack::new("a truncated module", truncated).rejected(""),
         Attack::new("a section that is longer than the file", with_section(b"\x00\xff\xff\xff\xff\x0f".to_vec()))
-            .refused(""),
+            .rejected(""),
         Attack::new("an unterminated LEB128", with_section([vec![CUSTOM], vec![0xff; 64]].concat()))
-            .refused("truncated"),
-        Attack::new("a custom section without name", with_section(raw_section(CUSTOM, &[]))).refused("not valid"),
+            .rejected("truncated"),
+        Attack::new("a custom section without name", with_section(raw_section(CUSTOM, &[]))).rejected("not valid"),
         Attack::new("a custom section with a name of 4 GB", with_section(raw_section(CUSTOM, b"\xff\xff\xff\xff\x0f")))
-            .refused(""),
-        Attack::new("sections in the wrong order", module(&[functions(1), one_type()])).refused("unknown type 0"),
-        Attack::new("a count of four billion", module(&[section(1, u32::MAX as usize, [])])).refused("exceeds limit"),
+            .rejected(""),
+        Attack::new("sections in the wrong order", module(&[functions(1), one_type()])).rejected("unknown type 0"),
+        Attack::new("a count of four billion", module(&[section(1, u32::MAX as usize, [])])).rejected("exceeds limit"),
         Attack::new("a component with a truncated module", b"\0asm\x0d\0\x01\0\x01\x09\0asm\x01\0\0\0\xff".to_vec())
-            .refused("not valid"),
-        Attack::new("invalid opcodes", with_code(&[0xff; 100])).refused("illegal opcode"),
-        Attack::new("no _start", "(module)".to_owned()).refused("_start"),
+            .rejected("not valid"),
+        Attack::new("invalid opcodes", with_code(&[0xff; 100])).rejected("illegal opcode"),
+        Attack::new("no _start", "(module)".to_owned()).rejected("_start"),
         Attack::new("a _start with parameters", "(module (func (export \"_start\") (param i32)))".to_owned())
-            .refused("_start"),
+            .rejected("_start"),
         Attack::new("a _start that is a memory", "(module (memory (export \"_start\") 1))".to_owned())
-            .refused("_start"),
+            .rejected("_start"),
         Attack::new(
             "an unknown import",
             "(module (import \"host\" \"system\" (func)) (func (export \"_start\")))".to_owned(),
         )
-        .refused("host::system"),
+        .rejected("host::system"),
         Attack::new(
             "an import with the wrong type",
             "(module (import \"wasi_snapshot_preview1\" \"fd_close\" (func (param i64))) (func (export \"_start\")))"
                 .to_owned(),
         )
-        .refused("fd_close"),
-        Attack::new("a million open parentheses", "(".repeat(1 << 20)).refused(""),
+        .rejected("fd_close"),
+        Attack::new("a million open parentheses", "(".repeat(1 << 20)).rejected(""),
     ]);
 }
 
@@ -53,21 +53,21 @@ fn invalid_modules_are_rejected() {
 fn huge_modules_compile_within_limits_or_are_rejected() {
     withstand([
         Attack::new("5,000 functions", many_functions(5_000)).exits(0).grows(200),
-        Attack::new("two million functions", many_functions(2_000_000)).refused("").grows(400),
+        Attack::new("two million functions", many_functions(2_000_000)).rejected("").grows(400),
         Attack::new("a function of 500 KB", with_code(&b"\x41\x01\x1a".repeat(170_000))).exits(0).grows(600),
-        Attack::new("a function of 8 MB", with_code(&[1; 8 << 20])).refused(""),
+        Attack::new("a function of 8 MB", with_code(&[1; 8 << 20])).rejected(""),
         Attack::new("10,000 nested blocks", with_code(&nested(10_000))).grows(400).exits(0),
-        Attack::new("a function with a million locals", with_locals(1_000_000, 1)).refused(""),
+        Attack::new("a function with a million locals", with_locals(1_000_000, 1)).rejected(""),
         Attack::new("50,000 locals that all live", with_locals(50_000, 1)).exits(0),
         Attack::new("100,000 exports", exports(100_000)).exits(0).grows(256),
-        Attack::new("100,000 imports", imports(100_000)).refused("nobody::").grows(256),
-        Attack::new("a name of a megabyte", imports_of(&"n".repeat(1 << 20))).refused(""),
-        Attack::new("names of control characters", imports_of("\u{1b}[2J\r\n\0")).refused(""),
+        Attack::new("100,000 imports", imports(100_000)).rejected("nobody::").grows(256),
+        Attack::new("a name of a megabyte", imports_of(&"n".repeat(1 << 20))).rejected(""),
+        Attack::new("names of control characters", imports_of("\u{1b}[2J\r\n\0")).rejected(""),
         Attack::new("a custom section of 32 MB", custom(32 << 20)).exits(0).grows(256),
         Attack::new("100,000 custom sections", customs(100_000)).exits(0),
-        Attack::new("200 nested components", components(200)).refused(""),
-        Attack::new("a component with a thousand instances", instances(1000)).refused(""),
-        Attack::new("a type that doubles thirty times", doubled_types(30)).refused(""),
+        Attack::new("200 nested components", components(200)).rejected(""),
+        Attack::new("a component with a thousand instances", instances(1000)).rejected(""),
+        Attack::new("a type that doubles thirty times", doubled_types(30)).rejected(""),
     ]);
 }
 
@@ -76,22 +76,22 @@ fn huge_modules_compile_within_limits_or_are_rejected() {
 #[test]
 fn compile_bombs_hit_time_and_memory_limits() {
     // Test each limit separately, because which one is reached first depends on the speed of the machine.
-    let arena = |bound: &str| {
+    let arena = |limit: &str| {
         // Compile the neighbor's shell before setting a limit that it could exceed on a slow machine.
         let mut world = Arena::new(&[]).world;
         world.delete("neighbour");
         world.gone("neighbour");
-        world.end();
-        world.configure(&format!("husk: {{{bound}}}"));
+        world.terminate();
+        world.configure(&format!("husk: {{{limit}}}"));
         world.start();
-        Arena::of(world)
+        Arena::with_world(world)
     };
     let modest = || Attack::new("a trivial module afterwards", with_code(&[])).exits(0);
     let slow =
         |name| Attack::new(name, with_locals(50_000, 100_000)).not_created("exceeded the limit of 2 s of CPU time");
     // The second attempt fails without compiling again.
-    arena("compileTimeout: 2s").withstands([slow("800 KB that take minutes"), slow("the same once more"), modest()]);
-    arena("compileMemory: 72Mi").withstands([
+    arena("compileTimeout: 2s").run_all([slow("800 KB that take minutes"), slow("the same once more"), modest()]);
+    arena("compileMemory: 72Mi").run_all([
         Attack::new("3 MB that need hundreds of MB", with_code(&b"\x41\x01\x1a".repeat(1_000_000)))
             .not_created("exceeded the limit of 75497472 bytes of memory"),
         modest(),

@@ -5,7 +5,7 @@ use crate::attack::Attack;
 use crate::wat::{forever, guest, guest_with, times};
 
 /// Maximum length of a termination message.
-const MOST: usize = 4096;
+const MAX_MESSAGE_LEN: usize = 4096;
 
 // spec: RES-06
 #[test]
@@ -33,12 +33,12 @@ fn guest_output_is_limited() {
         )
         .writes("done"),
         Attack::new("random bytes", guest_with(20, "", &forever(NOISE))),
-        Attack::new("a 10 MB termination message", guest_with(20, "", &last_words()))
-            .says(7, |message| message.len() <= MOST && message.ends_with('x')),
-        Attack::new("a termination log that is a symlink", guest(BY_LINK)).says(7, |message| message.is_empty()),
-        Attack::new("a termination log below a symlink", guest(BY_LONG_LINK)).says(7, |message| message.is_empty()),
-        Attack::new("a termination log that is a directory", guest(FOLDER)).says(7, |message| message.is_empty()),
-        Attack::new("a non-UTF-8 termination message", guest(NO_TEXT)).says(7, |message| message.contains('\u{fffd}')),
+        Attack::new("a 10 MB termination message", guest_with(20, "", &huge_termination_message()))
+            .exits_with_message(7, |message| message.len() <= MAX_MESSAGE_LEN && message.ends_with('x')),
+        Attack::new("a termination log that is a symlink", guest(BY_LINK)).exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a termination log below a symlink", guest(BY_LONG_LINK)).exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a termination log that is a directory", guest(DIRECTORY)).exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a non-UTF-8 termination message", guest(INVALID_UTF8)).exits_with_message(7, |message| message.contains('\u{fffd}')),
     ]);
 }
 
@@ -50,15 +50,15 @@ const BY_LINK: &str = "(call $must (call $path_unlink_file (i32.const 3) {dev/te
 const BY_LONG_LINK: &str = "(call $must (call $path_rename (i32.const 3) {dev} (i32.const 3) {gone}))
     (call $must (call $path_symlink {../../../../../../../../../../proc/self} (i32.const 3) {dev}))
     (call $exit (i32.const 7))";
-const FOLDER: &str = "(call $must (call $path_unlink_file (i32.const 3) {dev/termination-log}))
+const DIRECTORY: &str = "(call $must (call $path_unlink_file (i32.const 3) {dev/termination-log}))
     (call $must (call $path_create_directory (i32.const 3) {dev/termination-log}))
     (call $exit (i32.const 7))";
-const NO_TEXT: &str = "(call $must (call $open {dev/termination-log} (i32.const 0)))
+const INVALID_UTF8: &str = "(call $must (call $open {dev/termination-log} (i32.const 0)))
     (i32.store (i32.const 64) (i32.const 0xfefdfcff))
     (call $must (call $write (i32.load (i32.const 0)) (i32.const 64) (i32.const 4)))
     (call $exit (i32.const 7))";
 
-fn last_words() -> String {
+fn huge_termination_message() -> String {
     let piece = "(call $must (call $write (i32.load (i32.const 0)) (i32.const 65536) (i32.const 1048576)))";
     format!(
         "(memory.fill (i32.const 65536) (i32.const 120) (i32.const 1048576))

@@ -32,7 +32,7 @@ fn sockets_reach_only_pods() {
     let neighbour =
         arena.world.pod("neighbour").expect("there")["status"]["podIP"].as_str().expect("an address").to_owned();
     let connect = |name, address: &str| intruder(name, &format!("connect {address}"));
-    arena.withstands([
+    arena.run_all([
         connect("the agent's API", &own.to_string()).exits(REFUSED),
         connect("a service of the host", &format!("127.0.0.1:{tcp}")).exits(REFUSED),
         connect("the same by the unspecified address", &format!("0.0.0.0:{tcp}")).exits(REFUSED),

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::husk::{self, root};
 
 /// Timeout for any wait. A test that waits longer is stuck.
-const STUCK: Duration = Duration::from_secs(150);
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 static DESCRIPTION: LazyLock<PathBuf> =
     LazyLock::new(|| std::env::var_os("HUSK_BOARD").expect("run by `cargo xtask boards test mcu`").into());
@@ -38,7 +38,7 @@ pub(crate) enum Sleep {
 }
 
 pub(crate) struct Board {
-    folder: TempDir,
+    dir: TempDir,
     /// The board's serial line, which persists across power cuts.
     line: TcpListener,
     qemu: Option<Child>,
@@ -48,7 +48,7 @@ impl Board {
     /// Creates a board that is not flashed yet, and a signing key.
     pub(crate) fn new() -> Self {
         let line = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let board = Self { folder: tempfile::tempdir().expect("a directory"), line, qemu: None };
+        let board = Self { dir: tempfile::tempdir().expect("a directory"), line, qemu: None };
         board.husk("bundle keygen key").expect("keys");
         fs::copy(root().join("tests/tests/mcu/traps.wat"), board.path("traps.wat")).expect("copied");
         fs::copy(DESCRIPTION.with_file_name("firmware.bin"), board.path("firmware.bin")).expect("firmware");
@@ -69,7 +69,7 @@ impl Board {
     }
 
     pub(crate) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Builds and signs a bundle.
@@ -84,9 +84,9 @@ impl Board {
     }
 
     pub(crate) fn switch_on(&mut self, sleep: Sleep) {
-        let mut words = MACHINE["emulator"]["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let mut qemu = Command::new(words.next().expect("a command"));
-        qemu.args(words).args(["-icount", if let Sleep::Real = sleep { "shift=4" } else { "shift=4,sleep=off" }]);
+        let mut args = MACHINE["emulator"]["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let mut qemu = Command::new(args.next().expect("a command"));
+        qemu.args(args).args(["-icount", if let Sleep::Real = sleep { "shift=4" } else { "shift=4,sleep=off" }]);
         qemu.args(["-chardev", "socket,id=line,fd=0,server=on,wait=off,nodelay=on", "-serial", "chardev:line"]);
         qemu.args(["-gdb", "unix:debugger,server=on,wait=off"]).current_dir(self.path(""));
         self.qemu = Some(qemu.stdin(OwnedFd::from(self.line.try_clone().expect("a socket"))).spawn().expect("QEMU"));
@@ -117,29 +117,29 @@ impl Board {
     }
 
     /// Runs `husk` and returns its standard output, or its standard error if it fails.
-    pub(crate) fn husk(&self, words: &str) -> Result<String, String> {
-        let said = husk::command().args(words.split_whitespace()).current_dir(self.path("")).output().expect("husk");
+    pub(crate) fn husk(&self, args: &str) -> Result<String, String> {
+        let output = husk::command().args(args.split_whitespace()).current_dir(self.path("")).output().expect("husk");
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        if said.status.success() { Ok(text(&said.stdout)) } else { Err(text(&said.stderr)) }
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
-    pub(crate) fn try_to_ask(&self, words: &str) -> Result<String, String> {
-        self.husk(&format!("--device tcp:{} {words}", self.address()))
+    pub(crate) fn try_query(&self, args: &str) -> Result<String, String> {
+        self.husk(&format!("--device tcp:{} {args}", self.address()))
     }
 
     #[track_caller]
-    pub(crate) fn ask(&self, words: &str) -> String {
-        self.try_to_ask(words).expect(words)
+    pub(crate) fn query(&self, args: &str) -> String {
+        self.try_query(args).expect(args)
     }
 
     /// Repeats a command until its output contains the text.
     #[track_caller]
-    pub(crate) fn hear(&self, words: &str, text: &str) -> String {
-        until(|| self.try_to_ask(words), |said| said.as_ref().is_ok_and(|said| said.contains(text))).expect(words)
+    pub(crate) fn wait_for_output(&self, args: &str, text: &str) -> String {
+        until(|| self.try_query(args), |output| output.as_ref().is_ok_and(|output| output.contains(text))).expect(args)
     }
 
     pub(crate) fn pod(&self, name: &str) -> Value {
-        serde_json::from_str(&self.ask(&format!("get pod {name} -o json"))).expect("JSON")
+        serde_json::from_str(&self.query(&format!("get pod {name} -o json"))).expect("JSON")
     }
 
     /// Waits until a container's status satisfies the predicate, and returns it.
@@ -150,12 +150,12 @@ impl Board {
 
     /// Waits until a container has terminated, and returns its `terminated` state.
     #[track_caller]
-    pub(crate) fn end(&self, pod: &str, name: &str) -> Value {
+    pub(crate) fn wait_for_exit(&self, pod: &str, name: &str) -> Value {
         until(|| husk::ended(&self.pod(pod), name).clone(), Value::is_object)
     }
 
     /// Returns the board-clock timestamps of a container's log lines, across all its instances.
-    pub(crate) fn written(&self, pod: u8, container: u8) -> Vec<u64> {
+    pub(crate) fn log_times(&self, pod: u8, container: u8) -> Vec<u64> {
         let bytes = self.link().read(Subject::Log(pod, container)).expect("a log");
         postcard::from_bytes::<Tail<'_, Line<'_>>>(&bytes).expect("lines").1.iter().map(|line| line.time).collect()
     }
@@ -163,7 +163,7 @@ impl Board {
     /// Asserts that the agent was not reset and did not fail to write its state.
     #[track_caller]
     pub(crate) fn assert_unharmed(&self) {
-        let events = self.ask("get events");
+        let events = self.query("get events");
         assert!(!events.contains("was reset") && !events.contains("StateNotWritten"), "{events}");
     }
 }
@@ -171,7 +171,7 @@ impl Board {
 impl Drop for Board {
     fn drop(&mut self) {
         if std::thread::panicking() && self.qemu.is_some() {
-            eprintln!("{}", self.try_to_ask("get pods,events").unwrap_or_else(|error| error));
+            eprintln!("{}", self.try_query("get pods,events").unwrap_or_else(|error| error));
         }
         self.cut_power();
     }
@@ -179,14 +179,14 @@ impl Drop for Board {
 
 /// Polls until the value satisfies the predicate. Panics on timeout.
 #[track_caller]
-pub(crate) fn until<T: Debug>(mut look: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
-    let begun = Instant::now();
+pub(crate) fn until<T: Debug>(mut poll: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
+    let start = Instant::now();
     loop {
-        let seen = look();
-        if wanted(&seen) {
-            return seen;
+        let value = poll();
+        if wanted(&value) {
+            return value;
         }
-        assert!(begun.elapsed() < STUCK, "stuck at {seen:#?}");
+        assert!(start.elapsed() < TIMEOUT, "stuck at {value:#?}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }
@@ -197,7 +197,7 @@ pub(crate) fn numbers(log: &str, word: &str) -> Vec<i64> {
 }
 
 /// Returns a deterministic pseudo-random generator of numbers below a bound.
-pub(crate) fn dice() -> impl FnMut(usize) -> usize {
+pub(crate) fn rng() -> impl FnMut(usize) -> usize {
     let mut state = 1_u64;
     move |bound| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

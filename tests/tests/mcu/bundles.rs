@@ -12,26 +12,26 @@ use crate::manifests::{actor, apps, pod, single};
 fn bundle_is_rolled_back_unless_pods_become_ready() {
     let mut board = Board::with(&single("first", "wait"));
     board.bundle("good", &single("good", "wait"), "").expect("a bundle");
-    assert_eq!(board.ask("board apply good"), "bundle good is running\n");
-    board.hear("get events", "BundleAccepted");
-    let is_back = |board: &Board| {
-        board.hear("get events", "RolledBack");
-        assert_eq!(board.ask("get pods -o name"), "pod/good\n");
+    assert_eq!(board.query("board apply good"), "bundle good is running\n");
+    board.wait_for_output("get events", "BundleAccepted");
+    let assert_rolled_back = |board: &Board| {
+        board.wait_for_output("get events", "RolledBack");
+        assert_eq!(board.query("get pods -o name"), "pod/good\n");
     };
 
     let bad = board.bundle("bad", &single("bad", "sleep=300 exit=1"), "").expect("a bundle");
-    assert!(board.try_to_ask("board apply bad --ready-within 1s").expect_err("it crashes").contains("rolled back"));
-    is_back(&board);
+    assert!(board.try_query("board apply bad --ready-within 1s").expect_err("it crashes").contains("rolled back"));
+    assert_rolled_back(&board);
 
     board.link().upload(&bad, &mut |_| {}).expect("uploaded");
-    board.link().order(Request::Apply { ready_within: 3600 }).expect("applied");
-    board.hear("get pods", "bad");
+    board.link().send(Request::Apply { ready_within: 3600 }).expect("applied");
+    board.wait_for_output("get pods", "bad");
     assert!(
-        board.try_to_ask("board apply good").expect_err("that slot holds the rollback").contains("still switching")
+        board.try_query("board apply good").expect_err("that slot holds the rollback").contains("still switching")
     );
     board.cut_power();
     board.switch_on(Sleep::Real);
-    is_back(&board);
+    assert_rolled_back(&board);
 }
 
 #[test]
@@ -39,8 +39,8 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
     let board = Board::with(&single("first", "wait"));
     let pods = apps("new", "Never", &[crate::manifests::trap("code", "")]);
     let good = board.bundle("new", &pods, "").expect("a bundle");
-    let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(place, byte)| byte ^ u8::from(place == at)));
-    let after = |words: &str| board.husk(words).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(words);
+    let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(index, byte)| byte ^ u8::from(index == at)));
+    let after = |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);
     let other = BOARDS.iter().find(|other| *other != kind()).expect("another board").name;
     board.husk("bundle keygen stranger").expect("keys");
     let bad = [
@@ -54,10 +54,10 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
         (after("bundle sign --key key.pem new"), "another kind of board"),
         (vec![0; kind().slot(Slot::B).len() + 1], "too big for the board"),
     ];
-    for (bytes, words) in bad {
+    for (bytes, text) in bad {
         let mut link = board.link();
-        let error = link.upload(&bytes, &mut |_| {}).and_then(|()| link.apply(0)).expect_err(words);
-        assert!(error.to_string().contains(words), "{words}: {error}");
+        let error = link.upload(&bytes, &mut |_| {}).and_then(|()| link.apply(0)).expect_err(text);
+        assert!(error.to_string().contains(text), "{text}: {error}");
     }
     assert_eq!(board.container("first", "app", |status| status["ready"] == true)["restartCount"], 0);
 }
@@ -66,14 +66,14 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
 fn corrupt_bundle_in_flash_is_not_run() {
     let mut board = Board::with(&single("first", "wait"));
     board.bundle("second", &single("second", "wait"), "").expect("a bundle");
-    board.ask("board apply second --ready-within 0");
+    board.query("board apply second --ready-within 0");
     for (slot, left) in [(Slot::B, "pod/first\n"), (Slot::A, "")] {
         board.tamper(|flash| flash[kind().slot(slot).start + 3000] ^= 1);
-        board.hear("get events", &format!("Slot {slot:?}: it does not match its digest"));
-        assert_eq!(board.ask("get pods -o name"), left);
+        board.wait_for_output("get events", &format!("Slot {slot:?}: it does not match its digest"));
+        assert_eq!(board.query("get pods -o name"), left);
     }
-    board.ask("board apply second");
-    board.hear("get pod second", "Running");
+    board.query("board apply second");
+    board.wait_for_output("get pod second", "Running");
 }
 
 #[test]
@@ -102,9 +102,9 @@ fn unsupported_features_are_rejected_at_build_time() {
     fs::write(board.path("component.wat"), "(component)").expect("written");
     fs::write(board.path("files.wat"), r#"(module (import "wasi_snapshot_preview1" "path_open" (func)))"#)
         .expect("written");
-    for (pods, words) in wrong {
-        let said = board.bundle("pods", &pods, "").expect_err(words);
-        assert!(said.contains(words) && said.contains("pods.yaml:") && !board.path("pods").exists(), "{words}: {said}");
+    for (pods, text) in wrong {
+        let stderr = board.bundle("pods", &pods, "").expect_err(text);
+        assert!(stderr.contains(text) && stderr.contains("pods.yaml:") && !board.path("pods").exists(), "{text}: {stderr}");
     }
     assert!(board.bundle("pods", &with(""), "") == board.bundle("pods", &with(""), ""), "the build is reproducible");
     assert!(board.husk("bundle inspect pods").expect("whole").contains("pod pod (app)"));

@@ -33,8 +33,8 @@ fn flash_greenhouse(board: &mut Board) {
 /// Checks that the greenhouse example works from end to end: I2C sensor, mailbox, output pin and input pin.
 fn assert_greenhouse_works(board: &Board) {
     board.container("thermostat", "sensor", |status| status["ready"] == true);
-    board.hear("logs thermostat -c heater", "for 21 C");
-    board.hear("logs presses -c counter", " presses");
+    board.wait_for_output("logs thermostat -c heater", "for 21 C");
+    board.wait_for_output("logs presses -c counter", " presses");
     board.assert_unharmed();
 }
 
@@ -64,15 +64,15 @@ fn released_flash_resumes() {
     fs::write(board.path("flash.bin"), flash).expect("the flash is written");
     board.switch_on(Sleep::Real);
 
-    board.hear("board status", "update in slot B\n");
-    board.hear("logs web", "line 1\nline 2\n");
+    board.wait_for_output("board status", "update in slot B\n");
+    board.wait_for_output("logs web", "line 1\nline 2\n");
     // Without the released record, the container would start with a restart count of 0.
     assert_eq!(board.container("web", "app", |status| status["ready"] == true)["restartCount"], 1);
     board.assert_unharmed();
 
     // The container was running under `restartPolicy: Never` when the power was cut.
     until(|| board.pod("migration")["status"]["phase"].clone(), |phase| phase == "Failed");
-    assert_eq!(board.ask("logs migration -c app"), "");
+    assert_eq!(board.query("logs migration -c app"), "");
 }
 
 /// Sends the recorded requests byte for byte. Each response but that to a read must be the recorded one.
@@ -110,7 +110,7 @@ fn replay(board: &Board, recording: &str, keep: impl Fn(&Request<'_>) -> bool) {
 fn released_frames_are_understood() {
     let mut board = board();
     flash_greenhouse(&mut board);
-    board.hear("get pods", "Running");
+    board.wait_for_output("get pods", "Running");
     let is_command = |request: &Request<'_>| !matches!(request, Request::Read { .. });
 
     // The recorded upload is a bundle for netduinoplus2, which other boards refuse to apply.
@@ -118,7 +118,7 @@ fn released_frames_are_understood() {
         replay(&board, "apply", is_command);
     } else {
         replay(&board, "apply", |request| matches!(request, Request::Begin(_) | Request::Write { .. }));
-        board.ask(&format!("board apply {}/update.husk", kind().name));
+        board.query(&format!("board apply {}/update.husk", kind().name));
     }
     let running = || board.link().summary().ok().and_then(|summary| summary.bundle);
     until(running, |bundle| bundle.as_ref().is_some_and(|bundle| bundle.slot == Slot::B && bundle.is_settled));
@@ -128,5 +128,5 @@ fn released_frames_are_understood() {
     // The length of a record may have changed, so only the first part of each subject is requested.
     replay(&board, "read", |request| matches!(request, Request::Read { offset: 0, .. }));
     replay(&board, "delete", is_command);
-    until(|| board.ask("get pods -o name"), |pods| pods == "pod/migration\n");
+    until(|| board.query("get pods -o name"), |pods| pods == "pod/migration\n");
 }

@@ -7,7 +7,7 @@ use husk_core::PodRecord;
 use husk_mcu_wire::SECTOR;
 use husk_mcu_wire::message::Subject;
 
-use crate::board::{Board, Sleep, dice, kind, numbers, until};
+use crate::board::{Board, Sleep, rng, kind, numbers, until};
 use crate::manifests::{actor, apps, pod, single};
 
 fn restarts(board: &Board) -> u32 {
@@ -23,29 +23,29 @@ fn pods_survive_two_hundred_power_cuts() {
         actor("app", "receive receive=0 wait", "")
     );
     let mut board = Board::with(&(pod("web", &spec) + &apps("job", "Never", &[actor("app", "lines=1", "")])));
-    board.end("job", "app");
-    let (uid, mut known, mut roll) = (board.pod("web")["metadata"]["uid"].clone(), restarts(&board), dice());
+    board.wait_for_exit("job", "app");
+    let (uid, mut known, mut random) = (board.pod("web")["metadata"]["uid"].clone(), restarts(&board), rng());
     for _ in 0..20 {
         // Time one boot, then spread the following cuts over that duration, which is when records are written.
         board.cut_power();
-        let (begun, flash) = (Instant::now(), fs::read(board.path("flash.bin")).expect("a flash"));
+        let (boot_started, flash) = (Instant::now(), fs::read(board.path("flash.bin")).expect("a flash"));
         board.switch_on(Sleep::Real);
-        while fs::read(board.path("flash.bin")).expect("a flash") == flash && begun.elapsed().as_secs() < 5 {
+        while fs::read(board.path("flash.bin")).expect("a flash") == flash && boot_started.elapsed().as_secs() < 5 {
             std::thread::sleep(Duration::from_millis(10));
         }
-        let (start, now) = (begun.elapsed(), restarts(&board));
+        let (start, now) = (boot_started.elapsed(), restarts(&board));
         assert!((known + 1..=known + 10).contains(&now), "{known} restarts became {now}");
         known = now;
         for _ in 0..9 {
             board.cut_power();
             board.switch_on(Sleep::Real);
-            std::thread::sleep(start * (50 + roll(100)) as u32 / 100);
+            std::thread::sleep(start * (50 + random(100)) as u32 / 100);
         }
     }
-    assert_eq!(numbers(&board.hear("logs web -c app", "got -1"), "got"), [5, -1], "init ran once at this start");
+    assert_eq!(numbers(&board.wait_for_output("logs web -c app", "got -1"), "got"), [5, -1], "init ran once at this start");
     assert_eq!(board.pod("web")["metadata"]["uid"], uid);
     assert_eq!(
-        (board.end("job", "app")["exitCode"].as_i64(), &*board.ask("logs job")),
+        (board.wait_for_exit("job", "app")["exitCode"].as_i64(), &*board.query("logs job")),
         (Some(0), ""),
         "the job must not run again"
     );
@@ -66,8 +66,8 @@ fn torn_write_loses_only_that_record() {
         let cut = written[part];
         board.tamper(|flash| flash[kind().state()].copy_from_slice(&[&after[..cut], &before[cut..]].concat()));
         assert_eq!(restarts(&board), 2, "cut after {part} bytes");
-        board.hear("get events", "power-on");
-        board.ask("board reset");
+        board.wait_for_output("get events", "power-on");
+        board.query("board reset");
         assert_eq!(restarts(&board), 3, "the log continues after {part} torn bytes");
     }
 }
@@ -81,7 +81,7 @@ fn full_sector_is_compacted() {
     board.tamper(|flash| {
         let log = &mut flash[kind().state()][4..SECTOR - 4];
         let record = log[..8 + usize::from(u16::from_le_bytes([log[4], log[5]])).next_multiple_of(4)].to_vec();
-        log.chunks_exact_mut(record.len()).for_each(|place| place.copy_from_slice(&record));
+        log.chunks_exact_mut(record.len()).for_each(|copy| copy.copy_from_slice(&record));
     });
     assert_eq!(restarts(&board), 1);
     board.assert_unharmed();
@@ -92,10 +92,10 @@ fn full_sector_is_compacted() {
 #[test]
 fn corrupt_log_is_reinitialized() {
     let mut board = Board::with(&single("web", "wait"));
-    let mut roll = dice();
-    board.tamper(|flash| flash[kind().state()].fill_with(|| roll(256) as u8));
+    let mut random = rng();
+    board.tamper(|flash| flash[kind().state()].fill_with(|| random(256) as u8));
     assert_eq!(restarts(&board), 0);
-    board.ask("board reset");
+    board.query("board reset");
     assert_eq!(restarts(&board), 1);
 }
 
@@ -130,15 +130,15 @@ fn never_policy_is_not_rerun_after_a_power_cut() {
     let pods = apps("job", "Never", &[actor("app", "lines=1 wait", "")])
         + &apps("mixed", "Always", &[actor("app", "lines=1 wait", ""), once]);
     let mut board = Board::with(&pods);
-    board.hear("logs job", "line");
-    board.hear("logs mixed -c once", "line");
+    board.wait_for_output("logs job", "line");
+    board.wait_for_output("logs mixed -c once", "line");
     board.cut_power();
     board.switch_on(Sleep::Real);
     board.container("mixed", "app", |status| status["restartCount"] == 1 && status["ready"] == true);
     for (pod, container) in [("job", "app"), ("mixed", "once")] {
         let status = board.container(pod, container, |status| status["state"]["waiting"].is_null());
         assert!(status["state"]["terminated"]["exitCode"] == 137 && status["restartCount"] == 0, "{status}");
-        assert_eq!(board.ask(&format!("logs {pod} -c {container}")), "");
+        assert_eq!(board.query(&format!("logs {pod} -c {container}")), "");
     }
     assert_eq!(board.pod("job")["status"]["phase"], "Failed");
 }

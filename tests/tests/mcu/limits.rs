@@ -10,7 +10,7 @@ const DRIFT: u32 = 1500;
 
 /// Returns the mean duration of a worker's recent work units in board milliseconds, from the timestamps of its log.
 fn pace(board: &Board, pod: u8) -> f64 {
-    let times = until(|| board.written(pod, 0), |times| times.len() > 12);
+    let times = until(|| board.log_times(pod, 0), |times| times.len() > 12);
     (times[times.len() - 1] - times[0]) as f64 / (times.len() - 1) as f64
 }
 
@@ -36,8 +36,8 @@ fn cpu_limit_throttles_on_idle_board() {
 #[test]
 fn sleeping_guest_lets_the_cpu_sleep() {
     let board = Board::with(&single("idle", "lines=1 sleep=100000000"));
-    board.hear("logs idle", "line");
-    board.hear("top pod", " 0m ");
+    board.wait_for_output("logs idle", "line");
+    board.wait_for_output("top pod", " 0m ");
     until(|| board.link().summary().expect("a summary"), |now| now.slept > now.now / 2);
 }
 
@@ -47,10 +47,10 @@ fn memory_grows_to_its_limit_and_not_beyond() {
     let containers =
         [actor("greedy", "grow=2000 lines=1 grow=2000 lines=1", limit), actor("modest", "grow=2000 wait", limit)];
     let board = Board::with(&apps("pod", "Never", &containers));
-    let end = board.end("pod", "greedy");
+    let end = board.wait_for_exit("pod", "greedy");
     assert_eq!((&end["reason"], &end["exitCode"]), (&"OOMKilled".into(), &137.into()), "{end}");
-    assert_eq!(numbers(&board.ask("logs pod -c greedy"), "line"), [1]);
-    board.hear("top pod --containers", "3Ki");
+    assert_eq!(numbers(&board.query("logs pod -c greedy"), "line"), [1]);
+    board.wait_for_output("top pod --containers", "3Ki");
 }
 
 #[test]
@@ -76,9 +76,9 @@ fn every_trap_has_its_exit_code() {
         let budget = |name| if name == "spin" { "resources: {limits: {husk.dev/fuel: 100k}}" } else { "" };
         let containers: Vec<_> = some.iter().map(|end| trap(end.0, budget(end.0))).collect();
         let board = Board::with(&apps("traps", "Never", &containers));
-        for (name, code, words) in some {
-            let end = board.end("traps", name);
-            assert!(end["exitCode"] == *code && end.to_string().contains(words), "{name}: {end}");
+        for (name, code, text) in some {
+            let end = board.wait_for_exit("traps", name);
+            assert!(end["exitCode"] == *code && end.to_string().contains(text), "{name}: {end}");
         }
         board.assert_unharmed();
     }
@@ -99,7 +99,7 @@ fn instances_leave_nothing_behind() {
 fn starved_probes_do_not_accumulate() {
     let probe = "resources: {limits: {cpu: 10m}}, readinessProbe: {exec: {command: [code]}, periodSeconds: 1}";
     let board = Board::new().start(&apps("pod", "Never", &[trap("debt", probe)]), "", Sleep::Skipped);
-    board.hear("events", "timed out");
+    board.wait_for_output("events", "timed out");
     let early = until(|| board.link().summary().expect("a summary"), |now| now.now > 8000);
     // Time passes quickly on a tickless board, and a leak of two bytes per second takes this long to show.
     let wait = if kind().architecture == "riscv32" { 3_000_000 } else { 20_000 };
@@ -129,7 +129,7 @@ fn oversized_pod_is_rejected_with_reason() {
     let board = Board::new();
     let refused = board.bundle("first", &pods, "").expect_err("rejected at build time");
     let board = board.start(&pods, "--force", Sleep::Real);
-    let table = board.ask("get pods");
+    let table = board.query("get pods");
     for resource in wanted.iter().map(|it| it.0).chain(["pods"]) {
         assert!(
             refused.contains(&format!("resource: {resource},")) && table.contains(&format!("OutOf{resource} ")),
@@ -152,12 +152,12 @@ fn agent_fits_the_worst_admitted_workload() {
             let container = |at: usize| {
                 let more =
                     if kind().probes > kind().containers && at % 2 == 1 { probe("readiness") } else { String::new() };
-                let (words, probes) = if is_probed {
+                let (text, probes) = if is_probed {
                     ("wait grow=9999", probe("liveness") + &more)
                 } else {
                     ("grow=9999", String::new())
                 };
-                actor(&format!("c{at:0length$}"), words, &probes).replace("mcu-actor", "a")
+                actor(&format!("c{at:0length$}"), text, &probes).replace("mcu-actor", "a")
             };
             let containers = Vec::from_iter((0..kind().containers / count).map(container));
             (0..count).map(|at| apps(&format!("p{at:0length$}"), "Always", &containers)).collect()
@@ -171,12 +171,12 @@ fn agent_fits_the_worst_admitted_workload() {
             Vec::from_iter(1..63).partition_point(|length| board.bundle("first", &pods(*length), &image).is_ok());
         let board = board.start(&pods(longest), &image, Sleep::Skipped);
         for end in ["board reset", "delete pods --all"] {
-            board.hear("get pods", "CrashLoopBackOff");
+            board.wait_for_output("get pods", "CrashLoopBackOff");
             until(|| board.link().summary().expect("a summary"), |now| now.now > now.booted + 20_000);
             board.assert_unharmed();
             let record = board.link().read(Subject::Record(0)).expect("it fits").len();
-            eprintln!("{count} pods, names of {longest}, a record of {record} bytes:\n{}", board.ask("board status"));
-            board.ask(end);
+            eprintln!("{count} pods, names of {longest}, a record of {record} bytes:\n{}", board.query("board status"));
+            board.query(end);
         }
         board.assert_unharmed();
     }

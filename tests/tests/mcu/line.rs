@@ -10,7 +10,7 @@ use std::time::Duration;
 use husk_mcu_wire::frame::{Frame, MAX_FRAME, Reader, VERSION};
 use husk_mcu_wire::message::{Refusal, Request, Response};
 
-use crate::board::{Board, dice};
+use crate::board::{Board, rng};
 use crate::husk::root;
 use crate::manifests::single;
 
@@ -18,37 +18,37 @@ use crate::manifests::single;
 #[test]
 fn board_decodes_frames_like_host_and_ignores_noise() {
     let board = Board::with(&single("web", "wait"));
-    board.hear("get pods", "Running");
+    board.wait_for_output("get pods", "Running");
     let corpus = root().join("tests/fuzz/corpus/frames").read_dir().expect("a corpus");
     let mut corpus: Vec<Vec<u8>> = corpus.flatten().map(|entry| fs::read(entry.path()).expect("an input")).collect();
     corpus.sort();
     let mut line = TcpStream::connect(board.address()).expect("a line");
     line.set_read_timeout(Some(Duration::from_secs(1))).and_then(|()| line.set_nodelay(true)).expect("a socket");
-    let (mut heard, mut reader, mut roll) =
-        (BufReader::new(line.try_clone().expect("a socket")).bytes(), Reader::default(), dice());
+    let (mut received, mut reader, mut random) =
+        (BufReader::new(line.try_clone().expect("a socket")).bytes(), Reader::default(), rng());
     for (sequence, input) in (0..1000).zip(corpus.iter().cycle()) {
         let mut message = input[..input.len().min(240)].to_vec();
-        if let Some(byte) = message.get_mut(roll(input.len().max(1))).filter(|_| usize::from(sequence) >= corpus.len())
+        if let Some(byte) = message.get_mut(random(input.len().max(1))).filter(|_| usize::from(sequence) >= corpus.len())
         {
-            *byte = [0, 1, 0xff, roll(256) as u8][roll(4)];
+            *byte = [0, 1, 0xff, random(256) as u8][random(4)];
         }
         let frame = Frame { version: VERSION + u8::from(sequence % 50 == 49), sequence, message: &message };
         let request = frame.read::<Request<'_>>();
         if matches!(request, Some(Request::Reset | Request::Delete { generation: 0, pod: 0, .. })) {
             continue;
         }
-        let noise = if sequence % 100 == 0 { 600 } else { roll(4) };
-        line.write_all(&Vec::from_iter((0..noise).map(|_| roll(256) as u8))).expect("written");
+        let noise = if sequence % 100 == 0 { 600 } else { random(4) };
+        line.write_all(&Vec::from_iter((0..noise).map(|_| random(256) as u8))).expect("written");
         let is_understood = (0..60).find_map(|_| {
             line.write_all(frame.write(&mut [0; MAX_FRAME]).expect("it fits")).expect("written");
-            heard.by_ref().map_while(Result::ok).find_map(|byte| {
+            received.by_ref().map_while(Result::ok).find_map(|byte| {
                 let answer = reader.feed(byte).filter(|answer| answer.sequence == sequence)?;
                 Some(answer.read::<Response<'_>>().expect("a response") != Response::Refused(Refusal::NotUnderstood))
             })
         });
         assert_eq!(is_understood, Some(request.is_some()), "{frame:?}");
     }
-    drop((line, heard));
+    drop((line, received));
     assert_eq!(board.container("web", "app", |status| status["ready"] == true)["restartCount"], 0);
     board.assert_unharmed();
 }

@@ -14,7 +14,7 @@ mod cuts;
 mod debugger;
 mod devices;
 mod faults;
-mod life;
+mod lifecycle;
 mod limits;
 mod line;
 mod manifests;

@@ -11,13 +11,13 @@ pub(crate) fn apps(name: &str, policy: &str, containers: &[String]) -> String {
 }
 
 /// Returns a container that runs these `tests/guests/mcu-actor` commands, with additional fields.
-pub(crate) fn actor(name: &str, words: &str, more: &str) -> String {
-    format!("{{name: {name}, image: mcu-actor, args: [{}], {more}}}", words.replace(' ', ", "))
+pub(crate) fn actor(name: &str, commands: &str, more: &str) -> String {
+    format!("{{name: {name}, image: mcu-actor, args: [{}], {more}}}", commands.replace(' ', ", "))
 }
 
 /// Returns a pod whose only container, `app`, runs these actor commands.
-pub(crate) fn single(name: &str, words: &str) -> String {
-    apps(name, "Always", &[actor("app", words, "")])
+pub(crate) fn single(name: &str, commands: &str) -> String {
+    apps(name, "Always", &[actor("app", commands, "")])
 }
 
 /// Returns a container that calls one function of `traps.wat`.

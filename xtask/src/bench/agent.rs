@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::device::{Device, PODS, pod};
+use super::running_agent::{BenchAgent, PODS, pod};
 use super::sample::Sample;
 
 /// Number of clients that watch during the latency benchmark.
@@ -17,9 +17,9 @@ const WATCHES: usize = 200;
 /// Number of times that each request is sent.
 const REQUESTS: usize = 500;
 /// Duration over which disk writes are counted.
-const WRITING: Duration = Duration::from_secs(120);
+const WRITE_WINDOW: Duration = Duration::from_secs(120);
 /// Pod counts at which memory is sampled, in ascending order.
-const PODS_OF_MEMORY: [usize; 4] = [0, 1, 100, 1000];
+const POD_COUNTS: [usize; 4] = [0, 1, 100, 1000];
 /// Time allowed for memory used during start-up to be released.
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -34,62 +34,62 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
 
 /// Measures the time from process start to the first API response and to the first running pod.
 fn starts(husk: &Path, runs: usize) -> Result<()> {
-    let (mut answers, mut runs_first) = (Vec::new(), Vec::new());
+    let (mut first_responses, mut runs_first) = (Vec::new(), Vec::new());
     for _ in 0..runs {
-        let mut device = Device::new(husk)?;
+        let mut device = BenchAgent::new(husk)?;
         device.static_pod("first", &pod("first", &["pause"]))?;
-        let begun = Instant::now();
-        answers.push(device.start()?);
+        let started = Instant::now();
+        first_responses.push(device.start()?);
         device.until(Duration::from_millis(1), |device| Ok(device.is_running("first-bench").then_some(())))?;
-        runs_first.push(begun.elapsed());
+        runs_first.push(started.elapsed());
     }
-    println!("  start to the first API response          {}", Sample::from(answers));
+    println!("  start to the first API response          {}", Sample::from(first_responses));
     println!("  start to a static pod Running in the API {}", Sample::from(runs_first));
     Ok(())
 }
 
 /// Measures memory per pod count, and the recovery time after `kill -9`.
 fn many_pods(husk: &Path) -> Result<()> {
-    let mut device = Device::new(husk)?;
+    let mut device = BenchAgent::new(husk)?;
     device.start()?;
     println!("  memory with idle pods, KiB          resident  proportional");
     let mut have = 0;
-    for count in PODS_OF_MEMORY {
+    for count in POD_COUNTS {
         for n in have..count {
-            device.ask("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
+            device.request("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
         }
         have = count;
         if count > 0 {
             device.until_running(count)?;
         }
         thread::sleep(SETTLE);
-        let figure = |name| device.kernel_figure("smaps_rollup", name);
-        println!("  {count:>6} pods                         {:>8}  {:>12}", figure("Rss")?, figure("Pss")?);
+        let read_kib = |name| device.proc_value("smaps_rollup", name);
+        println!("  {count:>6} pods                         {:>8}  {:>12}", read_kib("Rss")?, read_kib("Pss")?);
     }
-    let mut answers = Vec::new();
+    let mut first_responses = Vec::new();
     let mut all = Vec::new();
     for _ in 0..3 {
         device.kill()?;
-        let begun = Instant::now();
-        answers.push(device.start()?);
+        let started = Instant::now();
+        first_responses.push(device.start()?);
         device.until_running(have)?;
-        all.push(begun.elapsed());
+        all.push(started.elapsed());
     }
-    println!("  after kill -9 with {have} pods: API responds in {}", Sample::from(answers));
+    println!("  after kill -9 with {have} pods: API responds in {}", Sample::from(first_responses));
     println!("                                all running in {}", Sample::from(all));
     Ok(())
 }
 
 /// Measures request latency while many clients watch and pods keep changing.
 fn under_watches(husk: &Path) -> Result<()> {
-    let mut device = Device::new(husk)?;
+    let mut device = BenchAgent::new(husk)?;
     device.start()?;
     for n in 0..100 {
-        device.ask("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
+        device.request("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
     }
     device.until_running(100)?;
     for n in 0..10 {
-        device.ask("POST", PODS, Some(&pod(&format!("crash-{n}"), &["crasher", "exit", "1"])))?;
+        device.request("POST", PODS, Some(&pod(&format!("crash-{n}"), &["crasher", "exit", "1"])))?;
     }
     let mut readers = Vec::new();
     for _ in 0..WATCHES {
@@ -105,18 +105,18 @@ fn under_watches(husk: &Path) -> Result<()> {
     let mut reads = Vec::with_capacity(REQUESTS);
     let mut changes = Vec::with_capacity(REQUESTS);
     for n in 0..REQUESTS {
-        reads.push(timed(|| device.ask("GET", &format!("{PODS}/idle-{}", n % 100), None))?);
+        reads.push(timed(|| device.request("GET", &format!("{PODS}/idle-{}", n % 100), None))?);
         let config =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("c{n}")}, "data": {"n": "1"}});
-        changes.push(timed(|| device.ask("POST", "/api/v1/namespaces/default/configmaps", Some(&config)))?);
+        changes.push(timed(|| device.request("POST", "/api/v1/namespaces/default/configmaps", Some(&config)))?);
         let changed = json!({"metadata": {"name": format!("idle-{}", n % 100), "labels": {"turn": n.to_string()}}});
         let path = format!("{PODS}/idle-{}", n % 100);
-        device.ask_as("PATCH", &path, Some(&changed), "application/merge-patch+json")?;
+        device.request_with_type("PATCH", &path, Some(&changed), "application/merge-patch+json")?;
     }
     device.kill()?;
-    let heard: usize = readers.into_iter().map(|reader| reader.join().unwrap_or_default()).sum();
-    anyhow::ensure!(heard > WATCHES * REQUESTS, "the watches received only {heard} bytes");
-    println!("  with {WATCHES} watches, which received {} MB:", heard / 1_000_000);
+    let received: usize = readers.into_iter().map(|reader| reader.join().unwrap_or_default()).sum();
+    anyhow::ensure!(received > WATCHES * REQUESTS, "the watches received only {received} bytes");
+    println!("  with {WATCHES} watches, which received {} MB:", received / 1_000_000);
     println!("    get a pod                    {}", with_p99(reads));
     println!("    create a ConfigMap (durable) {}", with_p99(changes));
     Ok(())
@@ -124,24 +124,24 @@ fn under_watches(husk: &Path) -> Result<()> {
 
 /// Measures disk writes while there are no requests.
 fn writes(husk: &Path) -> Result<()> {
-    for (what, words) in [("an idle pod", &["pause"][..]), ("a crash-looping pod", &["crasher", "exit", "1"])] {
-        let mut device = Device::new(husk)?;
+    for (label, command) in [("an idle pod", &["pause"][..]), ("a crash-looping pod", &["crasher", "exit", "1"])] {
+        let mut device = BenchAgent::new(husk)?;
         device.start()?;
-        device.ask("POST", PODS, Some(&pod("one", words)))?;
+        device.request("POST", PODS, Some(&pod("one", command)))?;
         device.until(Duration::from_millis(100), |device| {
-            let pod: Value = serde_json::from_str(&device.ask("GET", &format!("{PODS}/one"), None)?)?;
+            let pod: Value = serde_json::from_str(&device.request("GET", &format!("{PODS}/one"), None)?)?;
             let status = &pod["status"]["containerStatuses"][0];
             Ok((status["restartCount"].as_u64() > Some(1) || status["ready"] == true).then_some(()))
         })?;
         thread::sleep(SETTLE);
-        let before = device.kernel_figure("io", "write_bytes")?;
-        thread::sleep(WRITING);
-        let written = device.kernel_figure("io", "write_bytes")? - before;
-        let restarts = device.ask("GET", &format!("{PODS}/one"), None)?;
+        let before = device.proc_value("io", "write_bytes")?;
+        thread::sleep(WRITE_WINDOW);
+        let written = device.proc_value("io", "write_bytes")? - before;
+        let restarts = device.request("GET", &format!("{PODS}/one"), None)?;
         let restarts: Value = serde_json::from_str(&restarts)?;
         println!(
-            "  written in {} s with {what}: {} KiB ({} restarts so far)",
-            WRITING.as_secs(),
+            "  written in {} s with {label}: {} KiB ({} restarts so far)",
+            WRITE_WINDOW.as_secs(),
             written / 1024,
             restarts["status"]["containerStatuses"][0]["restartCount"]
         );
@@ -150,9 +150,9 @@ fn writes(husk: &Path) -> Result<()> {
 }
 
 fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<Duration> {
-    let begun = Instant::now();
+    let started = Instant::now();
     work()?;
-    Ok(begun.elapsed())
+    Ok(started.elapsed())
 }
 
 fn with_p99(mut times: Vec<Duration>) -> String {

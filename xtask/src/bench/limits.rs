@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::device::{Device, PODS, pod};
+use super::running_agent::{BenchAgent, PODS, pod};
 use super::sample::Sample;
 use crate::run::run;
 
@@ -24,7 +24,7 @@ const BATCH: usize = 40;
 /// Time allowed for idle threads to exit.
 const SETTLE: Duration = Duration::from_secs(12);
 /// Polling interval for fast operations.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Runs the benchmarks and prints the results.
 pub(super) fn measure(husk: &Path, examples: &Path) -> Result<()> {
@@ -43,27 +43,27 @@ pub(super) fn measure(husk: &Path, examples: &Path) -> Result<()> {
 /// Benchmarks an agent under load and prints the results.
 pub(super) fn load(husk: &Path) -> Result<()> {
     println!("\nload");
-    one_processor(husk)?;
+    single_cpu(husk)?;
     crowd(husk)?;
     churn(husk)
 }
 
 /// Measures the pod start and stop rates next to 1,000 running pods.
 fn crowd(husk: &Path) -> Result<()> {
-    let mut device = Device::new(husk)?;
+    let mut device = BenchAgent::new(husk)?;
     device.start()?;
     let names = |prefix: &str, count: usize| (0..count).map(|n| format!("{prefix}-{n}")).collect::<Vec<_>>();
     apply(&device, &names("idle", CROWD))?;
     device.until_running(CROWD)?;
     let (mut starts, mut ends) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        let begun = Instant::now();
+        let started = Instant::now();
         apply(&device, &names("more", MORE))?;
         device.until_running(CROWD + MORE)?;
-        starts.push(begun.elapsed());
-        let begun = Instant::now();
+        starts.push(started.elapsed());
+        let started = Instant::now();
         delete(&device, &names("more", MORE))?;
-        ends.push(begun.elapsed());
+        ends.push(started.elapsed());
     }
     let rate = |times: Vec<Duration>| MORE as f64 / Sample::from(times).median().as_secs_f64();
     println!(
@@ -76,7 +76,7 @@ fn crowd(husk: &Path) -> Result<()> {
 
 /// Measures resource leaks over a day's churn, at one pod every 30 seconds.
 fn churn(husk: &Path) -> Result<()> {
-    let mut device = Device::new(husk)?;
+    let mut device = BenchAgent::new(husk)?;
     device.start()?;
     let names: Vec<String> = (0..BATCH).map(|n| format!("p-{n}")).collect();
     println!("  pods started and ended    resident KiB  threads  open files");
@@ -84,7 +84,7 @@ fn churn(husk: &Path) -> Result<()> {
         if round % (DAY / BATCH / 4) == 0 && round > 0 {
             std::thread::sleep(SETTLE);
             let (resident, threads) =
-                (device.kernel_figure("status", "VmRSS")?, device.kernel_figure("status", "Threads")?);
+                (device.proc_value("status", "VmRSS")?, device.proc_value("status", "Threads")?);
             println!("  {:>23}   {resident:>12}  {threads:>7}  {:>10}", round * BATCH, device.open_files()?);
         }
         apply(&device, &names)?;
@@ -94,32 +94,32 @@ fn churn(husk: &Path) -> Result<()> {
     Ok(())
 }
 
-fn apply(device: &Device, names: &[String]) -> Result<()> {
+fn apply(device: &BenchAgent, names: &[String]) -> Result<()> {
     for name in names {
-        device.ask("POST", PODS, Some(&pod(name, &["pause"])))?;
+        device.request("POST", PODS, Some(&pod(name, &["pause"])))?;
     }
     Ok(())
 }
 
 /// Deletes pods and waits until they are gone.
-fn delete(device: &Device, names: &[String]) -> Result<()> {
+fn delete(device: &BenchAgent, names: &[String]) -> Result<()> {
     for name in names {
-        device.ask("DELETE", &format!("{PODS}/{name}?gracePeriodSeconds=1"), None)?;
+        device.request("DELETE", &format!("{PODS}/{name}?gracePeriodSeconds=1"), None)?;
     }
     for name in names {
-        device.until(LOOK, |device| Ok(device.ask("GET", &format!("{PODS}/{name}"), None).is_err().then_some(())))?;
+        device.until(POLL_INTERVAL, |device| Ok(device.request("GET", &format!("{PODS}/{name}"), None).is_err().then_some(())))?;
     }
     Ok(())
 }
 
 /// Measures API latency on a single CPU.
-fn one_processor(husk: &Path) -> Result<()> {
+fn single_cpu(husk: &Path) -> Result<()> {
     println!("an agent on one CPU, idle and with {BUSY} CPU-bound guests");
     for busy in [0, BUSY] {
-        let mut device = Device::new(husk)?;
+        let mut device = BenchAgent::new(husk)?;
         device.start_under(&["taskset", "-c", "0"])?;
         for n in 0..busy {
-            device.ask("POST", PODS, Some(&pod(&format!("busy-{n}"), &["crasher", "loop"])))?;
+            device.request("POST", PODS, Some(&pod(&format!("busy-{n}"), &["crasher", "loop"])))?;
         }
         if busy > 0 {
             device.until_running(busy)?;
@@ -127,17 +127,17 @@ fn one_processor(husk: &Path) -> Result<()> {
         let (mut reads, mut starts, mut ends) = (Vec::new(), Vec::new(), Vec::new());
         for n in 0..REQUESTS {
             let (name, path) = (format!("p{n}"), format!("{PODS}/p{n}"));
-            let begun = Instant::now();
-            device.ask("POST", PODS, Some(&pod(&name, &["pause"])))?;
-            device.until(LOOK, |device| Ok(device.is_running(&name).then_some(())))?;
-            starts.push(begun.elapsed());
-            let begun = Instant::now();
-            device.ask("GET", &path, None)?;
-            reads.push(begun.elapsed());
-            let begun = Instant::now();
-            device.ask("DELETE", &format!("{path}?gracePeriodSeconds=1"), None)?;
-            device.until(LOOK, |device| Ok(device.ask("GET", &path, None).is_err().then_some(())))?;
-            ends.push(begun.elapsed());
+            let started = Instant::now();
+            device.request("POST", PODS, Some(&pod(&name, &["pause"])))?;
+            device.until(POLL_INTERVAL, |device| Ok(device.is_running(&name).then_some(())))?;
+            starts.push(started.elapsed());
+            let started = Instant::now();
+            device.request("GET", &path, None)?;
+            reads.push(started.elapsed());
+            let started = Instant::now();
+            device.request("DELETE", &format!("{path}?gracePeriodSeconds=1"), None)?;
+            device.until(POLL_INTERVAL, |device| Ok(device.request("GET", &path, None).is_err().then_some(())))?;
+            ends.push(started.elapsed());
         }
         device.kill()?;
         println!("  {busy} busy: get a pod           {}", Sample::from(reads));

@@ -19,14 +19,14 @@ impl Sample {
     ///
     /// # Errors
     /// Fails if the command cannot be started or exits with a non-zero code.
-    pub(super) fn of(runs: usize, command: impl Fn() -> Result<Command>) -> Result<Self> {
+    pub(super) fn measure(runs: usize, command: impl Fn() -> Result<Command>) -> Result<Self> {
         let mut times = Vec::with_capacity(runs);
         for _ in 0..runs.max(1) {
             let mut command = command()?;
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-            let begun = Instant::now();
+            let started = Instant::now();
             let status = command.status().with_context(|| line(&command))?;
-            times.push(begun.elapsed());
+            times.push(started.elapsed());
             if !status.success() {
                 bail!("{}: {status}", line(&command));
             }
@@ -50,7 +50,7 @@ impl From<Vec<Duration>> for Sample {
 impl fmt::Display for Sample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = |time: &Duration| time.as_secs_f64() * 1000.0;
-        let (least, most) = (&self.times[0], &self.times[self.times.len() - 1]);
-        write!(f, "{:8.1} ms  ({:.1} to {:.1})", millis(&self.median()), millis(least), millis(most))
+        let (min, max) = (&self.times[0], &self.times[self.times.len() - 1]);
+        write!(f, "{:8.1} ms  ({:.1} to {:.1})", millis(&self.median()), millis(min), millis(max))
     }
 }

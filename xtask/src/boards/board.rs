@@ -90,7 +90,7 @@ pub(super) struct Kernel {
 pub(super) struct Machine {
     /// Debian packages that provide the emulator.
     pub(super) packages: Vec<String>,
-    /// Emulator command. `DISK` stands for the disk image, and paths are relative to the board's output directory.
+    /// Emulator command. `DISK_SIZE` stands for the disk image, and paths are relative to the board's output directory.
     pub(super) command: Vec<String>,
     /// Kernel name of the serial console. Set only for `virt` machines, whose command gets kernel, disk and network
     /// options appended.
@@ -99,13 +99,13 @@ pub(super) struct Machine {
 }
 
 /// Returns the directory that contains all Linux boards.
-pub(super) fn folder() -> PathBuf {
+pub(super) fn boards_dir() -> PathBuf {
     root().join("boards/linux")
 }
 
 impl Board {
     pub(super) fn all() -> Result<Vec<Self>> {
-        let entries = folder().read_dir().context("boards/linux")?;
+        let entries = boards_dir().read_dir().context("boards/linux")?;
         let mut names: Vec<_> = entries
             .flatten()
             .filter(|entry| entry.path().join("board.toml").is_file())
@@ -116,8 +116,8 @@ impl Board {
     }
 
     fn read(name: &str) -> Result<Self> {
-        let own = folder().join(name);
-        Ok(Self { name: name.into(), budget: read(&own.join("budget.toml"))?, ..read(&own.join("board.toml"))? })
+        let board_dir = boards_dir().join(name);
+        Ok(Self { name: name.into(), budget: read(&board_dir.join("budget.toml"))?, ..read(&board_dir.join("board.toml"))? })
     }
 
     pub(super) fn find(name: &str) -> Result<Self> {
@@ -132,7 +132,7 @@ impl Board {
 
     /// Returns the root file system directories: the shared one, then the board's own.
     pub(super) fn rootfs(&self) -> [PathBuf; 2] {
-        [folder().join("rootfs"), folder().join(&self.name).join("rootfs")]
+        [boards_dir().join("rootfs"), boards_dir().join(&self.name).join("rootfs")]
     }
 }
 

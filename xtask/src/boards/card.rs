@@ -7,9 +7,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::board::{Board, Card, Firmware, folder};
+use super::board::{Board, Card, Firmware, boards_dir};
 use super::kernel::Unpacked;
-use super::{TIME, disk};
+use super::{BUILD_TIME, disk};
 use crate::debian;
 use crate::run::{cache_dir, output, run};
 
@@ -20,18 +20,18 @@ const SECTOR: u64 = 512;
 
 /// Copies the files that the firmware needs, other than the kernel and the initramfs, into `boot`.
 pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path) -> Result<()> {
-    let mut folders = vec![folder().join(&board.name).join("boot")];
+    let mut dirs = vec![boards_dir().join(&board.name).join("boot")];
     if let Some(Firmware { package, component, folder }) = &card.firmware {
-        let kept = cache_dir()?.join(package);
-        if !kept.is_dir() {
+        let cached = cache_dir()?.join(package);
+        if !cached.is_dir() {
             eprintln!("boards: fetching {package} ({component}; unpacked into the cache)");
-            debian::unpack(package, Some(&board.kernel.suite), component, &kept)?;
+            debian::unpack(package, Some(&board.kernel.suite), component, &cached)?;
         }
-        folders.push(kept.join(folder));
+        dirs.push(cached.join(folder));
     }
     let mut files: Vec<_> =
         card.device_trees.iter().map(|(to, from)| (kernel.device_tree(from), boot.join(to))).collect();
-    for from in folders {
+    for from in dirs {
         files.extend(disk::tree(&from)?.iter().map(|path| (from.join(path), boot.join(path))));
     }
     for (from, to) in files.iter().filter(|(from, _)| !from.is_dir()) {
@@ -45,10 +45,10 @@ pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path)
 /// Reserves 256 KiB for ramoops in a device tree, enough for four crash logs.
 fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
     let tool = |name| debian::program(name, "device-tree-compiler");
-    let mut place = Vec::new();
+    let mut region = Vec::new();
     for (width, number) in [("#address-cells", address), ("#size-cells", 256 << 10)] {
         let cells: usize = output(tool("fdtget")?.arg(tree).args(["/reserved-memory", width]))?.parse()?;
-        place.extend((1..cells).map(|_| 0).chain([number]).map(|cell| cell.to_string()));
+        region.extend((1..cells).map(|_| 0).chain([number]).map(|cell| cell.to_string()));
     }
     let put = |name: &str, kind, values: &[String]| {
         let node = format!("/reserved-memory/ramoops@{address:x}");
@@ -56,7 +56,7 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
     };
     put("compatible", "s", &["ramoops".into()])?;
     put("record-size", "u", &[(64 << 10).to_string()])?;
-    put("reg", "u", &place)
+    put("reg", "u", &region)
 }
 
 /// Writes the partition table to an image, and creates the boot partition from the `boot` directory.
@@ -65,7 +65,7 @@ pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
     let tool = |name: &str| -> Result<_> {
         let mut tool = debian::program(name, "mtools")?;
         tool.arg("-i").arg(format!("{}@@{}", image.display(), BOOT.start));
-        tool.env("SOURCE_DATE_EPOCH", TIME.to_string()).env("TZ", "UTC");
+        tool.env("SOURCE_DATE_EPOCH", BUILD_TIME.to_string()).env("TZ", "UTC");
         Ok(tool)
     };
     let sectors = ((BOOT.end - BOOT.start) / SECTOR).to_string();
@@ -79,16 +79,16 @@ pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
 /// Returns the end of a master boot record: four partition entries and the boot signature. Every firmware can read an
 /// MBR.
 fn partitions() -> Vec<u8> {
-    const BY_SECTOR_ONLY: [u8; 3] = [0xfe, 0xff, 0xff];
+    const LBA_ONLY_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
     let sectors = |bytes: u64| ((bytes / SECTOR) as u32).to_le_bytes();
-    let entry = |flags: u8, kind: u8, place: Range<u64>| {
+    let entry = |flags: u8, kind: u8, region: Range<u64>| {
         [
             &[flags][..],
-            &BY_SECTOR_ONLY,
+            &LBA_ONLY_CHS,
             &[kind],
-            &BY_SECTOR_ONLY,
-            &sectors(place.start),
-            &sectors(place.end - place.start),
+            &LBA_ONLY_CHS,
+            &sectors(region.start),
+            &sectors(region.end - region.start),
         ]
         .concat()
     };

@@ -22,7 +22,7 @@ struct Entry {
 }
 
 /// File type bits of the mode.
-const FOLDER: u32 = 0o040_000;
+const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const CHARACTER_DEVICE: u32 = 0o020_000;
 
@@ -40,9 +40,9 @@ impl Archive {
     }
 
     /// Adds a directory.
-    pub(super) fn folder(&mut self, path: &str) {
+    pub(super) fn directory(&mut self, path: &str) {
         self.parents(path);
-        self.0.entry(path.into()).or_insert(Entry { mode: FOLDER | 0o755, major_minor: (0, 0), content: Vec::new() });
+        self.0.entry(path.into()).or_insert(Entry { mode: DIRECTORY | 0o755, major_minor: (0, 0), content: Vec::new() });
     }
 
     /// Adds a character device.
@@ -61,7 +61,7 @@ impl Archive {
             let inside = if to.is_empty() { name } else { format!("{to}/{name}") };
             let path = entry.path();
             if path.is_dir() {
-                self.folder(&inside);
+                self.directory(&inside);
                 self.tree(&path, &inside)?;
             } else {
                 let content = fs::read(&path).with_context(|| format!("{}", path.display()))?;
@@ -74,7 +74,7 @@ impl Archive {
 
     fn parents(&mut self, path: &str) {
         if let Some((parent, _)) = path.rsplit_once('/') {
-            self.folder(parent);
+            self.directory(parent);
         }
     }
 
@@ -85,7 +85,7 @@ impl Archive {
         let entries = self.0.iter().map(|(name, entry)| (name.as_str(), entry));
         for (number, (name, entry)) in entries.chain([("TRAILER!!!", &end)]).enumerate() {
             let (major, minor) = entry.major_minor;
-            let links = if entry.mode & FOLDER == FOLDER { 2 } else { 1 };
+            let links = if entry.mode & DIRECTORY == DIRECTORY { 2 } else { 1 };
             let fields = [
                 number as u32 + 1,
                 entry.mode,

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::board::folder;
+use super::board::boards_dir;
 use crate::debian::{self, Apt};
 use crate::run::{cache_dir, output, run, which};
 
@@ -27,7 +27,7 @@ pub(crate) struct Cross {
     /// Flags for rustc that reduce code size.
     pub(super) flags: &'static [&'static str],
     /// Size flags that apply only to the final binary.
-    pub(super) at_the_end: &'static [&'static str],
+    pub(super) final_flags: &'static [&'static str],
 }
 
 /// Flags with which the compilers find the C library.
@@ -42,28 +42,28 @@ const CROSS: &[Cross] = &[
         architecture: "arm64",
         gcc: "aarch64-linux-gnu-gcc",
         flags: &[],
-        at_the_end: &["-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog"],
+        final_flags: &["-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog"],
     },
     Cross {
         target: "riscv64gc-unknown-linux-musl",
         architecture: "riscv64",
         gcc: "riscv64-linux-gnu-gcc",
         flags: &["-Ctarget-feature=+relax,+save-restore", "-Ccode-model=small"],
-        at_the_end: &[],
+        final_flags: &[],
     },
     Cross {
         target: "armv7-unknown-linux-gnueabihf",
         architecture: "armhf",
         gcc: "arm-linux-gnueabihf-gcc",
         flags: &["-Ctarget-feature=+thumb-mode"],
-        at_the_end: &[],
+        final_flags: &[],
     },
     Cross {
         target: "x86_64-unknown-linux-gnu",
         architecture: "amd64",
         gcc: "x86_64-linux-gnu-gcc",
         flags: &[],
-        at_the_end: &[],
+        final_flags: &[],
     },
 ];
 
@@ -133,15 +133,15 @@ impl Cross {
 
     /// Returns a directory with musl's `include` and `lib`, which is fetched once and cached.
     fn musl(&self) -> Result<PathBuf> {
-        let kept = cache_dir()?.join("musl").join(self.architecture);
-        if !kept.is_dir() {
+        let cached = cache_dir()?.join("musl").join(self.architecture);
+        if !cached.is_dir() {
             eprintln!("boards: fetching musl for {} ({SUITE}; unpacked, not installed)", self.architecture);
-            let scratch = kept.with_extension(format!("new-{}", std::process::id()));
-            let outcome = self.fetch(&scratch).and_then(|made| Ok(fs::rename(made, &kept)?));
+            let scratch = cached.with_extension(format!("new-{}", std::process::id()));
+            let outcome = self.fetch(&scratch).and_then(|made| Ok(fs::rename(made, &cached)?));
             let _ = fs::remove_dir_all(&scratch);
             outcome?;
         }
-        Ok(kept)
+        Ok(cached)
     }
 
     fn fetch(&self, scratch: &Path) -> Result<PathBuf> {
@@ -155,7 +155,7 @@ impl Cross {
         for name in ["crtbegin.o", "crtend.o", "libgcc.a"] {
             fs::copy(self.file(name)?, lib.join(name))?;
         }
-        run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(folder().join("no-unwind.c")))?;
+        run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(boards_dir().join("no-unwind.c")))?;
         run(self.tool("ar").current_dir(&lib).args(["rcs", "libunwind.a", "no-unwind.o"]))?;
         Ok(made)
     }

@@ -12,7 +12,7 @@ use crate::guests;
 use crate::run::{build, output, run, target_dir};
 
 /// Creates a directory for [`disk::make`](super::disk::make) from manifests.
-pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
+pub(super) fn from_manifests(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     guests::build_all()?;
     let husk = build("husk")?;
     let data = board.output().join("data");
@@ -29,7 +29,7 @@ pub(super) fn of_pods(board: &Board, manifests: &[PathBuf]) -> Result<PathBuf> {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
     eprintln!("boards: kubectl --kubeconfig {} get pods", path.display());
     let bundle = data.join("bundles/pods.tar");
-    let husk = |words: &[&str], files: &[&Path]| run(Command::new(&husk).arg("bundle").args(words).args(files));
+    let husk = |args: &[&str], files: &[&Path]| run(Command::new(&husk).arg("bundle").args(args).args(files));
     let files: Vec<&Path> = manifests.iter().map(PathBuf::as_path).collect();
     let out = bundle.display().to_string();
     husk(&["build", "--target", &board.code, "-o", &out], &files)?;

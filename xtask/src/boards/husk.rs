@@ -44,7 +44,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     build.args(["--profile", PROFILE, "--target-dir"]).arg(&builds);
     // A copy is stripped below. The original keeps its symbols for debugging.
     build.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
-    build.args(small::AT_THE_END).args(cross.at_the_end);
+    build.args(small::FINAL_FLAGS).args(cross.final_flags);
     run_quietly(&mut build).with_context(|| format!("husk for {}", board.target))?;
     let program = board.output().join("husk");
     let built = builds.join(&board.target).join(PROFILE).join("husk");

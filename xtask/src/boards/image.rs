@@ -10,12 +10,12 @@ use super::cpio::Archive;
 use super::husk::Flavour;
 use super::kernel::Unpacked;
 use super::strip::strip;
-use super::{Board, TIME, card, disk, husk, kernel, own};
+use super::{Board, BUILD_TIME, card, disk, husk, kernel, own_modules};
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time.
-const OF_ALL: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
+const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
 /// Kernel modules for USB drives.
-const OF_STICKS: &[&str] = &[
+const USB_MODULES: &[&str] = &[
     "vfat",
     "exfat",
     "nls_cp437",
@@ -30,7 +30,7 @@ const OF_STICKS: &[&str] = &[
 ];
 
 /// Size in bytes of a `virt` machine's disk, which consists only of the data partition.
-const DISK: u64 = 256 << 20;
+const DISK_SIZE: u64 = 256 << 20;
 
 /// A built image.
 pub(super) struct Image {
@@ -63,7 +63,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
         boot,
     };
     archive.file("init", 0o755, fs::read(&image.program)?);
-    fs::write(&image.initramfs, archive.write(TIME)?).with_context(|| format!("{}", image.initramfs.display()))?;
+    fs::write(&image.initramfs, archive.write(BUILD_TIME)?).with_context(|| format!("{}", image.initramfs.display()))?;
     fs::copy(kernel.image()?, &image.kernel).with_context(|| format!("{}", image.kernel.display()))?;
     Ok(image)
 }
@@ -71,21 +71,21 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
 /// Returns the initramfs contents, except for the husk binary.
 fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
-    for folder in ["proc", "sys", "dev", "run", "tmp", "data"] {
-        archive.folder(folder);
+    for dir in ["proc", "sys", "dev", "run", "tmp", "data"] {
+        archive.directory(dir);
     }
     // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
-    for folder in board.rootfs() {
-        archive.tree(&folder, "")?;
+    for dir in board.rootfs() {
+        archive.tree(&dir, "")?;
     }
     if let Some(devices) = &board.devices {
         // The file ends inside its `husk` section, so this key is added to that section.
         archive.append("etc/husk/config.yaml", &format!("  devices: {devices}\n"));
     }
-    let names: Vec<&str> = board.kernel.modules.iter().map(String::as_str).chain(OF_ALL.iter().copied()).collect();
-    let (mut first, mut later) = (kernel.modules(&names)?, kernel.modules(OF_STICKS)?);
-    first.extend(own::build(board, kernel)?);
+    let names: Vec<&str> = board.kernel.modules.iter().map(String::as_str).chain(COMMON_MODULES.iter().copied()).collect();
+    let (mut first, mut later) = (kernel.modules(&names)?, kernel.modules(USB_MODULES)?);
+    first.extend(own_modules::build(board, kernel)?);
     later.retain(|module| !first.contains(module));
     for (order, modules) in [("lib/modules/order", first), ("lib/modules/order.sticks", later)] {
         for (name, content) in modules {
@@ -99,7 +99,7 @@ fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
 impl Image {
     /// Recreates the disk image, with the contents of a directory on the data partition.
     pub(super) fn make_disk(&self, board: &Board, content: Option<&Path>) -> Result<()> {
-        let (new, data) = (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK });
+        let (new, data) = (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK_SIZE });
         // The image may contain the node's private key.
         fs::File::options()
             .write(true)

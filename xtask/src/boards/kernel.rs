@@ -16,55 +16,55 @@ use crate::run::cache_dir;
 pub(super) struct Unpacked {
     /// Package name, such as `linux-image-6.1.0-50-arm64`.
     pub(super) name: String,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// Returns the cached kernel, or fetches the latest one. The cache is independent of `target/boards`: a kernel stays in
 /// it until it is removed manually.
 pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
     let Kernel { package, suite, architecture, .. } = &board.kernel;
-    let kept = cache_dir()?.join("kernels").join(format!("{package}-{suite}"));
-    if let Some(name) = only_folder(&kept) {
-        return Ok(Unpacked { folder: kept.join(&name), name });
+    let cached = cache_dir()?.join("kernels").join(format!("{package}-{suite}"));
+    if let Some(name) = newest_entry(&cached) {
+        return Ok(Unpacked { dir: cached.join(&name), name });
     }
     if !debian::is_debian() {
         bail!("the kernel comes from the Debian package {package}, which needs a Debian-based system");
     }
     eprintln!("boards: fetching the kernel of {} ({package} of {suite}; unpacked into the cache)", board.name);
     let scratch = cache_dir()?.join(format!("apt-{}-{}", board.name, std::process::id()));
-    let fetched = fetch_into(&kept, &scratch, package, suite, architecture);
+    let fetched = fetch_into(&cached, &scratch, package, suite, architecture);
     let _ = fs::remove_dir_all(&scratch);
     let name = fetched?;
-    Ok(Unpacked { folder: kept.join(&name), name })
+    Ok(Unpacked { dir: cached.join(&name), name })
 }
 
-fn fetch_into(kept: &Path, scratch: &Path, package: &str, suite: &str, architecture: &str) -> Result<String> {
+fn fetch_into(cached: &Path, scratch: &Path, package: &str, suite: &str, architecture: &str) -> Result<String> {
     let apt = Apt::new(scratch, suite, Some(architecture))?;
     // Point releases remove old kernels, so resolve the package name each time.
-    let name = apt.real(package, "linux-image-")?;
+    let name = apt.resolve_metapackage(package, "linux-image-")?;
     let unpacked = scratch.join("unpacked");
     apt.unpack(&name, &unpacked)?;
-    fs::create_dir_all(kept)?;
-    fs::rename(&unpacked, kept.join(&name)).with_context(|| format!("{}", kept.display()))?;
+    fs::create_dir_all(cached)?;
+    fs::rename(&unpacked, cached.join(&name)).with_context(|| format!("{}", cached.display()))?;
     Ok(name)
 }
 
-fn only_folder(folder: &Path) -> Option<String> {
+fn newest_entry(dir: &Path) -> Option<String> {
     let mut names: Vec<_> =
-        folder.read_dir().ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        dir.read_dir().ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.sort();
     names.pop()
 }
 
 impl Unpacked {
     /// Returns the directory of the unpacked package.
-    pub(super) fn place(&self) -> &Path {
-        &self.folder
+    pub(super) fn path(&self) -> &Path {
+        &self.dir
     }
 
     /// Returns the path of the kernel image.
     pub(super) fn image(&self) -> Result<PathBuf> {
-        let boot = self.folder.join("boot");
+        let boot = self.dir.join("boot");
         let entries = boot.read_dir().with_context(|| format!("{}", boot.display()))?;
         let found = entries.flatten().map(|entry| entry.path()).find(|path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -75,14 +75,14 @@ impl Unpacked {
 
     /// Returns the path of one of the kernel's device trees.
     pub(super) fn device_tree(&self, path: &str) -> PathBuf {
-        self.folder.join("usr/lib").join(&self.name).join(path)
+        self.dir.join("usr/lib").join(&self.name).join(path)
     }
 
     /// Returns the named modules and their dependencies, uncompressed and in load order.
     pub(super) fn modules(&self, wanted: &[&str]) -> Result<Vec<(String, Vec<u8>)>> {
         let mut paths = Vec::new();
         for root in ["lib/modules", "usr/lib/modules"] {
-            collect(&self.folder.join(root), &mut paths)?;
+            collect(&self.dir.join(root), &mut paths)?;
         }
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
@@ -100,10 +100,10 @@ impl Unpacked {
         found: &mut Vec<(String, Vec<u8>)>,
         is_wanted: bool,
     ) -> Result<()> {
-        if !seen.insert(plain(name)) {
+        if !seen.insert(normalize(name)) {
             return Ok(());
         }
-        let Some(path) = paths.iter().find(|path| module_name(path) == plain(name)) else {
+        let Some(path) = paths.iter().find(|path| module_name(path) == normalize(name)) else {
             // A built-in module has no file. A dependency that is really missing shows up when the board boots.
             if is_wanted && !self.is_built_in(name) {
                 bail!("{}: module {name} is neither loadable nor built in", self.name);
@@ -114,33 +114,33 @@ impl Unpacked {
         for needed in dependencies(&content) {
             self.add(&needed, paths, seen, found, false)?;
         }
-        found.push((format!("{}.ko", plain(name)), content));
+        found.push((format!("{}.ko", normalize(name)), content));
         Ok(())
     }
 
     fn is_built_in(&self, name: &str) -> bool {
         ["lib/modules", "usr/lib/modules"].iter().any(|root| {
-            let Ok(releases) = self.folder.join(root).read_dir() else { return false };
+            let Ok(releases) = self.dir.join(root).read_dir() else { return false };
             releases.flatten().any(|release| {
                 let list = fs::read_to_string(release.path().join("modules.builtin")).unwrap_or_default();
-                list.lines().any(|line| module_name(Path::new(line)) == plain(name))
+                list.lines().any(|line| module_name(Path::new(line)) == normalize(name))
             })
         })
     }
 }
 
 /// Normalizes a module name: file names use `gpio-keys`, other places `gpio_keys`.
-fn plain(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.replace('-', "_")
 }
 
 fn module_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    plain(name.split(".ko").next().unwrap_or_default())
+    normalize(name.split(".ko").next().unwrap_or_default())
 }
 
-fn collect(folder: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
-    let Ok(entries) = folder.read_dir() else { return Ok(()) };
+fn collect(dir: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
+    let Ok(entries) = dir.read_dir() else { return Ok(()) };
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() && !path.is_symlink() {

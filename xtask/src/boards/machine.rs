@@ -14,10 +14,10 @@ use crate::run::run as run_command;
 /// Host address that is forwarded to the API of a `virt` machine.
 pub(super) const API: &str = "127.0.0.1:16443";
 
-/// Returns the emulator's command line, without memory and network options. `DISK` stands for the disk image.
+/// Returns the emulator's command line, without memory and network options. `DISK_SIZE` stands for the disk image.
 fn command(board: &Board, image: &Image) -> Vec<String> {
-    let mut words = board.machine.command.clone();
-    words.push("-nographic".into());
+    let mut args = board.machine.command.clone();
+    args.push("-nographic".into());
     if let Some(console) = &board.machine.console {
         let options = [
             ["-kernel", &image.kernel.display().to_string()],
@@ -34,9 +34,9 @@ fn command(board: &Board, image: &Image) -> Vec<String> {
             ["-device", "virtio-blk-device,drive=data"],
             ["-device", "virtio-rng-device"],
         ];
-        words.extend(options.as_flattened().iter().map(|word| word.to_string()));
+        args.extend(options.as_flattened().iter().map(|arg| arg.to_string()));
     }
-    words
+    args
 }
 
 /// Installs the emulator if it is missing.
@@ -48,9 +48,9 @@ pub(super) fn install(board: &Board) -> Result<()> {
 pub(super) fn run(board: &Board, image: &Image, memory: Option<&str>) -> Result<()> {
     install(board)?;
     let disk = format!("file={}", image.disk.display());
-    let mut words = command(board, image).into_iter().map(|word| word.replace("file=DISK", &disk));
-    let mut emulator = Command::new(words.next().context("machine.command is empty")?);
-    emulator.args(words).args(["-m", memory.unwrap_or(&board.machine.memory)]).current_dir(board.output());
+    let mut args = command(board, image).into_iter().map(|arg| arg.replace("file=DISK", &disk));
+    let mut emulator = Command::new(args.next().context("machine.command is empty")?);
+    emulator.args(args).args(["-m", memory.unwrap_or(&board.machine.memory)]).current_dir(board.output());
     if board.machine.console.is_some() {
         // An isolated network with one forwarded port.
         emulator.args(["-netdev", &format!("user,id=net,restrict=on,hostfwd=tcp:{API}-:6443")]);

@@ -15,10 +15,10 @@ use super::data::keys;
 use super::tier;
 use crate::run::{build, root, run, run_quietly, target_dir};
 use crate::test::Tier;
-use crate::{debian, guests, no_more, small};
+use crate::{debian, guests, reject_extra_args, small};
 
 /// Address at which the serial port of an emulated board is exposed.
-const LINE: &str = "127.0.0.1:14444";
+const SERIAL_ADDRESS: &str = "127.0.0.1:14444";
 
 /// No SIMD in the interpreter and no panic messages. Look up the address that a board reports in `firmware.elf`
 /// instead.
@@ -59,16 +59,16 @@ struct Budget {
 
 /// Returns the manifest of the microcontroller workspace.
 pub(crate) fn manifest() -> PathBuf {
-    folder().join("Cargo.toml")
+    boards_dir().join("Cargo.toml")
 }
 
-fn folder() -> PathBuf {
+fn boards_dir() -> PathBuf {
     root().join("boards/mcu")
 }
 
 /// Runs a `cargo xtask boards` subcommand for one or all microcontrollers.
-pub(super) fn verb(what: &str, boards: &[Mcu], mut arguments: Arguments) -> Result<()> {
-    if what == "test" {
+pub(super) fn run_subcommand(subcommand: &str, boards: &[Mcu], mut arguments: Arguments) -> Result<()> {
+    if subcommand == "test" {
         let names = arguments.finish();
         return boards.iter().try_for_each(|board| {
             board.build()?;
@@ -81,8 +81,8 @@ pub(super) fn verb(what: &str, boards: &[Mcu], mut arguments: Arguments) -> Resu
         });
     }
     let pods: Vec<PathBuf> = arguments.values_from_str("--pods")?;
-    no_more(arguments)?;
-    match (what, boards) {
+    reject_extra_args(arguments)?;
+    match (subcommand, boards) {
         ("build", _) => boards.iter().try_for_each(Mcu::build),
         ("run", [board]) => board.run(pods),
         _ => bail!("microcontrollers support build, test, and run (for a single board)"),
@@ -109,9 +109,9 @@ pub(crate) fn cargo_for(verb: &str, target: &str) -> Result<Command> {
 impl Mcu {
     pub(super) fn all() -> Result<Vec<Self>> {
         let mut names: Vec<_> =
-            folder().read_dir()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
+            boards_dir().read_dir()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
         names.sort();
-        let file = |name: &str| folder().join(name).join("machine.toml");
+        let file = |name: &str| boards_dir().join(name).join("machine.toml");
         names
             .iter()
             .filter(|name| file(name).is_file())
@@ -131,9 +131,9 @@ impl Mcu {
 
     /// Builds the firmware and checks it against the size budget.
     pub(super) fn build(&self) -> Result<()> {
-        let own = folder().join(&self.board);
+        let board_dir = boards_dir().join(&self.board);
         let mut build = self.cargo("rustc")?;
-        build.args(["--", "-Dwarnings", "-L"]).arg(&own).args(small::AT_THE_END);
+        build.args(["--", "-Dwarnings", "-L"]).arg(&board_dir).args(small::FINAL_FLAGS);
         // The linker script of cortex-m-rt includes the board's `memory.x` itself.
         build.args(self.target.starts_with("riscv").then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
         run_quietly(&mut build).with_context(|| format!("the firmware of {}", self.name))?;
@@ -146,16 +146,16 @@ impl Mcu {
         let pool = elf.symbols().find(|symbol| symbol.name().is_ok_and(|name| name.ends_with("4POOL")));
         let pool = pool.context("the firmware has no POOL symbol")?.size();
         let (flash, memory) = (flat.len() as u64, statics.map(|section| section.size()).sum::<u64>() - pool);
-        let budget: Budget = read(&own.join("budget.toml"))?;
-        let figures = format!(
+        let budget: Budget = read(&board_dir.join("budget.toml"))?;
+        let sizes = format!(
             "{}: flash {flash} of {} bytes, static memory and the agent's heap {memory} of {}",
             self.name, budget.flash, budget.memory
         );
-        ensure!(flash <= budget.flash && memory <= budget.memory, "{figures}: exceeds its budget.toml");
+        ensure!(flash <= budget.flash && memory <= budget.memory, "{sizes}: exceeds its budget.toml");
         fs::create_dir_all(self.output())?;
         fs::write(self.output().join("firmware.elf"), &bytes)?;
         fs::write(self.output().join("firmware.bin"), flat)?;
-        eprintln!("boards: {figures}; {}", self.output().join("firmware.bin").display());
+        eprintln!("boards: {sizes}; {}", self.output().join("firmware.bin").display());
         Ok(())
     }
 
@@ -183,18 +183,18 @@ impl Mcu {
             pods.push(root().join("examples/mcu/greenhouse.yaml"));
         }
         let (bundle, target) = (self.output().join("pods.husk"), format!("mcu:{}", self.board));
-        let with = |words: &[&str], file: &Path| {
+        let with = |args: &[&str], file: &Path| {
             let mut command = Command::new(&husk);
-            command.args(words).arg(file);
+            command.args(args).arg(file);
             command
         };
         run(with(&["bundle", "build", "--target", &target, "-o"], &bundle).args(pods))?;
         run(with(&["bundle", "sign", "--key"], &private).arg(&bundle))?;
         let mut image = with(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
         run(image.arg(&bundle).current_dir(self.output()))?;
-        eprintln!("boards: running until Ctrl-C; try {} --device tcp:{LINE} get pods", husk.display());
+        eprintln!("boards: running until Ctrl-C; try {} --device tcp:{SERIAL_ADDRESS} get pods", husk.display());
         let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;
-        qemu.args(&emulator.command[1..]).args(["-serial", &format!("tcp:{LINE},server=on,wait=off,nodelay=on")]);
+        qemu.args(&emulator.command[1..]).args(["-serial", &format!("tcp:{SERIAL_ADDRESS},server=on,wait=off,nodelay=on")]);
         run(qemu.current_dir(self.output()))
     }
 

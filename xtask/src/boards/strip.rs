@@ -15,7 +15,7 @@ pub(super) fn strip(board: &Board, content: &[u8]) -> Result<Vec<u8>> {
     fs::write(&file, content)?;
     let mut strip = Cross::find(&board.target)?.tool("strip");
     run(strip.args(["--strip-unneeded", "-R", ".BTF", "-R", ".BTF.base", "-R", ".note.gnu.build-id"]).arg(&file))?;
-    let left = fs::read(&file)?;
+    let stripped = fs::read(&file)?;
     fs::remove_file(file)?;
-    Ok(left)
+    Ok(stripped)
 }

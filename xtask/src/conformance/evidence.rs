@@ -65,13 +65,13 @@ fn verdict<'a>(root: &Path, test: &Test, run: &'a TestsRun) -> Verdict<'a> {
         .filter(|(_, case)| case.name.ends_with(&test.name))
         .filter(|(_, case)| full_name(&case.source, test).is_some_and(|name| name == case.name))
         .collect();
-    let passed = results.iter().filter(|(_, case)| case.outcome == Outcome::Passed).map(|(begun, _)| *begun).max();
+    let passed = results.iter().filter(|(_, case)| case.outcome == Outcome::Passed).map(|(started, _)| *started).max();
     let skipped = results.iter().find_map(|(_, case)| match &case.outcome {
         Outcome::Skipped(reason) => Some(reason),
         _ => None,
     });
     match (passed, skipped) {
-        (Some(begun), _) if !changed_since(&root.join(&test.file), begun) => Verdict::Passed,
+        (Some(started), _) if !changed_since(&root.join(&test.file), started) => Verdict::Passed,
         (Some(_), _) if test.needs_all() => Verdict::OtherTier,
         (Some(_), _) => Verdict::Unproven("was changed after it ran: run `cargo xtask test` again"),
         (None, Some(reason)) => Verdict::Skipped(reason),
@@ -91,10 +91,10 @@ fn full_name(source: &str, test: &Test) -> Option<String> {
     Some(format!("{module}::{}", test.name))
 }
 
-fn changed_since(file: &Path, begun: u64) -> bool {
+fn changed_since(file: &Path, started: u64) -> bool {
     let changed = file.metadata().and_then(|data| data.modified()).ok();
     let changed = changed.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    changed.is_none_or(|changed| changed.as_secs() > begun)
+    changed.is_none_or(|changed| changed.as_secs() > started)
 }
 
 #[cfg(test)]
@@ -114,13 +114,13 @@ mod tests {
         BTreeMap::from([(ROW.to_owned(), names.iter().map(|name| test("xtask/src/main.rs", name)).collect())])
     }
 
-    fn run(begun: u64, results: &[(&str, Outcome)]) -> TestsRun {
+    fn run(started: u64, results: &[(&str, Outcome)]) -> TestsRun {
         let case = |(name, outcome): &(&str, Outcome)| Case {
             source: "xtask/src/main.rs".into(),
             name: (*name).into(),
             outcome: outcome.clone(),
         };
-        TestsRun::default().with("workspace", begun, results.iter().map(case).collect())
+        TestsRun::default().with("workspace", started, results.iter().map(case).collect())
     }
 
     fn skipped() -> Outcome {

@@ -7,14 +7,14 @@ use super::{State, Table, Test};
 
 /// Number of rows in each state.
 #[derive(Default)]
-struct Sum {
+struct Counts {
     covered: usize,
     excluded: usize,
     missing: Vec<String>,
 }
 
-impl Sum {
-    fn of<'a>(table: &Table, rows: impl Iterator<Item = &'a str>) -> Self {
+impl Counts {
+    fn count<'a>(table: &Table, rows: impl Iterator<Item = &'a str>) -> Self {
         let mut sum = Self::default();
         for row in rows {
             match table.state(row) {
@@ -31,19 +31,19 @@ impl Sum {
     }
 }
 
-fn by_area<'a>(table: &'a Table, area: &'a Area) -> Sum {
-    Sum::of(table, area.rows.iter().map(|row| &*row.id))
+fn by_area<'a>(table: &'a Table, area: &'a Area) -> Counts {
+    Counts::count(table, area.rows.iter().map(|row| &*row.id))
 }
 
-fn by_tier(table: &Table, tier: &str) -> Sum {
+fn by_tier(table: &Table, tier: &str) -> Counts {
     let rows = table.areas.iter().flat_map(|area| &area.rows);
-    Sum::of(table, rows.filter(|row| row.tier == tier).map(|row| &*row.id))
+    Counts::count(table, rows.filter(|row| row.tier == tier).map(|row| &*row.id))
 }
 
 /// Returns the summary for the terminal.
 pub(crate) fn brief(table: &Table) -> String {
     let mut text = format!("{:<10} {:>7} {:>8} {:>7}\n", "", "covered", "excluded", "missing");
-    let mut line = |name: &str, sum: &Sum, with_rows: bool| {
+    let mut line = |name: &str, sum: &Counts, with_rows: bool| {
         let rows = if with_rows { sum.missing.join(" ") } else { String::new() };
         let (covered, excluded, missing) = (sum.covered, sum.excluded, sum.missing.len());
         let line = format!("{name:<10} {covered:>7} {excluded:>8} {missing:>7}  {rows}");
@@ -102,7 +102,7 @@ pub(crate) fn page(table: &Table) -> String {
     page
 }
 
-fn sum_line(name: &str, sum: &Sum) -> String {
+fn sum_line(name: &str, sum: &Counts) -> String {
     format!("| {name} | {} | {} | {} | {} |", sum.all(), sum.covered, sum.excluded, sum.missing.len())
 }
 

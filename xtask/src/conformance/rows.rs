@@ -31,9 +31,9 @@ pub(crate) fn read_rows(root: &Path) -> Result<Vec<Area>> {
     let text = fs::read_to_string(&file).with_context(|| format!("could not read {}", file.display()))?;
     let mut areas: Vec<Area> = Vec::new();
     for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.starts_with('#')) {
-        let place = || format!("{ROWS}:{}", number + 1);
+        let location = || format!("{ROWS}:{}", number + 1);
         let [id, tier, behaviour] = line.split('\t').collect::<Vec<_>>()[..] else {
-            bail!("{}: expected three tab-separated fields: id, tier, behaviour", place());
+            bail!("{}: expected three tab-separated fields: id, tier, behaviour", location());
         };
         match (areas.last_mut(), id.rsplit_once('-')) {
             (_, None) if tier == "area" => {
@@ -42,7 +42,7 @@ pub(crate) fn read_rows(root: &Path) -> Result<Vec<Area>> {
             (Some(area), Some((name, _))) if area.name == name && TIERS.contains(&tier) => {
                 area.rows.push(Row { id: id.to_owned(), tier: tier.to_owned(), behaviour: behaviour.to_owned() });
             }
-            _ => bail!("{}: {id} must follow its area and have tier core, agent or api", place()),
+            _ => bail!("{}: {id} must follow its area and have tier core, agent or api", location()),
         }
     }
     Ok(areas)

@@ -14,33 +14,33 @@ pub(crate) struct Claim {
 
 /// An invalid claim and the reason.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Stray {
+pub(crate) struct InvalidClaim {
     pub(crate) line: usize,
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 /// Returns the valid and the invalid claims in one file.
-pub(crate) fn scan(text: &str) -> (Vec<Claim>, Vec<Stray>) {
+pub(crate) fn scan(text: &str) -> (Vec<Claim>, Vec<InvalidClaim>) {
     let mut scanner = Scanner::default();
     for (index, line) in text.lines().enumerate() {
         scanner.line(index + 1, line);
     }
-    scanner.give_up("the tag is at the end of the file");
+    scanner.reject_pending("the tag is at the end of the file");
     (scanner.claims, scanner.strays)
 }
 
 #[derive(Default)]
 struct Scanner {
     claims: Vec<Claim>,
-    strays: Vec<Stray>,
+    strays: Vec<InvalidClaim>,
     /// Indentation and name of each open inline module.
     modules: Vec<(usize, String)>,
-    above: Above,
+    preamble: Preamble,
 }
 
 /// The tags and attributes that precede a function.
 #[derive(Default)]
-struct Above {
+struct Preamble {
     /// Line of the first tag.
     tag: Option<usize>,
     rows: Vec<String>,
@@ -55,11 +55,11 @@ impl Scanner {
     fn line(&mut self, number: usize, line: &str) {
         let code = line.trim_start();
         let indent = line.len() - code.len();
-        if self.above.open > 0 || code.starts_with("#[") {
-            return self.above.attribute(code);
+        if self.preamble.open > 0 || code.starts_with("#[") {
+            return self.preamble.attribute(code);
         }
         if let Some(tag) = code.strip_prefix("// spec:") {
-            return self.above.tag(number, tag);
+            return self.preamble.tag(number, tag);
         }
         if code.starts_with("//") {
             return;
@@ -67,7 +67,7 @@ impl Scanner {
         if let Some(name) = function(code) {
             return self.function(number, name);
         }
-        self.give_up("no test follows the tag");
+        self.reject_pending("no test follows the tag");
         if let Some(name) = inline_module(code) {
             self.modules.push((indent, name.to_owned()));
         } else if code == "}" {
@@ -76,32 +76,32 @@ impl Scanner {
     }
 
     fn function(&mut self, number: usize, name: &str) {
-        let mut above = std::mem::take(&mut self.above);
-        above.rows.extend(edge_case(name).filter(|_| above.is_test));
-        let why = match above.tag {
-            _ if above.ignored && !above.rows.is_empty() => "the test is ignored".to_owned(),
-            Some(_) if above.unreadable.is_some() => {
-                format!("{:?} is not a valid row ID; write `// spec: ID, ID`", above.unreadable.unwrap_or_default())
+        let mut preamble = std::mem::take(&mut self.preamble);
+        preamble.rows.extend(edge_case(name).filter(|_| preamble.is_test));
+        let reason = match preamble.tag {
+            _ if preamble.ignored && !preamble.rows.is_empty() => "the test is ignored".to_owned(),
+            Some(_) if preamble.unreadable.is_some() => {
+                format!("{:?} is not a valid row ID; write `// spec: ID, ID`", preamble.unreadable.unwrap_or_default())
             }
-            Some(_) if !above.is_test => format!("{name} is not a test, or its attribute is above the tag"),
-            _ if above.rows.is_empty() => return,
+            Some(_) if !preamble.is_test => format!("{name} is not a test, or its attribute is above the tag"),
+            _ if preamble.rows.is_empty() => return,
             _ => {
                 let modules = self.modules.iter().map(|(_, module)| &**module);
                 let test = modules.chain([name]).collect::<Vec<_>>().join("::");
-                return self.claims.push(Claim { rows: above.rows, test, line: number });
+                return self.claims.push(Claim { rows: preamble.rows, test, line: number });
             }
         };
-        self.strays.push(Stray { line: above.tag.unwrap_or(number), why });
+        self.strays.push(InvalidClaim { line: preamble.tag.unwrap_or(number), reason });
     }
 
     /// Rejects any pending tag, because it is not followed by a function.
-    fn give_up(&mut self, why: &str) {
-        let above = std::mem::take(&mut self.above);
-        self.strays.extend(above.tag.map(|line| Stray { line, why: why.to_owned() }));
+    fn reject_pending(&mut self, reason: &str) {
+        let preamble = std::mem::take(&mut self.preamble);
+        self.strays.extend(preamble.tag.map(|line| InvalidClaim { line, reason: reason.to_owned() }));
     }
 }
 
-impl Above {
+impl Preamble {
     fn tag(&mut self, number: usize, tag: &str) {
         self.tag.get_or_insert(number);
         for word in tag.split([',', ' ']).filter(|word| !word.is_empty()) {
@@ -143,8 +143,8 @@ fn edge_case(name: &str) -> Option<String> {
 
 /// Returns the name of the function that starts on this line.
 fn function(code: &str) -> Option<&str> {
-    const BEFORE: [&str; 4] = ["pub ", "pub(crate) ", "async ", "const "];
-    let code = BEFORE.iter().fold(code, |code, word| code.strip_prefix(word).unwrap_or(code));
+    const QUALIFIERS: [&str; 4] = ["pub ", "pub(crate) ", "async ", "const "];
+    let code = QUALIFIERS.iter().fold(code, |code, word| code.strip_prefix(word).unwrap_or(code));
     code.strip_prefix("fn ")?.split(['(', '<']).next()
 }
 
@@ -167,7 +167,7 @@ mod tests {
     fn strays(text: &str) -> Vec<(usize, String)> {
         let (claims, strays) = scan(text);
         assert_eq!(claims, []);
-        strays.into_iter().map(|stray| (stray.line, stray.why)).collect()
+        strays.into_iter().map(|stray| (stray.line, stray.reason)).collect()
     }
 
     fn claim(rows: &str, test: &str) -> (String, String) {

@@ -11,7 +11,7 @@ pub(super) struct Mutant {
     /// Name in cargo-mutants' format: `FILE:LINE:COLUMN: description`.
     pub(super) name: String,
     pub(super) file: String,
-    what: String,
+    description: String,
     /// One-based index among the file's mutants with the same description.
     nth: usize,
 }
@@ -21,11 +21,11 @@ impl Mutant {
     pub(super) fn parse_all(names: &str) -> Vec<Self> {
         let mut seen: BTreeMap<(String, String), usize> = BTreeMap::new();
         let parse = |name: &str| {
-            let (place, what) = name.split_once(": ")?;
+            let (place, description) = name.split_once(": ")?;
             let (file, _) = place.split_once(':')?;
-            let nth = seen.entry((file.to_owned(), what.to_owned())).or_default();
+            let nth = seen.entry((file.to_owned(), description.to_owned())).or_default();
             *nth += 1;
-            Some(Self { name: name.to_owned(), file: file.to_owned(), what: what.to_owned(), nth: *nth })
+            Some(Self { name: name.to_owned(), file: file.to_owned(), description: description.to_owned(), nth: *nth })
         };
         names.lines().filter_map(parse).collect()
     }
@@ -33,8 +33,8 @@ impl Mutant {
     /// Returns a stable ID without line and column, which change whenever code is added above.
     pub(super) fn id(&self) -> String {
         match self.nth {
-            1 => format!("{}: {}", self.file, self.what),
-            nth => format!("{}: {} ({nth})", self.file, self.what),
+            1 => format!("{}: {}", self.file, self.description),
+            nth => format!("{}: {} ({nth})", self.file, self.description),
         }
     }
 }
@@ -42,23 +42,23 @@ impl Mutant {
 /// Samples `size` mutants, preserving their order. A mutant's rank depends only on the seed and its ID, so the sample
 /// is stable when other code changes.
 pub(super) fn sample(all: &[Mutant], seed: u64, size: usize) -> Vec<Mutant> {
-    let mut lots: Vec<(u64, usize)> =
-        all.iter().enumerate().map(|(at, mutant)| (lot(seed, &mutant.id()), at)).collect();
-    lots.sort_unstable();
-    lots.truncate(size);
-    let mut drawn: Vec<usize> = lots.into_iter().map(|(_, at)| at).collect();
+    let mut ranks: Vec<(u64, usize)> =
+        all.iter().enumerate().map(|(at, mutant)| (rank(seed, &mutant.id()), at)).collect();
+    ranks.sort_unstable();
+    ranks.truncate(size);
+    let mut drawn: Vec<usize> = ranks.into_iter().map(|(_, at)| at).collect();
     drawn.sort_unstable();
     drawn.into_iter().map(|at| all[at].clone()).collect()
 }
 
 /// FNV-1a with a final mixing step, so that the last bytes also affect the high bits.
-fn lot(seed: u64, text: &str) -> u64 {
+fn rank(seed: u64, text: &str) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(&seed.to_le_bytes());
     hasher.write(text.as_bytes());
     let hash = hasher.finish();
-    let stirred = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    stirred ^ (stirred >> 29)
+    let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mixed ^ (mixed >> 29)
 }
 
 #[cfg(test)]

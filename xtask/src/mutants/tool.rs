@@ -14,9 +14,9 @@ use crate::run::{cargo, output, root, run, target_dir, which};
 const VERSION: &str = "27.1.0";
 /// Minimum test timeout in seconds. It bounds a mutant that hangs, and is long enough that a busy machine does not
 /// cause false timeouts.
-const LEAST_TIMEOUT: &str = "90";
+const MIN_TIMEOUT: &str = "90";
 /// Exit codes of a completed run: all mutants caught, some survived, some timed out.
-const ENDED: [i32; 3] = [0, 2, 3];
+const COMPLETED: [i32; 3] = [0, 2, 3];
 
 /// Optimizing husk-core costs compile time, which pays off when many tests run.
 const OPTIMISED: &str = "profile.dev.package.husk-core.opt-level=1";
@@ -69,7 +69,7 @@ impl Outcomes {
 }
 
 /// Returns this task's output directory.
-pub(super) fn folder() -> PathBuf {
+pub(super) fn output_dir() -> PathBuf {
     target_dir().join("mutants")
 }
 
@@ -81,11 +81,11 @@ pub(super) struct Tool {
 
 impl Tool {
     /// Uses cargo-mutants from the PATH, or else a private copy, which is installed if necessary.
-    pub(super) fn at_hand(files: Vec<String>) -> Result<Self> {
+    pub(super) fn find_or_install(files: Vec<String>) -> Result<Self> {
         if let Some(program) = which("cargo-mutants") {
             return Ok(Self { program, files });
         }
-        let tools = folder().join("tool");
+        let tools = output_dir().join("tool");
         let program = tools.join("bin").join("cargo-mutants");
         if !program.is_file() {
             eprintln!("mutants: installing cargo-mutants {VERSION} (several minutes, once)");
@@ -105,7 +105,7 @@ impl Tool {
 
     /// Runs `tests` against the subset `some` of `all`.
     pub(super) fn run(&self, stage: &str, tests: &Tests, all: &[Mutant], some: &[Mutant]) -> Result<Outcomes> {
-        let parent = folder().join(stage);
+        let parent = output_dir().join(stage);
         let out = parent.join("mutants.out");
         // Filtering by name does not work for every kind of mutant. `--iterate` skips those caught earlier, so list all
         // others as caught.
@@ -119,18 +119,18 @@ impl Tool {
             // mutated.
             .args(tests.packages.iter().flat_map(|package| ["--package", package, "--test-package", package]))
             .args(["--iterate", "--caught"])
-            .args(["--minimum-test-timeout", LEAST_TIMEOUT, "--output"])
+            .args(["--minimum-test-timeout", MIN_TIMEOUT, "--output"])
             .arg(&parent)
             .arg(format!("--cargo-arg=--config={OPTIMISED}"))
             .args(tests.targets.iter().map(|target| format!("--cargo-arg={target}")))
             .args(["--", "--"])
             .args(tests.skipped.iter().flat_map(|test| ["--skip", test]))
             // Use a separate target directory and no debug information.
-            .env("CARGO_TARGET_DIR", folder().join("target"))
+            .env("CARGO_TARGET_DIR", output_dir().join("target"))
             .env("CARGO_PROFILE_DEV_DEBUG", "false")
             .env("CARGO_INCREMENTAL", "1");
         let status = command.status().with_context(|| format!("could not start {}", self.program.display()))?;
-        if !status.code().is_some_and(|code| ENDED.contains(&code)) {
+        if !status.code().is_some_and(|code| COMPLETED.contains(&code)) {
             bail!("`{} mutants` failed ({status})", self.program.display());
         }
         let names = |file: &str| -> Result<BTreeSet<String>> {

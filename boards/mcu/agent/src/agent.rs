@@ -20,11 +20,11 @@ use crate::Hardware;
 use crate::engine::{self, Programs};
 use crate::heap::Heap;
 use crate::pods::{Container, Pod, Process, share};
-use crate::slots::{Course, Slots};
-use crate::state::Wear;
+use crate::slots::{UpdateState, Slots};
+use crate::state::WriteBudget;
 
 /// Maximum sleep time in milliseconds. Only the watchdog needs this wake-up: all other deadlines have a timer.
-const NAP: u64 = 1000;
+const MAX_SLEEP_MS: u64 = 1000;
 
 /// Statically allocated tables, sized for one board.
 pub struct Tables<const PODS: usize, const CONTAINERS: usize, const PROCESSES: usize, const BYTES: usize> {
@@ -66,7 +66,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
                 processes: &mut self.processes,
                 events: Ring::new(events),
                 scratch,
-                shown: None,
+                cached_response: None,
                 node: Node::new(NodeConfig {
                     node_name: board.name.into(),
                     event_series: board.events,
@@ -76,17 +76,17 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
                 manifest: None,
                 programs: Ok(&[]),
                 engine_heap: 0,
-                probe_room: 0,
+                probe_region: 0,
                 fuel_per_second: 0,
                 slots: Slots::default(),
-                course: Course::Settled,
+                update_state: UpdateState::Settled,
                 upload: None,
-                wear: Wear::default(),
+                write_budget: WriteBudget::default(),
                 booted: 0,
                 slept: 0,
             };
             agent.boot();
-            agent.work()
+            agent.main_loop()
         })
     }
 }
@@ -105,7 +105,7 @@ pub(crate) struct Agent<'a> {
     /// Buffer for a record being read from or written to flash, or for a response being sent over the serial line.
     pub(crate) scratch: &'static mut [u8],
     /// Subject and length of the response currently held in `scratch`.
-    pub(crate) shown: Option<(Subject, usize)>,
+    pub(crate) cached_response: Option<(Subject, usize)>,
     pub(crate) node: Node,
     /// CPU run queue. An entry is a container index and a ticket.
     pub(crate) queue: RunQueue<(u8, u8)>,
@@ -114,13 +114,13 @@ pub(crate) struct Agent<'a> {
     /// Number of bytes at the start of the pool that the loaded programs occupy.
     pub(crate) engine_heap: u32,
     /// Start address of the memory region shared by all probes.
-    pub(crate) probe_room: usize,
+    pub(crate) probe_region: usize,
     pub(crate) fuel_per_second: u32,
     pub(crate) slots: Slots,
-    pub(crate) course: Course,
+    pub(crate) update_state: UpdateState,
     /// Number of bytes written so far of the bundle being uploaded.
     pub(crate) upload: Option<usize>,
-    pub(crate) wear: Wear,
+    pub(crate) write_budget: WriteBudget,
     /// Node time at which the hardware clock started, in milliseconds.
     pub(crate) booted: u64,
     /// Total time spent sleeping, in milliseconds.
@@ -132,7 +132,7 @@ impl Agent<'_> {
     // forever.
     #[inline(never)]
     fn boot(&mut self) {
-        self.note(NodeEvent::Started(self.hardware.cause));
+        self.record_event(NodeEvent::Started(self.hardware.cause));
         self.release_devices(u32::MAX);
         let Some(bundle) = self.choose_bundle() else { return };
         self.manifest = Some(bundle.manifest);
@@ -169,7 +169,7 @@ impl Agent<'_> {
             let admitted = admission.admit(&wanted, &mut |spec, places| {
                 let (number, rooms) = ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
                 let (log, mailbox) = (ring(places.log), ring(places.mailbox));
-                let _ = self.containers.push(Container { pod, number, spec, rooms, log, mailbox, live: None });
+                let _ = self.containers.push(Container { pod, number, spec, regions: rooms, log, mailbox, live: None });
             });
             if admitted.is_ok() {
                 let uid = manifest::uid(self.slots.generation, number).as_str().into();
@@ -178,7 +178,7 @@ impl Agent<'_> {
                 let _ = self.pods.push(Pod { number, uid, share, revision: 0, is_unsaved: false, is_urgent: false });
             }
         }
-        self.probe_room = pool + admission.end();
+        self.probe_region = pool + admission.end();
     }
 
     /// Passes the pods to the core: first those with a saved record, then those without one (TERM-11).
@@ -190,10 +190,10 @@ impl Agent<'_> {
         // Node time resumes from the latest saved timestamp (RESTART-12).
         self.booted = records.iter().map(|record| millis(record.saved_at())).max().unwrap_or(0);
         for record in records {
-            self.tell(Input::Restored { record, after: Interruption::Reboot });
+            self.send_input(Input::Restored { record, after: Interruption::Reboot });
         }
         for pod in pods {
-            self.carry_out();
+            self.execute_actions();
             self.create(pod, manifest);
         }
     }
@@ -204,30 +204,30 @@ impl Agent<'_> {
         let is_new = self.node.status(uid).is_none() && !self.slots.is_deleted(*number);
         let wanted = manifest.pods.iter().nth((*number).into()).filter(|_| is_new);
         if let Some(Ok((meta, spec))) = wanted.map(|pod| postcard::from_bytes::<(PodMeta, Box<PodSpec>)>(pod.spec)) {
-            self.tell(Input::Applied { meta: PodMeta { uid: (*uid.0).into(), ..meta }, spec });
+            self.send_input(Input::Applied { meta: PodMeta { uid: (*uid.0).into(), ..meta }, spec });
         }
     }
 
     #[inline(never)]
-    fn work(&mut self) -> ! {
-        let (mut reader, mut deaf_until) = (Reader::default(), 0);
+    fn main_loop(&mut self) -> ! {
+        let (mut reader, mut ignore_requests_until) = (Reader::default(), 0);
         loop {
             self.hardware.watchdog.feed();
-            if self.hardware.clock.now() >= deaf_until {
+            if self.hardware.clock.now() >= ignore_requests_until {
                 // Ignore requests for as long as the last response took to send, unless the guests are idle.
-                deaf_until = self.listen(&mut reader) + self.hardware.clock.now();
+                ignore_requests_until = self.listen(&mut reader) + self.hardware.clock.now();
             }
             let now = self.now();
             if self.node.next_wake().is_some_and(|due| due <= now) {
                 self.node.advance(now);
             }
-            let waited_for = self.tend_processes();
-            let has_ordered = self.carry_out();
+            let next_process_wake = self.poll_processes();
+            let had_actions = self.execute_actions();
             self.save_records();
-            self.steer();
-            if !self.give_turn() && !has_ordered {
-                deaf_until = 0;
-                self.sleep([waited_for, self.node.next_wake(), self.queue.next_wake()].into_iter().flatten().min());
+            self.advance_update();
+            if !self.run_slice() && !had_actions {
+                ignore_requests_until = 0;
+                self.sleep([next_process_wake, self.node.next_wake(), self.queue.next_wake()].into_iter().flatten().min());
             }
         }
     }
@@ -235,7 +235,7 @@ impl Agent<'_> {
     fn sleep(&mut self, until: Option<Instant>) {
         let clock = &mut self.hardware.clock;
         let before = clock.now();
-        clock.sleep_until(until.map_or(u64::MAX, millis).saturating_sub(self.booted).min(before + NAP));
+        clock.sleep_until(until.map_or(u64::MAX, millis).saturating_sub(self.booted).min(before + MAX_SLEEP_MS));
         self.slept += clock.now() - before;
     }
 
@@ -244,7 +244,7 @@ impl Agent<'_> {
     }
 
     #[inline(never)]
-    pub(crate) fn tell(&mut self, input: Input) {
+    pub(crate) fn send_input(&mut self, input: Input) {
         // These inputs never occur on a microcontroller. Excluding them at the only call site lets the compiler drop
         // the core's handlers for them.
         use Input::*;
@@ -264,7 +264,7 @@ impl Agent<'_> {
     }
 
     /// Records a node event, timestamped with the time since boot.
-    pub(crate) fn note(&mut self, event: NodeEvent) {
+    pub(crate) fn record_event(&mut self, event: NodeEvent) {
         if let Ok(bytes) = postcard::to_slice(&(self.hardware.clock.now(), event), &mut [0; 32]) {
             self.events.push(bytes);
         }

@@ -11,56 +11,56 @@ use husk_mcu_wire::message::Line;
 
 use crate::agent::{Agent, millis};
 use crate::devices;
-use crate::instance::{Asked, Ended};
+use crate::instance::{HostCall, Termination};
 use crate::memory::{BadAddress, Memory};
 use crate::pods::Role;
 
 /// Maximum number of output bytes accepted per write.
-const PIECE: usize = 96;
+const MAX_WRITE_BYTES: usize = 96;
 /// Maximum size of a mailbox message in bytes.
-const MESSAGE: u32 = 64;
+const MAX_MESSAGE_BYTES: u32 = 64;
 
 /// WASI error codes.
 const BADF: i32 = 8;
 const NOTSUP: i32 = 58;
 /// `husk:mailbox` error codes.
 const EMPTY: i32 = -1;
-const NOBODY: i32 = -2;
+const NO_RECIPIENT: i32 = -2;
 const FULL: i32 = -3;
 const TOO_LONG: i32 = -4;
 
 /// Result of serving a host call.
-pub(crate) enum Served {
+pub(crate) enum CallResult {
     Answered(i32),
     /// The call is pending, at most until the given time.
     Waits(Option<Instant>),
-    Ended(Ended),
+    Ended(Termination),
 }
 
 impl Agent<'_> {
     /// Serves the pending host call of a process.
-    pub(crate) fn serve(&mut self, process: usize) -> Served {
+    pub(crate) fn serve(&mut self, process: usize) -> CallResult {
         self.try_to_serve(process).unwrap_or_else(|BadAddress| {
-            Served::Ended((Outcome::Trap(Trap::Fault), "out-of-bounds address in a host call".into()))
+            CallResult::Ended((Outcome::Trap(Trap::Fault), "out-of-bounds address in a host call".into()))
         })
     }
 
-    fn try_to_serve(&mut self, process: usize) -> Result<Served, BadAddress> {
+    fn try_to_serve(&mut self, process: usize) -> Result<CallResult, BadAddress> {
         let now = self.now();
         let process = &mut self.processes[process];
         let container = &mut self.containers[process.container];
-        let asked = process.instance.as_ref().and_then(|instance| instance.shared.asked);
+        let asked = process.instance.as_ref().and_then(|instance| instance.shared.pending_call);
         let (Some(instance), Some(live), Some(asked)) = (&mut process.instance, &mut container.live, asked) else {
-            return Ok(Served::Waits(None));
+            return Ok(CallResult::Waits(None));
         };
-        let Asked { call, arguments: [a, b, c, d], wide } = asked;
+        let HostCall { call, arguments: [a, b, c, d], wide } = asked;
         let (mut memory, is_main) = (instance.memory(), process.role == Role::Main);
-        let or_in_time =
+        let on_timeout =
             |answer| match u64::try_from(wide).ok().map(|ms| after(process.paused, Duration::from_millis(ms))) {
-                Some(due) if due <= now => Served::Answered(answer),
-                until => Served::Waits(until),
+                Some(due) if due <= now => CallResult::Answered(answer),
+                until => CallResult::Waits(until),
             };
-        Ok(Served::Answered(match call {
+        Ok(CallResult::Answered(match call {
             Call::ArgsSizes => sizes(&mut memory, process.command.arguments, a, b)?,
             Call::Args => strings(&mut memory, process.command.arguments, a, b)?,
             Call::EnvironSizes => sizes(&mut memory, container.spec.env, a, b)?,
@@ -68,10 +68,10 @@ impl Agent<'_> {
             Call::Time => memory.put(c, &now.as_nanos().to_le_bytes()).map(|()| 0)?,
             Call::Write if !matches!(a, 1 | 2) => BADF,
             Call::Write => {
-                let text = piece(&mut memory, b, c)?;
+                let text = accepted_output(&mut memory, b, c)?;
                 let line = Line { time: millis(now), attempt: live.instance.attempt, text: &text };
                 if let (true, Ok(bytes)) =
-                    (is_main && !text.is_empty(), postcard::to_slice(&line, &mut [0; PIECE + 16]))
+                    (is_main && !text.is_empty(), postcard::to_slice(&line, &mut [0; MAX_WRITE_BYTES + 16]))
                 {
                     container.log.push(bytes);
                 }
@@ -79,27 +79,27 @@ impl Agent<'_> {
             }
             Call::Poll => return sleep(&mut memory, asked.arguments, process.paused, now),
             Call::Yield => 0,
-            Call::Exit => return Ok(Served::Ended((Outcome::Code(a.cast_signed()), String::new()))),
+            Call::Exit => return Ok(CallResult::Ended((Outcome::Code(a.cast_signed()), String::new()))),
             Call::SignalNext | Call::SignalWait => match live.signal.take_if(|_| is_main) {
                 Some(signal) => signal,
-                None => return Ok(or_in_time(0)),
+                None => return Ok(on_timeout(0)),
             },
             Call::Ready => {
                 live.is_ready = a != 0;
                 0
             }
-            Call::Send if d > MESSAGE => TOO_LONG,
+            Call::Send if d > MAX_MESSAGE_BYTES => TOO_LONG,
             Call::Send => {
                 let (pod, name) = (container.pod, &*memory.bytes(a, b)?);
                 let mut readers = self.containers.iter_mut().filter(|other| other.pod == pod && other.spec.has_mailbox);
                 let Some(to) = readers.find(|other| other.spec.name.as_bytes() == name) else {
-                    return Ok(Served::Answered(NOBODY));
+                    return Ok(CallResult::Answered(NO_RECIPIENT));
                 };
                 if to.mailbox.offer(memory.bytes(c, d)?) { 0 } else { FULL }
             }
             Call::Receive => match container.mailbox.first() {
                 None if is_main && live.signal.is_some() => EMPTY,
-                None => return Ok(or_in_time(EMPTY)),
+                None => return Ok(on_timeout(EMPTY)),
                 Some(message) if message.len() > b as usize => TOO_LONG,
                 Some(message) => {
                     let length = memory.put(a, message).map(|()| message.len() as i32)?;
@@ -122,8 +122,8 @@ impl Agent<'_> {
 
 /// Returns the deadline of a wait. Adds 1 ms, because the current clock tick may be nearly over and a wait must not end
 /// early.
-fn after(begun: Instant, wait: Duration) -> Instant {
-    if wait.is_zero() { begun } else { begun + wait + Duration::from_millis(1) }
+fn after(start: Instant, wait: Duration) -> Instant {
+    if wait.is_zero() { start } else { start + wait + Duration::from_millis(1) }
 }
 
 fn sizes(memory: &mut Memory<'_>, strings: &[u8], count: u32, size: u32) -> Result<i32, BadAddress> {
@@ -141,7 +141,7 @@ fn strings(memory: &mut Memory<'_>, strings: &[u8], mut pointer: u32, mut at: u3
 }
 
 /// Returns the part of a write that is accepted: at most one line. The guest calls again with the rest.
-fn piece(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::Vec<u8, PIECE>, BadAddress> {
+fn accepted_output(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::Vec<u8, MAX_WRITE_BYTES>, BadAddress> {
     let mut text = heapless::Vec::new();
     for index in 0..count.min(16) {
         let [at, length] = memory.record(buffers, index)?;
@@ -153,17 +153,17 @@ fn piece(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::
 }
 
 /// Implements `poll_oneoff` for a single clock subscription, the only supported kind.
-fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], begun: Instant, now: Instant) -> Result<Served, BadAddress> {
+fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], start: Instant, now: Instant) -> Result<CallResult, BadAddress> {
     let [subscription, event, count, done] = arguments;
     let [data_low, data_high, tag, _, _, _, low, high, _, _, flags, _] = memory.record(subscription, 0)?;
     if count != 1 || tag as u8 != 0 {
-        return Ok(Served::Answered(NOTSUP));
+        return Ok(CallResult::Answered(NOTSUP));
     }
     let nanos = u64::from(high) << 32 | u64::from(low);
-    let due = if flags & 1 == 1 { Instant::from_nanos(nanos) } else { after(begun, Duration::from_nanos(nanos)) };
+    let due = if flags & 1 == 1 { Instant::from_nanos(nanos) } else { after(start, Duration::from_nanos(nanos)) };
     if now < due {
-        return Ok(Served::Waits(Some(due)));
+        return Ok(CallResult::Waits(Some(due)));
     }
     memory.put(event, [data_low, data_high, 0, 0, 0, 0, 0, 0].map(u32::to_le_bytes).as_flattened())?;
-    memory.put(done, &1_u32.to_le_bytes()).map(|()| Served::Answered(0))
+    memory.put(done, &1_u32.to_le_bytes()).map(|()| CallResult::Answered(0))
 }

@@ -4,15 +4,15 @@ use core::convert::Infallible;
 
 use embedded_hal::digital::{InputPin, StatefulOutputPin};
 use embedded_hal::i2c::{Error as _, ErrorKind, I2c, NoAcknowledgeSource, Operation};
-use husk_mcu_wire::call::DeviceCall;
+use husk_mcu_wire::call::PeripheralCall;
 
 use crate::agent::Agent;
 use crate::memory::{BadAddress, Memory};
 
 /// Maximum number of steps and bytes in a transaction. Nothing else runs during a transaction, which takes up to 12 ms
 /// at 100 kHz.
-const STEPS: usize = 4;
-const BYTES: usize = 128;
+const MAX_STEPS: usize = 4;
+const MAX_BYTES: usize = 128;
 
 const NOT_CLAIMED: i32 = -1;
 const WRONG_DIRECTION: i32 = -2;
@@ -21,7 +21,7 @@ const NO_EDGES: i32 = -4;
 const TOO_LONG: i32 = -7;
 
 /// A peripheral that a container can claim.
-pub enum Device<'a> {
+pub enum Peripheral<'a> {
     /// An output pin. It is driven low while no container holds it.
     Output(&'a mut dyn StatefulOutputPin<Error = Infallible>),
     /// An input pin.
@@ -46,7 +46,7 @@ impl Agent<'_> {
     /// Puts the peripherals whose bits are set in `claims` into their safe state.
     pub(crate) fn release_devices(&mut self, claims: u32) {
         for (at, device) in self.hardware.devices.iter_mut().enumerate() {
-            if let (1, Device::Output(pin)) = (claims >> at & 1, device) {
+            if let (1, Peripheral::Output(pin)) = (claims >> at & 1, device) {
                 let Ok(()) = pin.set_low();
             }
         }
@@ -55,36 +55,36 @@ impl Agent<'_> {
 
 /// Serves a device call from a container that has claimed the given peripherals. A handle is an index into `claimed`.
 pub(crate) fn serve<'a, 'b: 'a>(
-    mut claimed: impl Iterator<Item = (&'static str, &'a mut Device<'b>)>,
-    call: DeviceCall,
+    mut claimed: impl Iterator<Item = (&'static str, &'a mut Peripheral<'b>)>,
+    call: PeripheralCall,
     [a, b, c, d]: [u32; 4],
     memory: &mut Memory<'_>,
 ) -> Result<i32, BadAddress> {
     let level = |Ok(is_high): Result<bool, Infallible>| i32::from(is_high);
     Ok(match call {
-        DeviceCall::Names => {
-            let mut room = memory.bytes(a, b)?.iter_mut();
+        PeripheralCall::Names => {
+            let mut buffer = memory.bytes(a, b)?.iter_mut();
             let text = claimed.flat_map(|(name, _)| name.bytes().chain(*b"\n"));
-            text.inspect(|byte| room.next().into_iter().for_each(|place| *place = *byte)).count() as i32
+            text.inspect(|byte| buffer.next().into_iter().for_each(|place| *place = *byte)).count() as i32
         }
-        DeviceCall::Open => {
+        PeripheralCall::Open => {
             let wanted = &*memory.bytes(b, c)?;
             let is_wanted = |name: &str| name.as_bytes().strip_suffix(wanted).is_some_and(|rest| rest.ends_with(b"/"));
             match (a, claimed.enumerate().find_map(|(at, (name, device))| is_wanted(name).then_some((at, device)))) {
-                (0, Some((at, Device::Output(_))))
-                | (1, Some((at, Device::Input(_))))
-                | (2, Some((at, Device::I2c(_)))) => at as i32,
-                (0, Some((_, Device::Input(_)))) | (1, Some((_, Device::Output(_)))) => WRONG_DIRECTION,
+                (0, Some((at, Peripheral::Output(_))))
+                | (1, Some((at, Peripheral::Input(_))))
+                | (2, Some((at, Peripheral::I2c(_)))) => at as i32,
+                (0, Some((_, Peripheral::Input(_)))) | (1, Some((_, Peripheral::Output(_)))) => WRONG_DIRECTION,
                 _ => NOT_CLAIMED,
             }
         }
         _ => match (call, claimed.nth(a as usize).map(|(_, device)| device)) {
-            (DeviceCall::Close, Some(_)) => 0,
-            (DeviceCall::GpioGet, Some(Device::Output(pin))) => level(pin.is_set_high()),
-            (DeviceCall::GpioGet, Some(Device::Input(pin))) => level(pin.is_high()),
-            (DeviceCall::GpioSet, Some(Device::Output(pin))) => level(pin.set_state((b != 0).into()).map(|()| false)),
-            (DeviceCall::GpioEdge, Some(Device::Input(_))) => NO_EDGES,
-            (DeviceCall::I2cTransaction, Some(Device::I2c(bus))) if b < 128 => transact(*bus, b as u8, c, d, memory)?,
+            (PeripheralCall::Close, Some(_)) => 0,
+            (PeripheralCall::GpioGet, Some(Peripheral::Output(pin))) => level(pin.is_set_high()),
+            (PeripheralCall::GpioGet, Some(Peripheral::Input(pin))) => level(pin.is_high()),
+            (PeripheralCall::GpioSet, Some(Peripheral::Output(pin))) => level(pin.set_state((b != 0).into()).map(|()| false)),
+            (PeripheralCall::GpioEdge, Some(Peripheral::Input(_))) => NO_EDGES,
+            (PeripheralCall::I2cTransaction, Some(Peripheral::I2c(bus))) if b < 128 => transact(*bus, b as u8, c, d, memory)?,
             _ => INVALID,
         },
     })
@@ -98,13 +98,13 @@ fn transact(
     count: u32,
     memory: &mut Memory<'_>,
 ) -> Result<i32, BadAddress> {
-    let mut rest = &mut [0; BYTES][..];
-    let (mut operations, mut places) = (heapless::Vec::<_, STEPS>::new(), [0; STEPS]);
+    let mut rest = &mut [0; MAX_BYTES][..];
+    let (mut operations, mut addresses) = (heapless::Vec::<_, MAX_STEPS>::new(), [0; MAX_STEPS]);
     for index in 0..count {
-        let [what, at, length] = memory.record(steps, index)?;
+        let [kind, at, length] = memory.record(steps, index)?;
         let Some(bytes) = rest.split_off_mut(..length as usize) else { return Ok(TOO_LONG) };
         bytes.copy_from_slice(memory.bytes(at, length)?);
-        let operation = match (what, length) {
+        let operation = match (kind, length) {
             (0, 1..) => Operation::Read(bytes),
             (1, _) => Operation::Write(bytes),
             _ => return Ok(INVALID),
@@ -112,7 +112,7 @@ fn transact(
         if operations.push(operation).is_err() {
             return Ok(TOO_LONG);
         }
-        places[index as usize] = at;
+        addresses[index as usize] = at;
     }
     if let Err(error) = bus.transact(address, &mut operations) {
         return Ok(match error {
@@ -125,7 +125,7 @@ fn transact(
             _ => -19,
         });
     }
-    for (operation, at) in operations.iter().zip(places) {
+    for (operation, at) in operations.iter().zip(addresses) {
         if let Operation::Read(bytes) = operation {
             memory.put(at, bytes)?;
         }

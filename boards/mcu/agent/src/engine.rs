@@ -13,10 +13,10 @@ use wasmtime::{Config, Engine, ExternType, InstancePre, Linker, Module, WasmFeat
 
 use crate::Processor;
 use crate::heap::Heap;
-use crate::instance::{self, InRoom};
+use crate::instance::{self, RegionProvider};
 
 /// A module with its imports resolved.
-pub(crate) type Program = InstancePre<InRoom>;
+pub(crate) type Program = InstancePre<RegionProvider>;
 
 /// The programs of a bundle, or the reason why they could not be loaded.
 pub(crate) type Programs = Result<&'static [Program], &'static str>;
@@ -53,7 +53,7 @@ unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<
             let Some((call, _)) = Call::named(import.module(), import.name()) else { continue };
             if let ExternType::Func(ty) = import.ty() {
                 linker.func_new_async(import.module(), import.name(), ty, move |caller, arguments, results| {
-                    Box::new(instance::ask(call, caller, arguments, results))
+                    Box::new(instance::host_call(call, caller, arguments, results))
                 })?;
             }
         }
@@ -72,6 +72,6 @@ fn engine(board: &Board) -> wasmtime::Result<Engine> {
     config.signals_based_traps(false).memory_init_cow(false);
     config.memory_reservation(0).memory_guard_size(0).memory_reservation_for_growth(0);
     config.debug_symbols(false).wasm_backtrace_max_frames(None).max_wasm_stack(board.wasm_stack);
-    config.with_host_memory(Arc::new(InRoom)).with_host_stack(Arc::new(InRoom));
+    config.with_host_memory(Arc::new(RegionProvider)).with_host_stack(Arc::new(RegionProvider));
     Engine::new(&config)
 }

@@ -4,7 +4,7 @@ use core::ops::Range;
 
 use husk_mcu_wire::message::Cause;
 
-use crate::Device;
+use crate::Peripheral;
 
 /// All hardware that the agent uses.
 pub struct Hardware<'a> {
@@ -21,7 +21,7 @@ pub struct Hardware<'a> {
     /// Watchdog that resets the board if the agent hangs.
     pub watchdog: &'a mut dyn Watchdog,
     /// Peripherals, in the order of [`Board::devices`](husk_mcu_wire::Board::devices).
-    pub devices: &'a mut [Device<'a>],
+    pub devices: &'a mut [Peripheral<'a>],
 }
 
 /// Fault handling and reset.

@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicPtr, Ordering::Relaxed};
 use core::task::{Context, Poll, Waker};
 
 use husk_core::io::{Outcome, Trap};
-use husk_mcu_wire::admission::{GUARD, Room};
+use husk_mcu_wire::admission::{GUARD, Region};
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::message::Cause;
 use wasmtime::{
@@ -27,11 +27,11 @@ use crate::memory::Memory;
 const CANARY: u32 = 0x6875_736b;
 
 /// Outcome of an instance, with a message if it did not exit by itself.
-pub(crate) type Ended = (Outcome, String);
+pub(crate) type Termination = (Outcome, String);
 
 /// A host call made by a guest.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct HostCall {
     pub(crate) call: Call,
     pub(crate) arguments: [u32; 4],
     /// The 64-bit argument, if the call has one.
@@ -41,13 +41,13 @@ pub(crate) struct Asked {
 /// State shared between the agent and the code that runs in the instance's region.
 #[derive(Default)]
 pub(crate) struct Shared {
-    room: Room,
+    region: Region,
     /// Size of the linear memory in bytes.
     pub(crate) size: usize,
     /// Linear memory size that was requested and denied.
     refused: Option<usize>,
     /// The pending host call.
-    pub(crate) asked: Option<Asked>,
+    pub(crate) pending_call: Option<HostCall>,
     /// Return value of the host call, delivered when the guest resumes.
     pub(crate) answer: i32,
     /// Fuel that remained at the last host call.
@@ -55,14 +55,14 @@ pub(crate) struct Shared {
 }
 
 /// Future that runs an instance. Yields the exit code or the trap; `Err(None)` is an engine error other than a trap.
-type Life = Pin<Box<dyn Future<Output = Result<i32, Option<wasmtime::Trap>>>>>;
+type InstanceFuture = Pin<Box<dyn Future<Output = Result<i32, Option<wasmtime::Trap>>>>>;
 
 /// A module instance. It must be released with [`end`](Self::end).
 pub(crate) struct Instance {
     pub(crate) shared: Shared,
     heap: &'static Heap,
     /// `None` after the future was abandoned.
-    life: Option<ManuallyDrop<Life>>,
+    future: Option<ManuallyDrop<InstanceFuture>>,
     /// Remaining fuel, according to what has been charged so far.
     fuel: u64,
     slice: u32,
@@ -77,36 +77,36 @@ impl Instance {
     pub(crate) unsafe fn new(
         processor: &dyn Processor,
         (program, function): (&'static Program, &'static str),
-        room: Room,
+        region: Region,
         (fuel, slice): (u64, u32),
     ) -> Self {
         // SAFETY: guaranteed by the caller. Zeroing the memory removes the data of its previous user.
         let heap = unsafe {
-            (room.memory.start as *mut u8).write_bytes(0, room.memory.len());
-            guard(&room).write([CANARY; _]);
-            Heap::at(room.heap.clone())
+            (region.memory.start as *mut u8).write_bytes(0, region.memory.len());
+            guard(&region).write([CANARY; _]);
+            Heap::at(region.heap.clone())
         };
-        let mut instance = Self { shared: Shared { room, ..Shared::default() }, heap, life: None, fuel, slice };
+        let mut instance = Self { shared: Shared { region, ..Shared::default() }, heap, future: None, fuel, slice };
         // On failure the future stays `None`, which the first slice reports.
-        let _ = instance.enter(processor, &mut |life| {
-            *life = Some(ManuallyDrop::new(Box::pin(async move {
-                live(program, function, fuel, slice).await.map_err(|error| error.downcast_ref().copied())
+        let _ = instance.enter(processor, &mut |future| {
+            *future = Some(ManuallyDrop::new(Box::pin(async move {
+                run_guest(program, function, fuel, slice).await.map_err(|error| error.downcast_ref().copied())
             })));
         });
         instance
     }
 
     /// Runs the instance until it makes a host call or its slice ends. Returns the fuel consumed.
-    pub(crate) fn run(&mut self, processor: &dyn Processor) -> Result<u64, Ended> {
+    pub(crate) fn run(&mut self, processor: &dyn Processor) -> Result<u64, Termination> {
         let mut polled = Poll::Ready(Err(None));
-        let entered = self.enter(processor, &mut |life| {
-            if let Some(life) = life {
-                polled = life.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let entered = self.enter(processor, &mut |future| {
+            if let Some(future) = future {
+                polled = future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
             }
         });
-        let limit = self.shared.room.memory.len();
-        let (trap, words) = match (entered, polled, self.shared.refused) {
-            (Ok(()), Poll::Pending, _) => return Ok(self.burnt()),
+        let limit = self.shared.region.memory.len();
+        let (trap, message) = match (entered, polled, self.shared.refused) {
+            (Ok(()), Poll::Pending, _) => return Ok(self.fuel_consumed()),
             (Ok(()), Poll::Ready(Ok(code)), _) => return Err((Outcome::Code(code), String::new())),
             (Err(Cause::StackOverflow), ..) => (Trap::Fault, "fiber stack overflow".into()),
             (.., Some(wanted)) => (Trap::OutOfMemory, format!("requested {wanted} bytes of memory, limit is {limit}")),
@@ -115,13 +115,13 @@ impl Instance {
             (_, Poll::Ready(Err(Some(trap))), _) => (kind_of(trap), trap.to_string()),
             _ => (Trap::Unreachable, "engine error".into()),
         };
-        Err((Outcome::Trap(trap), words))
+        Err((Outcome::Trap(trap), message))
     }
 
     /// Returns the fuel consumed since the last call. The store reports fuel only at host calls, so a preempted guest
     /// is charged a full slice, and the difference is corrected at its next host call.
-    fn burnt(&mut self) -> u64 {
-        let left = match self.shared.asked {
+    fn fuel_consumed(&mut self) -> u64 {
+        let left = match self.shared.pending_call {
             Some(_) => self.shared.fuel.min(self.fuel),
             None => self.fuel.saturating_sub(self.slice.into()),
         };
@@ -130,38 +130,38 @@ impl Instance {
 
     /// Terminates the instance, wherever it is suspended.
     pub(crate) fn end(mut self, processor: &dyn Processor) {
-        let _ = self.enter(processor, &mut |life| drop(life.take().map(ManuallyDrop::into_inner)));
+        let _ = self.enter(processor, &mut |future| drop(future.take().map(ManuallyDrop::into_inner)));
     }
 
     pub(crate) fn memory(&mut self) -> Memory<'_> {
         // SAFETY: the memory is in the instance's region, and the guest does not run while it is borrowed.
-        Memory(unsafe { core::slice::from_raw_parts_mut(self.shared.room.memory.start as *mut u8, self.shared.size) })
+        Memory(unsafe { core::slice::from_raw_parts_mut(self.shared.region.memory.start as *mut u8, self.shared.size) })
     }
 
     fn enter(
         &mut self,
         processor: &dyn Processor,
-        work: &mut dyn FnMut(&mut Option<ManuallyDrop<Life>>),
+        work: &mut dyn FnMut(&mut Option<ManuallyDrop<InstanceFuture>>),
     ) -> Result<(), Cause> {
-        let guard = guard(&self.shared.room);
+        let guard = guard(&self.shared.region);
         RUNNING.store(&raw mut self.shared, Relaxed);
         // SAFETY: `work` touches only the instance's region, and the future, the only reference into it, is forgotten
         // after an error.
         let done =
-            self.heap.within(|| unsafe { processor.attempt(Some(guard as usize), &mut || work(&mut self.life)) });
+            self.heap.within(|| unsafe { processor.attempt(Some(guard as usize), &mut || work(&mut self.future)) });
         // SAFETY: the guard is in the instance's region.
-        let is_whole = unsafe { &*guard }.iter().all(|word| *word == CANARY);
-        let done = if is_whole { done } else { Err(Cause::StackOverflow) };
+        let is_intact = unsafe { &*guard }.iter().all(|word| *word == CANARY);
+        let done = if is_intact { done } else { Err(Cause::StackOverflow) };
         if done.is_err() {
-            self.life = None;
+            self.future = None;
             TLS.iter().for_each(|slot| slot.store(null_mut(), Relaxed));
         }
         done
     }
 }
 
-fn guard(room: &Room) -> *mut [u32; GUARD / 4] {
-    room.heap.end as *mut _
+fn guard(region: &Region) -> *mut [u32; GUARD / 4] {
+    region.heap.end as *mut _
 }
 
 /// Classifies a trap in the same way as on gateways (STATE-07).
@@ -177,8 +177,8 @@ fn kind_of(trap: wasmtime::Trap) -> Trap {
 
 // The code below runs in the instance's region.
 
-async fn live(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmtime::Result<i32> {
-    let mut store = Store::try_new(program.module().engine(), InRoom)?;
+async fn run_guest(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmtime::Result<i32> {
+    let mut store = Store::try_new(program.module().engine(), RegionProvider)?;
     store.limiter(|limiter| limiter);
     store.set_fuel(fuel)?;
     store.fuel_async_yield_interval(Some(slice.into()))?;
@@ -190,15 +190,15 @@ async fn live(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmt
 }
 
 /// Implements every import: passes the call to the main loop and yields until it is served.
-pub(crate) async fn ask(
+pub(crate) async fn host_call(
     call: Call,
-    caller: Caller<'_, InRoom>,
-    given: &[Val],
+    caller: Caller<'_, RegionProvider>,
+    params: &[Val],
     results: &mut [Val],
 ) -> wasmtime::Result<()> {
-    let arguments = core::array::from_fn(|at| given.get(at).and_then(Val::i32).unwrap_or_default().cast_unsigned());
-    let (wide, fuel) = (given.iter().find_map(Val::i64).unwrap_or_default(), caller.get_fuel()?);
-    shared(|shared| (shared.asked, shared.fuel) = (Some(Asked { call, arguments, wide }), fuel));
+    let arguments = core::array::from_fn(|at| params.get(at).and_then(Val::i32).unwrap_or_default().cast_unsigned());
+    let (wide, fuel) = (params.iter().find_map(Val::i64).unwrap_or_default(), caller.get_fuel()?);
+    shared(|shared| (shared.pending_call, shared.fuel) = (Some(HostCall { call, arguments, wide }), fuel));
     embassy_futures::yield_now().await;
     results.fill(Val::I32(shared(|shared| shared.answer)));
     Ok(())
@@ -206,16 +206,16 @@ pub(crate) async fn ask(
 
 static RUNNING: AtomicPtr<Shared> = AtomicPtr::new(null_mut());
 
-fn shared<T>(look: impl FnOnce(&mut Shared) -> T) -> T {
+fn shared<T>(access: impl FnOnce(&mut Shared) -> T) -> T {
     // SAFETY: this is called only within `enter`, which sets the pointer and does not access the target meanwhile.
-    look(unsafe { &mut *RUNNING.load(Relaxed) })
+    access(unsafe { &mut *RUNNING.load(Relaxed) })
 }
 
 /// Provides wasmtime with the memory and stack of the running instance. An instance has one memory, and one fiber at a
 /// time.
-pub(crate) struct InRoom;
+pub(crate) struct RegionProvider;
 
-impl ResourceLimiter for InRoom {
+impl ResourceLimiter for RegionProvider {
     fn memory_growing(&mut self, _: usize, wanted: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
         // Growth beyond the module's own maximum fails without a trap, as WebAssembly specifies.
         let is_allowed = maximum.is_none_or(|maximum| wanted <= maximum);
@@ -232,7 +232,7 @@ impl ResourceLimiter for InRoom {
 }
 
 // SAFETY: the region's memory is zeroed and never moves, and the limiter checks every size first.
-unsafe impl MemoryCreator for InRoom {
+unsafe impl MemoryCreator for RegionProvider {
     fn new_memory(
         &self,
         _: MemoryType,
@@ -247,13 +247,13 @@ unsafe impl MemoryCreator for InRoom {
 }
 
 // SAFETY: as for `MemoryCreator`.
-unsafe impl LinearMemory for InRoom {
+unsafe impl LinearMemory for RegionProvider {
     fn byte_size(&self) -> usize {
         shared(|shared| shared.size)
     }
 
     fn byte_capacity(&self) -> usize {
-        shared(|shared| shared.room.memory.len())
+        shared(|shared| shared.region.memory.len())
     }
 
     fn grow_to(&mut self, size: usize) -> wasmtime::Result<()> {
@@ -262,29 +262,29 @@ unsafe impl LinearMemory for InRoom {
     }
 
     fn as_ptr(&self) -> *mut u8 {
-        shared(|shared| shared.room.memory.start as *mut u8)
+        shared(|shared| shared.region.memory.start as *mut u8)
     }
 }
 
 // SAFETY: the region's stack is aligned and used by nothing else.
-unsafe impl StackCreator for InRoom {
+unsafe impl StackCreator for RegionProvider {
     fn new_stack(&self, _: usize, _: bool) -> wasmtime::Result<Box<dyn StackMemory>> {
         Ok(Box::new(Self))
     }
 }
 
 // SAFETY: as for `StackCreator`.
-unsafe impl StackMemory for InRoom {
+unsafe impl StackMemory for RegionProvider {
     fn top(&self) -> *mut u8 {
         self.range().end as *mut u8
     }
 
     fn range(&self) -> Range<usize> {
-        shared(|shared| shared.room.stack.clone())
+        shared(|shared| shared.region.stack.clone())
     }
 
     fn guard_range(&self) -> Range<*mut u8> {
-        shared(|shared| guard(&shared.room).cast()..shared.room.stack.start as *mut u8)
+        shared(|shared| guard(&shared.region).cast()..shared.region.stack.start as *mut u8)
     }
 }
 

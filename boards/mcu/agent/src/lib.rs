@@ -21,16 +21,16 @@ mod hardware;
 mod heap;
 mod instance;
 mod memory;
-mod orders;
+mod actions;
 mod pods;
 mod requests;
 mod slots;
 mod state;
-mod turns;
+mod scheduler;
 
 #[doc(hidden)]
 pub use agent::Tables;
-pub use devices::{Bus, Device};
+pub use devices::{Bus, Peripheral};
 pub use hardware::{Clock, Console, Flash, FlashError, Hardware, Processor, Watchdog};
 pub use husk_mcu_wire as wire;
 

@@ -7,7 +7,7 @@ use husk_core::cpu::{self, CpuShare};
 use husk_core::io::{Hook, InstanceRef, PodUid};
 use husk_core::spec::ProbeKind;
 use husk_mcu_wire::Ring;
-use husk_mcu_wire::admission::Room;
+use husk_mcu_wire::admission::Region;
 use husk_mcu_wire::manifest::{self, Command, Cpu};
 
 use crate::instance::Instance;
@@ -34,7 +34,7 @@ pub(crate) struct Container {
     pub(crate) number: u8,
     pub(crate) spec: manifest::Container<'static>,
     /// Start addresses of the memory regions for the main process and for hooks.
-    pub(crate) rooms: (usize, usize),
+    pub(crate) regions: (usize, usize),
     pub(crate) log: Ring<'static>,
     pub(crate) mailbox: Ring<'static>,
     pub(crate) live: Option<Live>,
@@ -58,7 +58,7 @@ pub(crate) struct Process {
     pub(crate) container: usize,
     pub(crate) role: Role,
     pub(crate) command: Command<'static>,
-    pub(crate) room: Room,
+    pub(crate) region: Region,
     pub(crate) instance: Option<Instance>,
     /// Time at which the last slice ended.
     pub(crate) paused: Instant,

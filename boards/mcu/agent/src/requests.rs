@@ -6,11 +6,11 @@ use husk_mcu_wire::Ring;
 use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
 use husk_mcu_wire::manifest::{MAX_PODS, Manifest};
-use husk_mcu_wire::message::{Cause, Refusal, Request, Response, Running, Standing, Subject, Summary, Usage};
+use husk_mcu_wire::message::{Cause, Refusal, Request, Response, Running, PodAdmissionState, Subject, Summary, Usage};
 
 use crate::agent::{Agent, millis};
 use crate::pods::{Pod, Role};
-use crate::slots::Course;
+use crate::slots::UpdateState;
 use crate::state::write;
 
 impl Agent<'_> {
@@ -31,14 +31,14 @@ impl Agent<'_> {
         let response = request.ok_or(Refusal::NotUnderstood).and_then(|request| self.respond(request));
         let mut line = [0; MAX_FRAME];
         let bytes = frame::write(sequence, &response.unwrap_or_else(Response::Refused), &mut line);
-        let begun = self.hardware.clock.now();
+        let start = self.hardware.clock.now();
         for byte in bytes.unwrap_or_default() {
             self.hardware.console.write(*byte);
         }
         if let Some(Request::Reset) = request {
             self.reset(Cause::Requested);
         }
-        self.hardware.clock.now() - begun
+        self.hardware.clock.now() - start
     }
 
     fn respond(&mut self, request: Request<'_>) -> Result<Response<'_>, Refusal> {
@@ -64,11 +64,11 @@ impl Agent<'_> {
     fn delete(&mut self, number: u8, grace_seconds: Option<u32>) -> Result<(), Refusal> {
         self.object(number)?;
         match self.pod(number).map(|pod| pod.uid.clone()) {
-            Ok(pod) => self.tell(Input::DeleteRequested { pod, grace_seconds: grace_seconds.map(i64::from) }),
+            Ok(pod) => self.send_input(Input::DeleteRequested { pod, grace_seconds: grace_seconds.map(i64::from) }),
             Err(_) if self.slots.is_deleted(number) => {}
             Err(_) => self.forget(number),
         }
-        self.carry_out();
+        self.execute_actions();
         self.save_records();
         Ok(())
     }
@@ -83,11 +83,11 @@ impl Agent<'_> {
     }
 
     #[inline(never)]
-    fn read(&mut self, subject: Subject, anew: bool) -> Result<&[u8], Refusal> {
-        let tail = |ring: &Ring<'_>, room| write(&(ring.gone(), ring.bytes()), room);
-        let written = match (subject, self.shown.take()) {
+    fn read(&mut self, subject: Subject, is_first_part: bool) -> Result<&[u8], Refusal> {
+        let tail = |ring: &Ring<'_>, buffer| write(&(ring.gone(), ring.bytes()), buffer);
+        let written = match (subject, self.cached_response.take()) {
             (Subject::Object(pod), _) => return self.object(pod),
-            (_, shown) if !anew => Some(shown.filter(|shown| shown.0 == subject).ok_or(Refusal::Interrupted)?.1),
+            (_, shown) if !is_first_part => Some(shown.filter(|shown| shown.0 == subject).ok_or(Refusal::Interrupted)?.1),
             (Subject::Summary, _) => write(&self.summary(), self.scratch),
             (Subject::Record(pod), _) => {
                 let uid = self.pod(pod)?.uid.clone();
@@ -102,7 +102,7 @@ impl Agent<'_> {
             (Subject::Events, _) => tail(&self.events, self.scratch),
         };
         let length = written.ok_or(Refusal::TooBig)?;
-        self.shown = Some((subject, length));
+        self.cached_response = Some((subject, length));
         Ok(&self.scratch[..length])
     }
 
@@ -115,18 +115,18 @@ impl Agent<'_> {
             slept: self.slept,
             heap_peak: self.heap.peak.get() as u32,
             stack_peak: self.hardware.processor.stack_peak() as u32,
-            written: self.wear.written,
-            bundle: self.manifest.as_ref().map(|manifest| self.summary_of(manifest)),
+            written: self.write_budget.written,
+            bundle: self.manifest.as_ref().map(|manifest| self.bundle_summary(manifest)),
         }
     }
 
-    fn summary_of(&self, manifest: &Manifest<'_>) -> Running {
+    fn bundle_summary(&self, manifest: &Manifest<'_>) -> Running {
         let mut admission = Admission::new(self.board, self.engine_heap);
         let pods = (0..MAX_PODS as u8).zip(manifest.pods.iter()).map(|(number, wanted)| {
             match (admission.admit(&wanted, &mut |_, _| {}), self.pod(number)) {
-                (Err(rejection), _) if !self.slots.is_deleted(number) => Standing::Rejected(rejection),
-                (_, Ok(pod)) if self.node.status(&pod.uid).is_some() => Standing::Admitted(pod.revision),
-                _ => Standing::Gone,
+                (Err(rejection), _) if !self.slots.is_deleted(number) => PodAdmissionState::Rejected(rejection),
+                (_, Ok(pod)) if self.node.status(&pod.uid).is_some() => PodAdmissionState::Admitted(pod.revision),
+                _ => PodAdmissionState::Gone,
             }
         });
         let usage = self.processes.iter().filter(|process| process.role == Role::Main).filter_map(|process| {
@@ -142,7 +142,7 @@ impl Agent<'_> {
             name: manifest.name.into(),
             slot: self.slots.active,
             generation: self.slots.generation,
-            is_settled: self.course == Course::Settled,
+            is_settled: self.update_state == UpdateState::Settled,
             fuel_per_second: self.fuel_per_second,
             pods: pods.collect(),
             usage: usage.collect(),

@@ -15,7 +15,7 @@ use crate::FlashError;
 use crate::agent::Agent;
 
 /// Milliseconds for which pods must stay Ready. A pod without probes is briefly Ready even if it then crashes.
-const STEADY: u64 = 3000;
+const MIN_READY_MS: u64 = 3000;
 
 /// Persistent state that selects the active bundle.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,10 +38,10 @@ enum Trial {
 
 /// State of the A/B update. Times are readings of the hardware clock.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Course {
+pub(crate) enum UpdateState {
     Settled,
-    Trying { until: u64, ready_since: Option<u64> },
-    Leaving,
+    OnTrial { until: u64, ready_since: Option<u64> },
+    ShuttingDown,
 }
 
 impl Slots {
@@ -75,7 +75,7 @@ impl Agent<'_> {
             }
             Trial::Due(_) | Trial::Begun => {
                 self.slots = before.switched(Trial::None);
-                self.note(NodeEvent::RolledBack);
+                self.record_event(NodeEvent::RolledBack);
             }
         }
         // If the active bundle is corrupt, fall back to the other slot.
@@ -83,13 +83,13 @@ impl Agent<'_> {
         (self.slots, bundle) = [self.slots, self.slots.switched(Trial::None)].into_iter().find_map(|slots| {
             let verified = self.verify(slots.active);
             if let Some(error) = verified.err().filter(|error| *error != BundleError::NoBundle) {
-                self.note(NodeEvent::BundleRefused(slots.active, error));
+                self.record_event(NodeEvent::BundleRefused(slots.active, error));
             }
             Some((slots, verified.ok()?))
         })?;
         if self.slots.trial == Trial::Begun {
-            self.course =
-                Course::Trying { until: self.hardware.clock.now() + u64::from(seconds) * 1000, ready_since: None };
+            self.update_state =
+                UpdateState::OnTrial { until: self.hardware.clock.now() + u64::from(seconds) * 1000, ready_since: None };
         } else if self.slots != before {
             let _ = self.save_slots(self.slots);
         }
@@ -107,7 +107,7 @@ impl Agent<'_> {
 
     pub(crate) fn begin_upload(&mut self, length: usize) -> Result<(), Refusal> {
         let slot = self.board.slot(self.slots.active.other());
-        if self.course != Course::Settled {
+        if self.update_state != UpdateState::Settled {
             return Err(Refusal::Busy);
         } else if length > slot.len() {
             return Err(Refusal::TooBig);
@@ -147,35 +147,35 @@ impl Agent<'_> {
             next.deleted[self.slots.active as usize] |= 1 << pod.number;
         }
         self.save_slots(next)?;
-        self.leave();
+        self.shut_down_for_update();
         Ok(())
     }
 
     /// Persistently marks a pod as deleted.
     pub(crate) fn forget(&mut self, pod: u8) {
-        if self.course != Course::Leaving {
+        if self.update_state != UpdateState::ShuttingDown {
             self.slots.deleted[self.slots.active as usize] |= 1 << pod;
             let _ = self.save_slots(self.slots);
         }
     }
 
     /// Advances a trial or an update that is in progress.
-    pub(crate) fn steer(&mut self) {
-        match self.course {
-            Course::Leaving if self.node.pods().next().is_none() => self.reset(Cause::Update),
-            Course::Settled | Course::Leaving => {}
-            Course::Trying { until, ready_since } => {
+    pub(crate) fn advance_update(&mut self) {
+        match self.update_state {
+            UpdateState::ShuttingDown if self.node.pods().next().is_none() => self.reset(Cause::Update),
+            UpdateState::Settled | UpdateState::ShuttingDown => {}
+            UpdateState::OnTrial { until, ready_since } => {
                 let now = self.hardware.clock.now();
                 match self.is_ready().then(|| ready_since.unwrap_or(now)) {
-                    None if now >= until => self.leave(),
-                    Some(since) if now >= since + STEADY => {
-                        (self.slots.trial, self.course) = (Trial::None, Course::Settled);
+                    None if now >= until => self.shut_down_for_update(),
+                    Some(since) if now >= since + MIN_READY_MS => {
+                        (self.slots.trial, self.update_state) = (Trial::None, UpdateState::Settled);
                         match self.save_slots(self.slots) {
-                            Ok(()) => self.note(NodeEvent::BundleAccepted),
-                            Err(FlashError) => self.leave(),
+                            Ok(()) => self.record_event(NodeEvent::BundleAccepted),
+                            Err(FlashError) => self.shut_down_for_update(),
                         }
                     }
-                    ready_since => self.course = Course::Trying { until, ready_since },
+                    ready_since => self.update_state = UpdateState::OnTrial { until, ready_since },
                 }
             }
         }
@@ -183,8 +183,8 @@ impl Agent<'_> {
 
     /// Restarts the Ready period of a trial after a container exit, even if the container restarts before the next
     /// check.
-    pub(crate) fn unsettle(&mut self) {
-        if let Course::Trying { ready_since, .. } = &mut self.course {
+    pub(crate) fn reset_ready_period(&mut self) {
+        if let UpdateState::OnTrial { ready_since, .. } = &mut self.update_state {
             *ready_since = None;
         }
     }
@@ -198,11 +198,11 @@ impl Agent<'_> {
         self.manifest.is_some_and(|manifest| ready.count() + deleted == manifest.pods.iter().count())
     }
 
-    fn leave(&mut self) {
-        (self.course, self.upload) = (Course::Leaving, None);
+    fn shut_down_for_update(&mut self) {
+        (self.update_state, self.upload) = (UpdateState::ShuttingDown, None);
         for at in 0..self.pods.len() {
-            self.tell(Input::DeleteRequested { pod: self.pods[at].uid.clone(), grace_seconds: None });
-            self.carry_out();
+            self.send_input(Input::DeleteRequested { pod: self.pods[at].uid.clone(), grace_seconds: None });
+            self.execute_actions();
         }
     }
 

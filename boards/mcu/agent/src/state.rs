@@ -15,7 +15,7 @@ use sequential_storage::map::{MapConfig, MapStorage, SerializationError, Value};
 
 use crate::agent::Agent;
 use crate::pods::Pod;
-use crate::slots::{Course, Slots};
+use crate::slots::{UpdateState, Slots};
 use crate::{Flash, FlashError, Watchdog};
 
 /// Log key of [`Slots`]. The key of a pod record is the pod's index among the admitted pods.
@@ -29,7 +29,7 @@ const BURST: u64 = 64 << 10;
 
 /// Rate limiter for flash writes.
 #[derive(Default)]
-pub(crate) struct Wear {
+pub(crate) struct WriteBudget {
     /// Bytes written since boot.
     pub(crate) written: u64,
     /// Time in milliseconds at which all writes so far would have completed at [`RATE`].
@@ -38,7 +38,7 @@ pub(crate) struct Wear {
     next: usize,
 }
 
-impl Wear {
+impl WriteBudget {
     fn allows(&self, now: u64) -> bool {
         self.paid_at < now + BURST * 1000 / RATE
     }
@@ -50,14 +50,14 @@ impl Wear {
 }
 
 /// Serializes `value` with postcard. Returns the length, or `None` if it does not fit.
-pub(crate) fn write(value: &impl serde::Serialize, room: &mut [u8]) -> Option<usize> {
-    postcard::to_slice(value, room).ok().map(|bytes| bytes.len())
+pub(crate) fn write(value: &impl serde::Serialize, buffer: &mut [u8]) -> Option<usize> {
+    postcard::to_slice(value, buffer).ok().map(|bytes| bytes.len())
 }
 
 impl Agent<'_> {
     /// Saves the records that have changed. Transitions that occur once in a pod's life are never deferred.
     pub(crate) fn save_records(&mut self) {
-        for at in (self.wear.next..self.pods.len()).chain(0..self.wear.next) {
+        for at in (self.write_budget.next..self.pods.len()).chain(0..self.write_budget.next) {
             let pod = &self.pods[at];
             let is_final = || {
                 pod.is_urgent
@@ -65,8 +65,8 @@ impl Agent<'_> {
                     || self.node.status(&pod.uid).is_some_and(|now| now.phase.is_terminal())
             };
             if pod.is_unsaved
-                && self.course != Course::Leaving
-                && (self.wear.allows(self.hardware.clock.now()) || is_final())
+                && self.update_state != UpdateState::ShuttingDown
+                && (self.write_budget.allows(self.hardware.clock.now()) || is_final())
             {
                 self.save_record(at);
             }
@@ -75,11 +75,11 @@ impl Agent<'_> {
 
     #[inline(never)]
     fn save_record(&mut self, pod: usize) {
-        (self.pods[pod].is_unsaved, self.pods[pod].is_urgent, self.wear.next) = (false, false, pod + 1);
+        (self.pods[pod].is_unsaved, self.pods[pod].is_urgent, self.write_budget.next) = (false, false, pod + 1);
         let Pod { uid, number, .. } = &self.pods[pod];
         if !self.slots.is_deleted(*number) {
             let uid = uid.clone();
-            let _ = self.store(pod as u8, &|node, room| node.write_record(&uid, room));
+            let _ = self.store(pod as u8, &|node, buffer| node.write_record(&uid, buffer));
         }
     }
 
@@ -91,7 +91,7 @@ impl Agent<'_> {
     }
 
     pub(crate) fn save_slots(&mut self, slots: Slots) -> Result<(), FlashError> {
-        self.store(SLOTS, &|_, room| write(&slots, room))
+        self.store(SLOTS, &|_, buffer| write(&slots, buffer))
     }
 
     pub(crate) fn read_slots(&mut self) -> Option<Slots> {
@@ -107,13 +107,13 @@ impl Agent<'_> {
     /// Stores a value. If the log is corrupt or full, erases it and rewrites all state.
     fn store(&mut self, key: u8, value: Write<'_>) -> Result<(), FlashError> {
         let Err(error) = self.append(key, value) else { return Ok(()) };
-        self.note(NodeEvent::StateFailed);
+        self.record_event(NodeEvent::StateFailed);
         if !matches!(error, Error::Corrupted { .. } | Error::FullStorage) {
             return Err(FlashError);
         }
         let slots = self.slots;
         block_on(self.log().0.erase_all())
-            .and_then(|()| self.append(SLOTS, &|_, room| write(&slots, room)))
+            .and_then(|()| self.append(SLOTS, &|_, buffer| write(&slots, buffer)))
             .and_then(|()| self.append(key, value))
             .map(|()| self.pods.iter_mut().for_each(|pod| pod.is_unsaved = true))
             .map_err(|_| FlashError)
@@ -122,14 +122,14 @@ impl Agent<'_> {
     #[inline(never)]
     fn append(&mut self, key: u8, value: Write<'_>) -> Result<(), Error<NorFlashErrorKind>> {
         let (mut log, scratch, node) = self.log();
-        let stored = block_on(log.store_item(scratch, &key, &Written(value, node)));
+        let stored = block_on(log.store_item(scratch, &key, &DirectValue(value, node)));
         let bytes = log.flash().written;
-        self.wear.add(self.hardware.clock.now(), bytes);
+        self.write_budget.add(self.hardware.clock.now(), bytes);
         stored
     }
 
     fn log(&mut self) -> (Log<'_>, &mut [u8], &Node) {
-        self.shown = None;
+        self.cached_response = None;
         let place = self.board.state();
         // Without the cache, compacting a full sector would read the whole sector for each record in it.
         let cache = Cache::new(Uncached, Uncached, ArrayKeyPointers::new());
@@ -143,9 +143,9 @@ type Log<'a> = MapStorage<u8, Sectors<'a>, Cache<Uncached, Uncached, ArrayKeyPoi
 type Write<'a> = &'a dyn Fn(&Node, &mut [u8]) -> Option<usize>;
 
 /// A value that is serialized directly into the log's buffer.
-struct Written<'a>(Write<'a>, &'a Node);
+struct DirectValue<'a>(Write<'a>, &'a Node);
 
-impl Value<'_> for Written<'_> {
+impl Value<'_> for DirectValue<'_> {
     fn serialize_into(&self, buffer: &mut [u8]) -> Result<usize, SerializationError> {
         self.0(self.1, buffer).ok_or(SerializationError::BufferTooSmall)
     }

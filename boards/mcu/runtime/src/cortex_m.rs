@@ -20,7 +20,7 @@ use crate::Core;
 use crate::faults::{self, STACK_GUARD};
 
 /// Timeout of the [`Ticks`] watchdog in milliseconds.
-const PATIENCE: u64 = 8000;
+const WATCHDOG_TIMEOUT_MS: u64 = 8000;
 
 static mut HANDLER_STACK: [u64; 96] = [0; _];
 static MILLIS: Mutex<Cell<u64>> = Mutex::new(Cell::new(0));
@@ -34,7 +34,7 @@ static RECEIVED: Mutex<RefCell<Deque<u8, MAX_FRAME>>> = Mutex::new(RefCell::new(
 pub fn start(hertz: u32, console_interrupt: usize) {
     let mut core = cortex_m::Peripherals::take().expect("started once");
     faults::paint_stack();
-    forbid(0, Some(faults::stack().start), STACK_GUARD);
+    deny_access(0, Some(faults::stack().start), STACK_GUARD);
     // SAFETY: the stack pointer keeps its value, and all memory except the guards stays accessible.
     unsafe {
         let top = (&raw mut HANDLER_STACK).add(1);
@@ -86,7 +86,7 @@ impl Watchdog for Ticks {
 fn SysTick() {
     with(|cs| {
         MILLIS.borrow(cs).update(|millis| millis + 1);
-        if Ticks.now() > FED.borrow(cs).get() + PATIENCE {
+        if Ticks.now() > FED.borrow(cs).get() + WATCHDOG_TIMEOUT_MS {
             Core.reset(Cause::Watchdog);
         }
     });
@@ -113,16 +113,16 @@ unsafe fn HardFault() -> ! {
             Core.reset(cause);
         }
         // Return from the exception as if `give_up` had been interrupted at its first instruction.
-        let way_out = faults::fault(cause);
-        let frame = (way_out as *mut [usize; 8]).sub(1);
-        frame.write([way_out, 0, 0, 0, 0, 0, give_up as *const () as usize & !1, THUMB]);
+        let recovery_sp = faults::fault(cause);
+        let frame = (recovery_sp as *mut [usize; 8]).sub(1);
+        frame.write([recovery_sp, 0, 0, 0, 0, 0, give_up as *const () as usize & !1, THUMB]);
         let top = (&raw mut HANDLER_STACK).add(1);
         asm!("msr PSP, {}", "msr MSP, {}", "bx {}", in(reg) frame, in(reg) top, in(reg) TO_THREAD, options(noreturn));
     }
 }
 
 /// Configures an MPU region to deny access. `size` must be a power of two, and `address` a multiple of it.
-fn forbid(region: u32, address: Option<usize>, size: usize) {
+fn deny_access(region: u32, address: Option<usize>, size: usize) {
     // SAFETY: no data is stored in the guarded range.
     unsafe {
         let mpu = &*MPU::PTR;
@@ -138,20 +138,20 @@ fn forbid(region: u32, address: Option<usize>, size: usize) {
 }
 
 pub(crate) fn guard(address: Option<usize>) {
-    forbid(1, address, GUARD);
+    deny_access(1, address, GUARD);
 }
 
 pub(crate) fn reset() -> ! {
     SCB::sys_reset()
 }
 
-/// Runs `work` and returns `true`. Returns `false` if [`give_up`] is called with the value stored in `way_out`.
+/// Runs `work` and returns `true`. Returns `false` if [`give_up`] is called with the value stored in `recovery_sp`.
 #[unsafe(naked)]
-pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *mut usize) -> bool {
+pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), recovery_sp: *mut usize) -> bool {
     naked_asm!("push {{r3-r11, lr}}", "str sp, [r1]", "bl {}", "movs r0, #1", "pop {{r3-r11, pc}}", sym faults::call)
 }
 
 #[unsafe(naked)]
-pub(crate) unsafe extern "C" fn give_up(way_out: usize) -> ! {
+pub(crate) unsafe extern "C" fn give_up(recovery_sp: usize) -> ! {
     naked_asm!("mov sp, r0", "cpsie i", "movs r0, #0", "pop {{r3-r11, pc}}")
 }

@@ -16,7 +16,7 @@ use semihosting::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 #[macro_export]
 macro_rules! run_emulated {
     ($board:expr, $flash:expr, $console:expr, $timer:expr) => {{
-        use husk_mcu::{Device, Hardware, wire::message::Cause};
+        use husk_mcu::{Peripheral, Hardware, wire::message::Cause};
         use $crate::emulated::{FileFlash, Lm75, Wire};
         let (mut led, mut button, mut sensor) = (Wire, Wire, Lm75::default());
         let hardware = Hardware {
@@ -26,14 +26,14 @@ macro_rules! run_emulated {
             flash: &mut FileFlash::open(&$board, $flash),
             console: &mut $console,
             watchdog: &mut $timer,
-            devices: &mut [Device::Output(&mut led), Device::Input(&mut button), Device::I2c(&mut sensor)],
+            devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut sensor)],
         };
         husk_mcu::run!($board, hardware)
     }};
 }
 
 /// Number of bytes written at a time, so that killing QEMU leaves a partial write, as a brown-out does.
-const PIECE: usize = 64;
+const CHUNK_BYTES: usize = 64;
 
 /// Flash backed by the file `flash.bin` in QEMU's working directory. A semihosting read makes QEMU store the data, even
 /// into ROM.
@@ -74,15 +74,15 @@ impl Flash for FileFlash {
     }
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
-        self.change(at, SECTOR, &|mut file| (0..SECTOR / PIECE).try_for_each(|_| file.write_all(&[0xff; PIECE])))
+        self.change(at, SECTOR, &|mut file| (0..SECTOR / CHUNK_BYTES).try_for_each(|_| file.write_all(&[0xff; CHUNK_BYTES])))
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {
         self.change(at, bytes.len(), &|mut file| {
             // SAFETY: the address is within the flash.
             let mut before = (self.address + at..).map(|at| unsafe { (at as *const u8).read_volatile() });
-            bytes.chunks(PIECE).try_for_each(|piece| {
-                let cleared: heapless::Vec<u8, PIECE> =
+            bytes.chunks(CHUNK_BYTES).try_for_each(|piece| {
+                let cleared: heapless::Vec<u8, CHUNK_BYTES> =
                     piece.iter().zip(&mut before).map(|(new, old)| new & old).collect();
                 file.write_all(&cleared)
             })

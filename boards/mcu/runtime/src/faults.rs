@@ -16,38 +16,38 @@ pub(crate) const STACK_GUARD: usize = 256;
 /// Fill pattern for measuring stack usage.
 const PAINT: u32 = 0x5a5a_a5a5;
 /// Magic bytes that distinguish a recorded cause from uninitialized memory after a power loss.
-const NOTED: [u8; 4] = *b"husk";
+const CAUSE_MAGIC: [u8; 4] = *b"husk";
 
 /// Stack pointer to restore when aborting the current attempt, or 0 outside an attempt.
-pub(crate) static WAY_OUT: AtomicUsize = AtomicUsize::new(0);
+pub(crate) static RECOVERY_SP: AtomicUsize = AtomicUsize::new(0);
 
 /// The last recorded cause. It survives a reset.
 #[unsafe(link_section = ".uninit.NOTE")]
-static mut NOTE: MaybeUninit<[u8; 12]> = MaybeUninit::uninit();
+static mut SAVED_CAUSE: MaybeUninit<[u8; 12]> = MaybeUninit::uninit();
 
-fn note(cause: Cause) {
+fn save_cause(cause: Cause) {
     let mut bytes = [0; _];
-    let _ = postcard::to_slice(&(NOTED, cause), &mut bytes);
+    let _ = postcard::to_slice(&(CAUSE_MAGIC, cause), &mut bytes);
     // SAFETY: there is a single CPU core, and code that is interrupted for this write never resumes.
-    unsafe { (&raw mut NOTE).write_volatile(MaybeUninit::new(bytes)) }
+    unsafe { (&raw mut SAVED_CAUSE).write_volatile(MaybeUninit::new(bytes)) }
 }
 
 /// Returns and clears the recorded cause of the last reset, if any.
 pub fn cause() -> Option<Cause> {
     // SAFETY: the memory holds arbitrary bits after a boot, and `black_box` hides from the compiler that it is
     // uninitialized.
-    let bytes = unsafe { (*core::hint::black_box(&raw mut NOTE)).assume_init_mut() };
+    let bytes = unsafe { (*core::hint::black_box(&raw mut SAVED_CAUSE)).assume_init_mut() };
     let (mark, cause) = bytes.split_first_chunk_mut()?;
-    (core::mem::take(mark) == NOTED).then(|| postcard::from_bytes(cause).ok())?
+    (core::mem::take(mark) == CAUSE_MAGIC).then(|| postcard::from_bytes(cause).ok())?
 }
 
 /// Records a fault and returns the stack pointer for aborting the current attempt. Resets the board if there is no
 /// attempt.
 pub(crate) fn fault(cause: Cause) -> usize {
-    note(cause);
-    match WAY_OUT.swap(0, Relaxed) {
+    save_cause(cause);
+    match RECOVERY_SP.swap(0, Relaxed) {
         0 => arch::reset(),
-        way_out => way_out,
+        recovery_sp => recovery_sp,
     }
 }
 
@@ -89,14 +89,14 @@ impl Processor for Core {
     unsafe fn attempt(&self, guard: Option<usize>, mut work: &mut dyn FnMut()) -> Result<(), Cause> {
         arch::guard(guard);
         // SAFETY: guaranteed by the caller.
-        let is_done = unsafe { arch::attempt(&mut work, WAY_OUT.as_ptr()) };
-        WAY_OUT.store(0, Relaxed);
+        let is_done = unsafe { arch::attempt(&mut work, RECOVERY_SP.as_ptr()) };
+        RECOVERY_SP.store(0, Relaxed);
         arch::guard(None);
         if is_done { Ok(()) } else { Err(cause().unwrap_or(Cause::HardFault(0))) }
     }
 
     fn reset(&self, cause: Cause) -> ! {
-        note(cause);
+        save_cause(cause);
         arch::reset()
     }
 

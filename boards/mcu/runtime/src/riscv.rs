@@ -60,9 +60,9 @@ macro_rules! kept {
     };
 }
 
-/// Runs `work` and returns `true`. Returns `false` if [`give_up`] is called with the value stored in `way_out`.
+/// Runs `work` and returns `true`. Returns `false` if [`give_up`] is called with the value stored in `recovery_sp`.
 #[unsafe(naked)]
-pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *mut usize) -> bool {
+pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), recovery_sp: *mut usize) -> bool {
     naked_asm!(
         "addi sp, sp, -64", kept!("sw"), "sw sp, (a1)", "call {}", "li a0, 1", "lw ra, 48(sp)", "addi sp, sp, 64", "ret",
         sym faults::call,
@@ -70,6 +70,6 @@ pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), way_out: *m
 }
 
 #[unsafe(naked)]
-pub(crate) unsafe extern "C" fn give_up(way_out: usize) -> ! {
+pub(crate) unsafe extern "C" fn give_up(recovery_sp: usize) -> ! {
     naked_asm!("mv sp, a0", "csrsi mstatus, 8", "li a0, 0", kept!("lw"), "addi sp, sp, 64", "ret")
 }

@@ -10,7 +10,7 @@
 use cortex_m_rt::entry;
 use husk_mcu::wire::NETDUINOPLUS2;
 use husk_mcu::wire::message::Cause;
-use husk_mcu::{Console, Device, Flash, FlashError, Hardware, Watchdog};
+use husk_mcu::{Console, Peripheral, Flash, FlashError, Hardware, Watchdog};
 use husk_mcu_rt::{Core, arch};
 use stm32f4xx_hal::flash::FlashExt;
 use stm32f4xx_hal::pac::{self, interrupt};
@@ -39,9 +39,9 @@ fn USART6() {
     arch::receive(usart.dr().read().bits() as u8);
 }
 
-struct OwnFlash(pac::FLASH);
+struct InternalFlash(pac::FLASH);
 
-impl OwnFlash {
+impl InternalFlash {
     /// Invalidates the flash data cache, which still holds the old contents.
     fn changed<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
         self.0.acr().modify(|_, acr| acr.dcen().clear_bit());
@@ -51,7 +51,7 @@ impl OwnFlash {
     }
 }
 
-impl Flash for OwnFlash {
+impl Flash for InternalFlash {
     fn address(&self) -> usize {
         self.0.address()
     }
@@ -107,10 +107,10 @@ fn main() -> ! {
         cause,
         processor: &Core,
         clock: &mut arch::Ticks,
-        flash: &mut OwnFlash(chip.FLASH),
+        flash: &mut InternalFlash(chip.FLASH),
         console: &mut Usart(sender),
         watchdog: &mut Iwdg(watchdog),
-        devices: &mut [Device::Output(&mut led), Device::Input(&mut button), Device::I2c(&mut bus)],
+        devices: &mut [Peripheral::Output(&mut led), Peripheral::Input(&mut button), Peripheral::I2c(&mut bus)],
     };
     husk_mcu::run!(NETDUINOPLUS2, hardware)
 }

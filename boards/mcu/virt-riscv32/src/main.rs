@@ -23,7 +23,7 @@ const UART: usize = 10;
 
 const TICKS_PER_MILLI: u64 = 10_000;
 /// Watchdog timeout in milliseconds.
-const PATIENCE: u64 = 8000;
+const WATCHDOG_TIMEOUT_MS: u64 = 8000;
 
 /// The 16550 UART. It needs no receive buffer, because QEMU holds the bytes that do not fit in its FIFO.
 struct Uart;
@@ -80,7 +80,7 @@ impl Clock for Timer {
 
 impl Watchdog for Timer {
     fn feed(&mut self) {
-        set_alarm(self.now() + PATIENCE);
+        set_alarm(self.now() + WATCHDOG_TIMEOUT_MS);
     }
 }
 

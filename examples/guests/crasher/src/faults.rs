@@ -34,18 +34,18 @@ pub(crate) fn stack_overflow(depth: u64) -> u64 {
 
 pub(crate) fn out_of_memory() {
     const STEP: usize = 1 << 20;
-    let mut taken = Vec::new();
+    let mut allocations = Vec::new();
     loop {
         let mut step: Vec<u8> = Vec::new();
         if step.try_reserve_exact(STEP).is_err() {
             // The node kills a container that exceeds its memory limit. Without a limit, the module reaches its own
             // maximum.
-            eprintln!("no more memory after {} MiB", taken.len());
+            eprintln!("no more memory after {} MiB", allocations.len());
             std::process::abort();
         }
         // Write to the memory so that it is committed.
         step.resize(STEP, 1);
-        taken.push(black_box(step));
+        allocations.push(black_box(step));
     }
 }
 

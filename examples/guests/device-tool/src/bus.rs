@@ -4,8 +4,8 @@ use embedded_hal::i2c::{I2c as _, Operation as I2cOperation};
 use embedded_hal::spi::{Operation as SpiOperation, SpiDevice as _};
 use husk_guest::devices::{I2c, Spi};
 
-use crate::said;
-use crate::words::Words;
+use crate::error_text;
+use crate::args::Args;
 
 /// One step of a transaction, with a buffer for the bytes it reads.
 #[derive(Debug, PartialEq)]
@@ -17,8 +17,8 @@ enum Step {
 }
 
 impl Step {
-    fn parse(word: &str) -> Option<Self> {
-        let (kind, rest) = word.split_at_checked(1)?;
+    fn parse(arg: &str) -> Option<Self> {
+        let (kind, rest) = arg.split_at_checked(1)?;
         match kind {
             "r" => Some(Self::Read(vec![0; rest.parse::<u16>().ok()?.into()])),
             "w" => Some(Self::Write(bytes(rest)?)),
@@ -29,8 +29,8 @@ impl Step {
     }
 
     /// Consumes and parses all leading arguments that are steps.
-    fn all(words: &mut Words<'_>) -> Vec<Self> {
-        std::iter::from_fn(|| Self::parse(words.next_if(|word| Self::parse(word).is_some())?)).collect()
+    fn all(args: &mut Args<'_>) -> Vec<Self> {
+        std::iter::from_fn(|| Self::parse(args.next_if(|arg| Self::parse(arg).is_some())?)).collect()
     }
 
     fn show(steps: &[Self]) {
@@ -49,10 +49,10 @@ fn bytes(digits: &str) -> Option<Vec<u8>> {
         .collect()
 }
 
-pub(crate) fn i2c(words: &mut Words<'_>) -> Result<(), String> {
-    let mut bus = I2c::open(words.need("a bus")?).map_err(said)?;
-    let address = u8::try_from(words.number("an address")?).map_err(said)?;
-    let mut steps = Step::all(words);
+pub(crate) fn i2c(args: &mut Args<'_>) -> Result<(), String> {
+    let mut bus = I2c::open(args.require("a bus")?).map_err(error_text)?;
+    let address = u8::try_from(args.number("an address")?).map_err(error_text)?;
+    let mut steps = Step::all(args);
     let mut operations = Vec::new();
     for step in &mut steps {
         operations.push(match step {
@@ -61,14 +61,14 @@ pub(crate) fn i2c(words: &mut Words<'_>) -> Result<(), String> {
             Step::Transfer(_) | Step::Delay(_) => return Err("I2C supports only read and write steps".into()),
         });
     }
-    bus.transaction(address, &mut operations).map_err(said)?;
+    bus.transaction(address, &mut operations).map_err(error_text)?;
     Step::show(&steps);
     Ok(())
 }
 
-pub(crate) fn spi(words: &mut Words<'_>) -> Result<(), String> {
-    let mut device = Spi::open(words.need("a device")?).map_err(said)?;
-    let mut steps = Step::all(words);
+pub(crate) fn spi(args: &mut Args<'_>) -> Result<(), String> {
+    let mut device = Spi::open(args.require("a device")?).map_err(error_text)?;
+    let mut steps = Step::all(args);
     let mut operations: Vec<_> = steps
         .iter_mut()
         .map(|step| match step {
@@ -78,7 +78,7 @@ pub(crate) fn spi(words: &mut Words<'_>) -> Result<(), String> {
             Step::Delay(ns) => SpiOperation::DelayNs(*ns),
         })
         .collect();
-    device.transaction(&mut operations).map_err(said)?;
+    device.transaction(&mut operations).map_err(error_text)?;
     Step::show(&steps);
     Ok(())
 }
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn arguments_parse_as_steps() {
-        for (word, step) in [
+        for (arg, step) in [
             ("r2", Some(Step::Read(vec![0; 2]))),
             ("w00ff", Some(Step::Write(vec![0, 255]))),
             ("w", Some(Step::Write(vec![]))),
@@ -101,7 +101,7 @@ mod tests {
             ("set", None),
             ("", None),
         ] {
-            assert_eq!(Step::parse(word), step, "{word}");
+            assert_eq!(Step::parse(arg), step, "{arg}");
         }
     }
 }

@@ -3,17 +3,17 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use crate::words::Words;
+use crate::args::Args;
 
 /// Runs a terminating command. Returns `None` if the name is not one of them.
-pub(crate) fn by(way: &str, words: &mut Words<'_>) -> Option<Result<u8, String>> {
-    match way {
-        "exit" => Some(words.number("a code").and_then(|code| u8::try_from(code).map_err(|error| error.to_string()))),
+pub(crate) fn run(command: &str, args: &mut Args<'_>) -> Option<Result<u8, String>> {
+    match command {
+        "exit" => Some(args.number("a code").and_then(|code| u8::try_from(code).map_err(|error| error.to_string()))),
         "panic" => std::process::abort(),
         "out-of-memory" => {
-            let mut taken = Vec::new();
+            let mut allocations = Vec::new();
             loop {
-                taken.push(black_box(vec![1_u8; 1 << 20]));
+                allocations.push(black_box(vec![1_u8; 1 << 20]));
             }
         }
         "loop" => {

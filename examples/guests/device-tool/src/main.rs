@@ -4,7 +4,7 @@
 
 mod bus;
 mod end;
-mod words;
+mod args;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use embedded_hal::digital::{InputPin as _, OutputPin as _, PinState, StatefulOut
 use embedded_hal::pwm::SetDutyCycle as _;
 use husk_guest::devices::{self, Adc, Delay, Edge, Input, Output, Pwm, Serial};
 
-use words::Words;
+use args::Args;
 
 const USAGE: &str = "\
 usage: device-tool COMMAND...  run the commands in order until one fails
@@ -36,62 +36,62 @@ usage: device-tool COMMAND...  run the commands in order until one fails
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let code = run(&mut Words::new(&words)).unwrap_or_else(|message| {
+    let code = run(&mut Args::new(&words)).unwrap_or_else(|message| {
         eprintln!("device-tool: {message}");
         1
     });
     husk_guest::exit(code)
 }
 
-fn run(words: &mut Words<'_>) -> Result<u8, String> {
+fn run(words: &mut Args<'_>) -> Result<u8, String> {
     let Some(first) = words.next() else { return Err(format!("nothing to do\n{USAGE}")) };
-    let mut what = first;
+    let mut command = first;
     loop {
-        match what {
+        match command {
             "names" => devices::names().iter().for_each(|name| println!("{name}")),
-            "set" => set(words.need("a pin")?, words.need("high or low")?)?,
-            "get" => get(words.need("a pin")?)?,
-            "edges" => edges(words.need("a pin")?, words.number("a count")?, words.time()?)?,
+            "set" => set(words.require("a pin")?, words.require("high or low")?)?,
+            "get" => get(words.require("a pin")?)?,
+            "edges" => edges(words.require("a pin")?, words.number("a count")?, words.time()?)?,
             "i2c" => bus::i2c(words)?,
             "spi" => bus::spi(words)?,
             "pwm" => {
-                let mut channel = Pwm::open(words.need("a channel")?).map_err(said)?;
-                let percent = u8::try_from(words.number("a percentage")?).map_err(said)?;
+                let mut channel = Pwm::open(words.require("a channel")?).map_err(error_text)?;
+                let percent = u8::try_from(words.number("a percentage")?).map_err(error_text)?;
                 if percent > 100 {
                     return Err(format!("{percent} % is not a valid duty cycle: use 0 to 100"));
                 }
-                channel.set_duty_cycle_percent(percent).map_err(said)?;
+                channel.set_duty_cycle_percent(percent).map_err(error_text)?;
             }
             "adc" => {
-                let sample = Adc::open(words.need("a channel")?).map_err(said)?.read().map_err(said)?;
+                let sample = Adc::open(words.require("a channel")?).map_err(error_text)?.read().map_err(error_text)?;
                 println!("{} {}", sample.raw, sample.scaled);
             }
             "await" => {
-                let mut channel = Adc::open(words.need("a channel")?).map_err(said)?;
+                let mut channel = Adc::open(words.require("a channel")?).map_err(error_text)?;
                 let wanted = i64::from(words.number("a raw value")?);
-                while i64::from(channel.read().map_err(said)?.raw) < wanted {
+                while i64::from(channel.read().map_err(error_text)?.raw) < wanted {
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }
             "send" => {
-                let mut port = Serial::open(words.need("a port")?).map_err(said)?;
-                writeln!(port, "{}", words.need("a text")?).map_err(said)?;
+                let mut port = Serial::open(words.require("a port")?).map_err(error_text)?;
+                writeln!(port, "{}", words.require("a text")?).map_err(error_text)?;
             }
-            "receive" => receive(words.need("a port")?, words.number("a count")?, words.time()?)?,
-            "delay" => delay(words.number("a count")?, words.need("a unit")?)?,
-            "say" => println!("{}", words.need("a text")?),
+            "receive" => receive(words.require("a port")?, words.number("a count")?, words.time()?)?,
+            "delay" => delay(words.number("a count")?, words.require("a unit")?)?,
+            "say" => println!("{}", words.require("a text")?),
             "sleep" => std::thread::sleep(words.time()?),
             "--help" => println!("{USAGE}"),
-            way => return end::by(way, words).unwrap_or_else(|| Err(format!("{way}: unknown command\n{USAGE}"))),
+            other => return end::run(other, words).unwrap_or_else(|| Err(format!("{other}: unknown command\n{USAGE}"))),
         }
         match words.next() {
-            Some(next) => what = next,
+            Some(next) => command = next,
             None => return Ok(0),
         }
     }
 }
 
-fn said(error: impl std::fmt::Display) -> String {
+fn error_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
@@ -101,22 +101,22 @@ fn set(pin: &str, state: &str) -> Result<(), String> {
         "low" => PinState::Low,
         other => return Err(format!("'{other}' is not a valid pin state: use high or low")),
     };
-    Output::open(pin).map_err(said)?.set_state(state).map_err(said)
+    Output::open(pin).map_err(error_text)?.set_state(state).map_err(error_text)
 }
 
 fn get(pin: &str) -> Result<(), String> {
     let is_high = match Output::open(pin) {
         Ok(mut pin) => pin.is_set_high(),
-        Err(_) => Input::open(pin).map_err(said)?.is_high(),
+        Err(_) => Input::open(pin).map_err(error_text)?.is_high(),
     };
-    println!("{}", if is_high.map_err(said)? { "high" } else { "low" });
+    println!("{}", if is_high.map_err(error_text)? { "high" } else { "low" });
     Ok(())
 }
 
-fn edges(pin: &str, count: u32, patience: Duration) -> Result<(), String> {
-    let mut pin = Input::open(pin).map_err(said)?;
+fn edges(pin: &str, count: u32, timeout: Duration) -> Result<(), String> {
+    let mut pin = Input::open(pin).map_err(error_text)?;
     // Start watching before printing `watching`, which is the cue for whatever drives the pin.
-    let first = pin.wait_for_edge(Some(Duration::ZERO)).map_err(said)?;
+    let first = pin.wait_for_edge(Some(Duration::ZERO)).map_err(error_text)?;
     println!("watching");
     let mut edge = first;
     let mut seen = 0;
@@ -128,9 +128,9 @@ fn edges(pin: &str, count: u32, patience: Duration) -> Result<(), String> {
         }
         seen += u32::from(edge.is_some());
         if seen < count {
-            edge = pin.wait_for_edge(Some(patience)).map_err(said)?;
+            edge = pin.wait_for_edge(Some(timeout)).map_err(error_text)?;
             if edge.is_none() {
-                return Err(format!("no edge within {patience:?}"));
+                return Err(format!("no edge within {timeout:?}"));
             }
         }
     }
@@ -138,25 +138,25 @@ fn edges(pin: &str, count: u32, patience: Duration) -> Result<(), String> {
 }
 
 fn delay(count: u32, unit: &str) -> Result<(), String> {
-    let began = Instant::now();
+    let started = Instant::now();
     match unit {
         "ns" => Delay.delay_ns(count),
         "us" => Delay.delay_us(count),
         "ms" => Delay.delay_ms(count),
         other => return Err(format!("'{other}' is not a valid delay unit: use ns, us or ms")),
     }
-    println!("{}", began.elapsed().as_nanos());
+    println!("{}", started.elapsed().as_nanos());
     Ok(())
 }
 
-fn receive(port: &str, count: u32, patience: Duration) -> Result<(), String> {
-    let mut port = Serial::open(port).map_err(said)?;
+fn receive(port: &str, count: u32, timeout: Duration) -> Result<(), String> {
+    let mut port = Serial::open(port).map_err(error_text)?;
     let mut bytes = Vec::new();
     let mut buffer = [0; 256];
     while bytes.len() < count as usize {
-        let room = buffer.len().min(count as usize - bytes.len());
-        match port.read_for(&mut buffer[..room], Some(patience)).map_err(said)? {
-            0 => return Err(format!("no data received within {patience:?}")),
+        let remaining = buffer.len().min(count as usize - bytes.len());
+        match port.read_for(&mut buffer[..remaining], Some(timeout)).map_err(error_text)? {
+            0 => return Err(format!("no data received within {timeout:?}")),
             read => bytes.extend(&buffer[..read]),
         }
     }

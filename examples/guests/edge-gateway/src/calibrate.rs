@@ -6,7 +6,7 @@ use crate::sensor::{Sensor, write_offset};
 use crate::settings::Settings;
 
 /// Maximum spread of the samples, in degrees. A sensor with a larger spread is considered faulty.
-const MOST_SPREAD: f32 = 2.0;
+const MAX_SPREAD: f32 = 2.0;
 
 pub(crate) fn run(settings: &Settings) -> Result<(), String> {
     let mut sensor = Sensor::raw(settings)?;
@@ -27,7 +27,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), String> {
 fn offset(samples: &[f32], reference: Option<f32>) -> Result<f32, String> {
     let least = samples.iter().copied().fold(f32::INFINITY, f32::min);
     let most = samples.iter().copied().fold(f32::NEG_INFINITY, f32::max);
-    if most - least > MOST_SPREAD {
+    if most - least > MAX_SPREAD {
         return Err(format!("sensor readings range from {least} to {most} degrees; check the wiring"));
     }
     let mean = samples.iter().sum::<f32>() / samples.len() as f32;

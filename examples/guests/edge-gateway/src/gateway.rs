@@ -12,7 +12,7 @@ use husk_guest::{error, info, warn};
 use crate::reading::Reading;
 use crate::sensor::Sensor;
 use crate::settings::Settings;
-use crate::spool::Filler;
+use crate::spool::SpoolWriter;
 use crate::thermostat::Thermostat;
 
 /// Number of periods without a reading after which the gateway is unhealthy.
@@ -33,9 +33,9 @@ pub(crate) fn run(settings: &Settings) -> Result<(), String> {
         &mut gateway,
         |gateway, request, _| gateway.answer(request),
         |gateway| {
-            let begun = Instant::now();
+            let started = Instant::now();
             gateway.work();
-            Some(begun + gateway.period)
+            Some(started + gateway.period)
         },
     );
     let signal = served.map_err(|error| format!("the listener failed: {error}"))?;
@@ -46,7 +46,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), String> {
 struct Gateway {
     sensor: Sensor,
     thermostat: Thermostat<Output>,
-    spool: Filler,
+    spool: SpoolWriter,
     period: Duration,
     /// The latest reading and the time it was taken.
     last: Option<(Reading, Instant)>,
@@ -65,7 +65,7 @@ impl Gateway {
         Ok(Self {
             sensor: Sensor::calibrated(settings)?,
             thermostat: thermostat.map_err(|error| format!("{}: {error}", settings.relay))?,
-            spool: Filler::new(&settings.spool).map_err(|error| format!("{}: {error}", settings.spool.display()))?,
+            spool: SpoolWriter::new(&settings.spool).map_err(|error| format!("{}: {error}", settings.spool.display()))?,
             period: settings.period,
             last: None,
             readings: 0,
@@ -79,7 +79,7 @@ impl Gateway {
     fn work(&mut self) {
         let read = self.sensor.read();
         let was_on = self.thermostat.is_on();
-        let driven = self.thermostat.take(read.as_ref().ok().copied());
+        let driven = self.thermostat.update(read.as_ref().ok().copied());
         let relay = self.thermostat.is_on();
         if relay != was_on {
             info!("the relay is {}", if relay { "on" } else { "off" });
@@ -108,14 +108,14 @@ impl Gateway {
         }
     }
 
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         !self.is_failing
             && self.last.is_some_and(|(_, at)| at.elapsed() < self.period * PERIODS + Duration::from_secs(1))
     }
 
     fn answer(&self, request: &Request) -> Response {
         match request.path.as_str() {
-            "/healthz" if self.is_well() => Response::text(200, "ok\n"),
+            "/healthz" if self.is_healthy() => Response::text(200, "ok\n"),
             "/healthz" => Response::text(503, "there is no temperature\n"),
             "/metrics" => Response::new(200, "text/plain; version=0.0.4; charset=utf-8", self.metrics()),
             _ => Response::status(404),
@@ -154,22 +154,22 @@ mod tests {
         (((celsius * 2.0) as i16) << 7).cast_unsigned()
     }
 
-    struct World {
+    struct Fixture {
         settings: Settings,
-        _folder: tempfile::TempDir,
+        _dir: tempfile::TempDir,
     }
 
-    fn world() -> World {
-        let folder = tempfile::tempdir().expect("a directory");
+    fn world() -> Fixture {
+        let dir = tempfile::tempdir().expect("a directory");
         let place = |name: &str| {
-            let place = folder.path().join(name);
+            let place = dir.path().join(name);
             std::fs::create_dir(&place).expect("a directory");
             place
         };
-        let usual = Settings::read(|_| None).expect("usual");
+        let defaults = Settings::read(|_| None).expect("usual");
         let (calibration, spool, data) = (place("calibration"), place("spool"), place("data"));
-        let settings = Settings { calibration, spool, data, period: Duration::from_millis(10), ..usual };
-        World { settings, _folder: folder }
+        let settings = Settings { calibration, spool, data, period: Duration::from_millis(10), ..defaults };
+        Fixture { settings, _dir: dir }
     }
 
     fn get(gateway: &Gateway, path: &str) -> (u16, String) {

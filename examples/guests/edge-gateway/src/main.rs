@@ -25,7 +25,7 @@ fn main() {
             println!("{USAGE}");
             Ok(())
         }
-        [what] => Settings::read(|name| std::env::var(name).ok()).and_then(|settings| match what {
+        [subcommand] => Settings::read(|name| std::env::var(name).ok()).and_then(|settings| match subcommand {
             "calibrate" => calibrate::run(&settings),
             "ship" => ship::run(&settings),
             "run" => gateway::run(&settings),

@@ -36,19 +36,19 @@ impl Sensor {
 
     /// Returns the temperature in degrees Celsius.
     pub(crate) fn read(&mut self) -> Result<f32, String> {
-        self.driver.read_temperature().map(|celsius| celsius + self.offset).map_err(|error| in_words(&error))
+        self.driver.read_temperature().map(|celsius| celsius + self.offset).map_err(|error| describe_error(&error))
     }
 }
 
 /// Formats a driver error. The driver's errors do not implement `Display`, but the bus errors do.
-fn in_words(error: &lm75::Error<I2cError>) -> String {
+fn describe_error(error: &lm75::Error<I2cError>) -> String {
     match error {
         lm75::Error::I2C(error) => error.to_string(),
-        other => in_debug(other),
+        other => debug_string(other),
     }
 }
 
-fn in_debug(error: &impl Debug) -> String {
+fn debug_string(error: &impl Debug) -> String {
     format!("{error:?}")
 }
 

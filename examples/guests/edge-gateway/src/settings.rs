@@ -43,8 +43,8 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Reads the settings, using the given function to look up each variable.
-    pub(crate) fn read(of: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let text = |name: &str, usual: &str| of(name).filter(|value| !value.is_empty()).unwrap_or_else(|| usual.into());
+    pub(crate) fn read(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let text = |name: &str, default: &str| lookup(name).filter(|value| !value.is_empty()).unwrap_or_else(|| default.into());
         let settings = Self {
             sensor: text("SENSOR", "bus0"),
             address: parse("ADDRESS", &text("ADDRESS", "72"))?,
@@ -64,15 +64,15 @@ impl Settings {
             file_bytes: parse("FILE_BYTES", &text("FILE_BYTES", "65536"))?,
             files: parse("FILES", &text("FILES", "4"))?,
         };
-        let is_wrong = |wrong: bool, what: &str| if wrong { Err(what.to_owned()) } else { Ok(()) };
-        is_wrong(!(72..=79).contains(&settings.address), "ADDRESS: must be from 72 to 79")?;
-        is_wrong(
+        let reject_if = |wrong: bool, message: &str| if wrong { Err(message.to_owned()) } else { Ok(()) };
+        reject_if(!(72..=79).contains(&settings.address), "ADDRESS: must be from 72 to 79")?;
+        reject_if(
             settings.on_above <= settings.off_below,
             "ON_ABOVE must be greater than OFF_BELOW, or the relay chatters",
         )?;
-        is_wrong(settings.period < Duration::from_millis(10), "PERIOD: must be at least 10ms")?;
-        is_wrong(settings.samples == 0, "SAMPLES: at least one is needed")?;
-        is_wrong(settings.files == 0 || settings.file_bytes == 0, "FILES and FILE_BYTES: both must be greater than 0")?;
+        reject_if(settings.period < Duration::from_millis(10), "PERIOD: must be at least 10ms")?;
+        reject_if(settings.samples == 0, "SAMPLES: at least one is needed")?;
+        reject_if(settings.files == 0 || settings.file_bytes == 0, "FILES and FILE_BYTES: both must be greater than 0")?;
         Ok(settings)
     }
 }

@@ -80,15 +80,15 @@ mod tests {
 
     #[test]
     fn rotation_limits_file_size_and_count() {
-        let folder = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a directory");
         let place = |name: &str| {
-            let place = folder.path().join(name);
+            let place = dir.path().join(name);
             fs::create_dir(&place).expect("a directory");
             place
         };
-        let usual = Settings::read(|_| None).expect("usual");
-        let settings = Settings { spool: place("spool"), data: place("data"), file_bytes: 4, files: 3, ..usual };
-        let mut filler = spool::Filler::new(&settings.spool).expect("a directory");
+        let defaults = Settings::read(|_| None).expect("usual");
+        let settings = Settings { spool: place("spool"), data: place("data"), file_bytes: 4, files: 3, ..defaults };
+        let mut filler = spool::SpoolWriter::new(&settings.spool).expect("a directory");
         for line in ["1\n", "2\n", "3\n", "4\n", "5\n", "6\n", "7\n"] {
             filler.put(line).expect("room");
         }

@@ -5,42 +5,42 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Maximum number of spooled readings. Beyond it the consumer is presumed gone and the oldest are dropped.
-const MOST: usize = 600;
+const MAX_READINGS: usize = 600;
 
 /// File extension of a completely written reading.
-const ENDING: &str = "reading";
+const EXTENSION: &str = "reading";
 
 /// Returns the completely written files, oldest first.
-pub(crate) fn waiting(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files: Vec<PathBuf> = fs::read_dir(folder)?.flatten().map(|entry| entry.path()).collect();
-    files.retain(|file| file.extension().is_some_and(|ending| ending == ENDING));
+pub(crate) fn waiting(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files: Vec<PathBuf> = fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == EXTENSION));
     files.sort();
     Ok(files)
 }
 
 /// The producer side of the spool.
-pub(crate) struct Filler {
-    folder: PathBuf,
+pub(crate) struct SpoolWriter {
+    dir: PathBuf,
     next: u64,
 }
 
-impl Filler {
+impl SpoolWriter {
     /// Opens the spool and continues numbering after the existing files.
-    pub(crate) fn new(folder: &Path) -> io::Result<Self> {
-        let last = waiting(folder)?.pop();
+    pub(crate) fn new(dir: &Path) -> io::Result<Self> {
+        let last = waiting(dir)?.pop();
         let last = last.and_then(|file| file.file_stem()?.to_str()?.parse::<u64>().ok());
-        Ok(Self { folder: folder.to_owned(), next: last.map_or(0, |last| last + 1) })
+        Ok(Self { dir: dir.to_owned(), next: last.map_or(0, |last| last + 1) })
     }
 
     /// Adds a line to the spool and returns the number of old readings dropped to make room.
     pub(crate) fn put(&mut self, line: &str) -> io::Result<usize> {
-        let file = self.folder.join(format!("{:020}", self.next));
+        let file = self.dir.join(format!("{:020}", self.next));
         let new = file.with_extension("new");
         fs::write(&new, line)?;
-        fs::rename(&new, file.with_extension(ENDING))?;
+        fs::rename(&new, file.with_extension(EXTENSION))?;
         self.next += 1;
-        let waiting = waiting(&self.folder)?;
-        let lost = waiting.len().saturating_sub(MOST);
+        let waiting = waiting(&self.dir)?;
+        let lost = waiting.len().saturating_sub(MAX_READINGS);
         for file in &waiting[..lost] {
             // The consumer may have just removed it.
             let _ = fs::remove_file(file);
@@ -55,20 +55,20 @@ mod tests {
 
     #[test]
     fn spool_keeps_order_and_drops_oldest() {
-        let folder = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a directory");
         let lines = || -> Vec<String> {
-            let files = waiting(folder.path()).expect("a directory");
+            let files = waiting(dir.path()).expect("a directory");
             files.iter().map(|file| fs::read_to_string(file).expect("a file")).collect()
         };
-        let mut filler = Filler::new(folder.path()).expect("a directory");
-        assert_eq!(filler.put("a").expect("room"), 0);
-        let mut filler = Filler::new(folder.path()).expect("a directory");
-        assert_eq!(filler.put("b").expect("room"), 0);
+        let mut writer = SpoolWriter::new(dir.path()).expect("a directory");
+        assert_eq!(writer.put("a").expect("room"), 0);
+        let mut writer = SpoolWriter::new(dir.path()).expect("a directory");
+        assert_eq!(writer.put("b").expect("room"), 0);
         assert_eq!(lines(), ["a", "b"]);
-        for n in 2..MOST + 3 {
-            filler.put(&n.to_string()).expect("room");
+        for n in 2..MAX_READINGS + 3 {
+            writer.put(&n.to_string()).expect("room");
         }
         let left = lines();
-        assert_eq!((left.len(), left[0].as_str()), (MOST, "3"));
+        assert_eq!((left.len(), left[0].as_str()), (MAX_READINGS, "3"));
     }
 }

@@ -17,7 +17,7 @@ impl<R: OutputPin> Thermostat<R> {
     }
 
     /// Updates the relay from a temperature, which is `None` if the reading failed.
-    pub(crate) fn take(&mut self, celsius: Option<f32>) -> Result<(), R::Error> {
+    pub(crate) fn update(&mut self, celsius: Option<f32>) -> Result<(), R::Error> {
         let wanted = match celsius {
             Some(celsius) if celsius > self.on_above => true,
             Some(celsius) if celsius >= self.off_below => self.is_on,
@@ -55,7 +55,7 @@ mod tests {
             (Some(25.0), false),
             (Some(f32::NAN), false),
         ] {
-            thermostat.take(celsius).expect("it works");
+            thermostat.update(celsius).expect("it works");
             assert_eq!((line.get(), thermostat.is_on()), (is_on, is_on), "{celsius:?}");
         }
     }

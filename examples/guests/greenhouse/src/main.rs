@@ -38,9 +38,9 @@ fn sense() -> Result<(), OpenError> {
 }
 
 fn heat(wanted: i32) -> Result<(), OpenError> {
-    let (mut relay, mut is_on, mut room) = (Output::open("led")?, false, [0; _]);
+    let (mut relay, mut is_on, mut buffer) = (Output::open("led")?, false, [0; _]);
     while signals::stop_requested().is_none() {
-        let reading = mailbox::receive(&mut room, Some(Duration::from_secs(5))).and_then(<[u8]>::first);
+        let reading = mailbox::receive(&mut buffer, Some(Duration::from_secs(5))).and_then(<[u8]>::first);
         // Do not heat without a reading.
         let is_cold = reading.is_some_and(|celsius| i32::from(celsius.cast_signed()) < wanted + i32::from(is_on));
         if is_cold != is_on && relay.set_state(is_cold.into()).is_ok() {

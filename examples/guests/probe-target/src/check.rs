@@ -8,7 +8,7 @@ use crate::schedule::port;
 /// Queries this pod's server and returns the exit code: 0 if healthy, 1 if unhealthy or unreachable, 2 for invalid
 /// arguments.
 pub(crate) fn run(args: &[String]) -> u8 {
-    match ask(args) {
+    match query(args) {
         Ok((text, is_healthy)) => {
             println!("{text}");
             u8::from(!is_healthy)
@@ -20,7 +20,7 @@ pub(crate) fn run(args: &[String]) -> u8 {
     }
 }
 
-fn ask(args: &[String]) -> Result<(String, bool), String> {
+fn query(args: &[String]) -> Result<(String, bool), String> {
     let mut aspect = "healthz";
     let mut number = std::env::var("PORT").unwrap_or_else(|_| "8080".to_owned());
     let mut args = args.iter();

@@ -45,10 +45,10 @@ fn run() -> u8 {
         }
     };
     info!("listening on port {}", script.port);
-    let begun = Instant::now();
+    let started = Instant::now();
     health::ready(true);
     let served = serve(listener, script.stop_takes, |request, _| {
-        let age = begun.elapsed();
+        let age = started.elapsed();
         let mut response = match request.path.as_str() {
             "/status" => Response::text(200, script.describe(age)),
             path => match script.is_healthy(path.trim_start_matches('/'), age) {

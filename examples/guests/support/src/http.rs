@@ -33,9 +33,9 @@ impl Request {
         };
         let head = std::str::from_utf8(&bytes[..end]).map_err(|_| Rejected(400))?;
         let mut lines = head.split("\r\n");
-        let mut words = lines.next().unwrap_or_default().split(' ');
+        let mut parts = lines.next().unwrap_or_default().split(' ');
         let (Some(method), Some(target), Some(version), None) =
-            (words.next(), words.next(), words.next(), words.next())
+            (parts.next(), parts.next(), parts.next(), parts.next())
         else {
             return Err(Rejected(400));
         };

@@ -144,12 +144,12 @@ struct Connection {
     peer: IpAddr,
     received: Vec<u8>,
     state: State,
-    last_news: Instant,
+    last_activity: Instant,
 }
 
 impl Connection {
     fn new(stream: TcpStream, peer: IpAddr) -> Connection {
-        Connection { stream, peer, received: Vec::new(), state: State::Reading, last_news: Instant::now() }
+        Connection { stream, peer, received: Vec::new(), state: State::Reading, last_activity: Instant::now() }
     }
 
     /// Makes as much progress as possible without blocking. Returns `false` when the connection is finished.
@@ -172,7 +172,7 @@ impl Connection {
                             self.answer(&request, now, is_draining, handler);
                         }
                         Ok(None) => {
-                            let is_idle = now.duration_since(self.last_news) > IDLE_TIMEOUT;
+                            let is_idle = now.duration_since(self.last_activity) > IDLE_TIMEOUT;
                             // No request has started, so closing the connection interrupts nothing.
                             let is_done = is_draining && self.received.is_empty();
                             return is_open && !is_idle && !is_done;
@@ -190,7 +190,7 @@ impl Connection {
                 State::Writing { bytes, written, keeps_alive } => match self.stream.write(&bytes[*written..]) {
                     Ok(count) if count > 0 => {
                         *written += count;
-                        self.last_news = now;
+                        self.last_activity = now;
                         if *written == bytes.len() {
                             if !*keeps_alive || is_draining {
                                 // The peer sees the end of the data rather than a reset.
@@ -201,7 +201,7 @@ impl Connection {
                         }
                     }
                     Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                        return now.duration_since(self.last_news) <= IDLE_TIMEOUT;
+                        return now.duration_since(self.last_activity) <= IDLE_TIMEOUT;
                     }
                     Err(error) if error.kind() == ErrorKind::Interrupted => {}
                     Ok(_) | Err(_) => return false,
@@ -218,7 +218,7 @@ impl Connection {
                 Ok(0) => return Ok(false),
                 Ok(count) => {
                     self.received.extend(&buffer[..count]);
-                    self.last_news = now;
+                    self.last_activity = now;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -242,7 +242,7 @@ impl Connection {
         };
         let keeps_alive = request.keeps_alive() && !is_draining;
         let bytes = response.to_bytes(request.method != "HEAD", keeps_alive);
-        self.last_news = now;
+        self.last_activity = now;
         self.state = State::Holding { due: now + response.delay, bytes, keeps_alive };
     }
 }

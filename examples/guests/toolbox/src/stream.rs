@@ -36,7 +36,7 @@ pub(crate) struct Data {
 }
 
 impl Data {
-    fn noting_the_end(&mut self, read: impl FnOnce(&mut Cursor<Vec<u8>>) -> io::Result<usize>) -> io::Result<usize> {
+    fn read_tracking_eof(&mut self, read: impl FnOnce(&mut Cursor<Vec<u8>>) -> io::Result<usize>) -> io::Result<usize> {
         let count = read(&mut self.bytes)?;
         self.was_read_to_end |= count == 0;
         Ok(count)
@@ -66,7 +66,7 @@ impl Stream {
         match self {
             Stream::Stdin => io::stdin().lock().read_until(b'\n', &mut line)?,
             Stream::Input(file) => file.borrow_mut().read_until(b'\n', &mut line)?,
-            Stream::Source(data) => data.borrow_mut().noting_the_end(|bytes| bytes.read_until(b'\n', &mut line))?,
+            Stream::Source(data) => data.borrow_mut().read_tracking_eof(|bytes| bytes.read_until(b'\n', &mut line))?,
             Stream::Null => 0,
             Stream::Stdout | Stream::Stderr | Stream::Output(_) | Stream::Sink(_) | Stream::Live(_) => {
                 return Err(not_open_for("reading"));
@@ -81,7 +81,7 @@ impl Read for Stream {
         match self {
             Stream::Stdin => io::stdin().lock().read(buffer),
             Stream::Input(file) => file.borrow_mut().read(buffer),
-            Stream::Source(data) => data.borrow_mut().noting_the_end(|bytes| bytes.read(buffer)),
+            Stream::Source(data) => data.borrow_mut().read_tracking_eof(|bytes| bytes.read(buffer)),
             Stream::Null => Ok(0),
             Stream::Stdout | Stream::Stderr | Stream::Output(_) | Stream::Sink(_) | Stream::Live(_) => {
                 Err(not_open_for("reading"))
@@ -112,8 +112,8 @@ impl Write for Stream {
     }
 }
 
-fn not_open_for(what: &str) -> io::Error {
-    io::Error::other(format!("bad file descriptor: not open for {what}"))
+fn not_open_for(direction: &str) -> io::Error {
+    io::Error::other(format!("bad file descriptor: not open for {direction}"))
 }
 
 /// The open descriptors, by number.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 /// The default document roots of the nginx images and of this one.
-const USUAL_ROOTS: [&str; 2] = ["/usr/share/nginx/html", "/www"];
+const DEFAULT_ROOTS: [&str; 2] = ["/usr/share/nginx/html", "/www"];
 
 const USAGE: &str = "usage: web [--root DIR] [--port PORT]";
 
@@ -49,8 +49,8 @@ impl Options {
 
     /// Returns the directory to serve, if there is one.
     pub(crate) fn root(&self) -> Option<PathBuf> {
-        let usual = || USUAL_ROOTS.into_iter().map(PathBuf::from).find(|root| root.is_dir());
-        self.root.clone().or_else(usual)
+        let default_root = || DEFAULT_ROOTS.into_iter().map(PathBuf::from).find(|root| root.is_dir());
+        self.root.clone().or_else(default_root)
     }
 }
 

@@ -8,7 +8,7 @@ use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 use wasip2::clocks::monotonic_clock::subscribe_duration;
 use wasip2::io::poll::{Pollable, poll};
 
-use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, Refusal, Sample, SerialError, SpiError};
+use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, OpenErrorKind, Sample, SerialError, SpiError};
 
 #[allow(missing_docs)]
 mod bindings {
@@ -26,7 +26,7 @@ pub(crate) fn names() -> Vec<String> {
     claims::names()
 }
 
-impl From<OpenError> for Refusal {
+impl From<OpenError> for OpenErrorKind {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::NotClaimed => Self::NotClaimed,
@@ -110,7 +110,7 @@ fn wait(event: &Pollable, timeout: Option<Duration>) {
 pub(crate) struct Output(gpio::DigitalOutPin);
 
 impl Output {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(gpio::DigitalOutPin::open(name)?))
     }
 
@@ -132,7 +132,7 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self { pin: gpio::DigitalInPin::open(name)?, watch: RefCell::new(None) })
     }
 
@@ -158,7 +158,7 @@ impl Input {
 pub(crate) struct Bus(i2c::I2c);
 
 impl Bus {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(i2c::I2c::open(name)?))
     }
 
@@ -190,7 +190,7 @@ fn fill(buffer: &mut [u8], read: &[u8]) {
 pub(crate) struct Selected(spi::SpiDevice);
 
 impl Selected {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(spi::SpiDevice::open(name)?))
     }
 
@@ -222,7 +222,7 @@ impl Selected {
 pub(crate) struct Channel(pwm::PwmChannel);
 
 impl Channel {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(pwm::PwmChannel::open(name)?))
     }
 
@@ -239,7 +239,7 @@ impl Channel {
 pub(crate) struct Converter(adc::AdcChannel);
 
 impl Converter {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(adc::AdcChannel::open(name)?))
     }
 
@@ -253,7 +253,7 @@ impl Converter {
 pub(crate) struct Port(serial::SerialPort);
 
 impl Port {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(serial::SerialPort::open(name)?))
     }
 

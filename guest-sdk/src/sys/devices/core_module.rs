@@ -9,7 +9,7 @@ use core::time::Duration;
 use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as I2cOperation};
 use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 
-use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, Refusal, Sample, SerialError, SpiError};
+use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, OpenErrorKind, Sample, SerialError, SpiError};
 use crate::time::milliseconds;
 
 /// Host functions.
@@ -141,12 +141,12 @@ pub(crate) fn names() -> Vec<String> {
 struct Handle(i32);
 
 impl Handle {
-    fn open(kind: i32, name: &str) -> Result<Self, Refusal> {
+    fn open(kind: i32, name: &str) -> Result<Self, OpenErrorKind> {
         // SAFETY: the host only reads `name`.
         let handle = unsafe { node::open(kind, name.as_ptr(), name.len()) };
         match handle {
-            failure::WRONG_DIRECTION => Err(Refusal::WrongDirection),
-            ..0 => Err(Refusal::NotClaimed),
+            failure::WRONG_DIRECTION => Err(OpenErrorKind::WrongDirection),
+            ..0 => Err(OpenErrorKind::NotClaimed),
             handle => Ok(Self(handle)),
         }
     }
@@ -162,7 +162,7 @@ impl Drop for Handle {
 pub(crate) struct Output(Handle);
 
 impl Output {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(0, name).map(Self)
     }
 
@@ -179,7 +179,7 @@ impl Output {
 pub(crate) struct Input(Handle);
 
 impl Input {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(1, name).map(Self)
     }
 
@@ -205,7 +205,7 @@ fn length(bytes: &[u8]) -> u32 {
 pub(crate) struct Bus(Handle);
 
 impl Bus {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(2, name).map(Self)
     }
 
@@ -227,7 +227,7 @@ impl Bus {
 pub(crate) struct Selected(Handle);
 
 impl Selected {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(3, name).map(Self)
     }
 
@@ -274,7 +274,7 @@ impl Selected {
 pub(crate) struct Channel(Handle);
 
 impl Channel {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(4, name).map(Self)
     }
 
@@ -292,7 +292,7 @@ impl Channel {
 pub(crate) struct Converter(Handle);
 
 impl Converter {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(5, name).map(Self)
     }
 
@@ -309,7 +309,7 @@ impl Converter {
 pub(crate) struct Port(Handle);
 
 impl Port {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Handle::open(6, name).map(Self)
     }
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as I2cOperation};
 use embedded_hal::spi::Operation as SpiOperation;
 
-use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, Refusal, Sample, SerialError, SpiError};
+use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, OpenErrorKind, Sample, SerialError, SpiError};
 
 thread_local! {
     static CLAIMED: RefCell<BTreeMap<(&'static str, String), Device>> = const { RefCell::new(BTreeMap::new()) };
@@ -43,8 +43,8 @@ fn claim(domain: &'static str, name: &str, device: Device) {
     CLAIMED.with_borrow_mut(|claimed| claimed.insert((domain, name.to_owned()), device));
 }
 
-fn find<T>(domain: &'static str, name: &str, of: impl FnOnce(&Device) -> Result<T, Refusal>) -> Result<T, Refusal> {
-    CLAIMED.with_borrow(|claimed| claimed.get(&(domain, name.to_owned())).map(of).unwrap_or(Err(Refusal::NotClaimed)))
+fn find<T>(domain: &'static str, name: &str, convert: impl FnOnce(&Device) -> Result<T, OpenErrorKind>) -> Result<T, OpenErrorKind> {
+    CLAIMED.with_borrow(|claimed| claimed.get(&(domain, name.to_owned())).map(convert).unwrap_or(Err(OpenErrorKind::NotClaimed)))
 }
 
 /// The test's handle to a mock pin. Clones refer to the same pin.
@@ -89,8 +89,8 @@ pub fn i2c(name: &str, slave: impl FnMut(u8, &mut [I2cOperation<'_>]) -> Result<
 pub fn i2c_registers(name: &str, address: u8) -> Registers {
     let registers = Registers::default();
     let (values, mut pointer) = (registers.clone(), 0);
-    i2c(name, move |asked, operations| {
-        if asked != address {
+    i2c(name, move |requested, operations| {
+        if requested != address {
             return Err(I2cError::Kind(I2cKind::NoAcknowledge(NoAcknowledgeSource::Address)));
         }
         for operation in operations {
@@ -141,9 +141,9 @@ pub struct Duty(Rc<Cell<u16>>);
 
 impl Duty {
     /// Maximum duty cycle, at which the output is always on.
-    pub const MOST: u16 = u16::MAX;
+    pub const MAX: u16 = u16::MAX;
 
-    /// Returns the duty cycle, from 0 to [`MOST`](Self::MOST).
+    /// Returns the duty cycle, from 0 to [`MAX`](Self::MOST).
     pub fn get(&self) -> u16 {
         self.0.get()
     }
@@ -177,10 +177,10 @@ pub fn adc(name: &str, sample: Sample) -> Measure {
 
 /// The test's handle to a mock serial port.
 #[derive(Clone, Debug, Default)]
-pub struct Wire(Rc<Ends>);
+pub struct Wire(Rc<WireState>);
 
 #[derive(Debug, Default)]
-struct Ends {
+struct WireState {
     /// Bytes that the guest has not read yet.
     to_guest: RefCell<VecDeque<u8>>,
     /// Bytes that the guest has written.
@@ -215,10 +215,10 @@ pub fn serial(name: &str) -> Wire {
 /// Returns the result of `take`, or sleeps until the timeout if there is none. Mocks are thread-local, so nothing can
 /// arrive during the sleep.
 fn wait<T>(timeout: Option<Duration>, mut take: impl FnMut() -> Option<T>) -> Option<T> {
-    let over = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-    take().or_else(|| match over {
-        Some(over) => {
-            thread::sleep(over.saturating_duration_since(Instant::now()));
+    let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    take().or_else(|| match deadline {
+        Some(deadline) => {
+            thread::sleep(deadline.saturating_duration_since(Instant::now()));
             None
         }
         None => panic!("deadlock: waiting on a thread-local mock peripheral without a timeout"),
@@ -233,11 +233,11 @@ pub(crate) fn names() -> Vec<String> {
 pub(crate) struct Output(Line);
 
 impl Output {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("gpio", name, |device| match device {
             Device::Output(line) => Ok(Self(line.clone())),
-            Device::Input(_) => Err(Refusal::WrongDirection),
-            _ => Err(Refusal::NotClaimed),
+            Device::Input(_) => Err(OpenErrorKind::WrongDirection),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
@@ -255,11 +255,11 @@ impl Output {
 pub(crate) struct Input(Line);
 
 impl Input {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("gpio", name, |device| match device {
             Device::Input(line) => Ok(Self(line.clone())),
-            Device::Output(_) => Err(Refusal::WrongDirection),
-            _ => Err(Refusal::NotClaimed),
+            Device::Output(_) => Err(OpenErrorKind::WrongDirection),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
@@ -281,10 +281,10 @@ impl fmt::Debug for Bus {
 }
 
 impl Bus {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("i2c", name, |device| match device {
             Device::I2c(slave) => Ok(Self(slave.clone())),
-            _ => Err(Refusal::NotClaimed),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
@@ -302,10 +302,10 @@ impl fmt::Debug for Selected {
 }
 
 impl Selected {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("spi", name, |device| match device {
             Device::Spi(chip) => Ok(Self(chip.clone())),
-            _ => Err(Refusal::NotClaimed),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
@@ -318,15 +318,15 @@ impl Selected {
 pub(crate) struct Channel(Duty);
 
 impl Channel {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("pwm", name, |device| match device {
             Device::Pwm(duty) => Ok(Self(duty.clone())),
-            _ => Err(Refusal::NotClaimed),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
     pub(crate) fn max(&self) -> Result<u16, PwmError> {
-        Ok(Duty::MOST)
+        Ok(Duty::MAX)
     }
 
     pub(crate) fn set(&self, duty: u16) -> Result<(), PwmError> {
@@ -339,10 +339,10 @@ impl Channel {
 pub(crate) struct Converter(Measure);
 
 impl Converter {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("adc", name, |device| match device {
             Device::Adc(measure) => Ok(Self(measure.clone())),
-            _ => Err(Refusal::NotClaimed),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
@@ -355,15 +355,15 @@ impl Converter {
 pub(crate) struct Port(Wire);
 
 impl Port {
-    pub(crate) fn open(name: &str) -> Result<Self, Refusal> {
+    pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         find("serial", name, |device| match device {
             Device::Serial(wire) => Ok(Self(wire.clone())),
-            _ => Err(Refusal::NotClaimed),
+            _ => Err(OpenErrorKind::NotClaimed),
         })
     }
 
     pub(crate) fn read(&self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, SerialError> {
-        let Ends { to_guest: input, is_closed, .. } = &*self.0.0;
+        let WireState { to_guest: input, is_closed, .. } = &*self.0.0;
         let take = || {
             let mut input = input.borrow_mut();
             let length = input.len().min(buffer.len());

@@ -12,7 +12,7 @@ const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 const KIND: &str = "KubeletConfiguration";
 
 /// Memory that the compiler needs for the smallest module, in bytes.
-const LEAST_COMPILE_MEMORY: i64 = 16 << 20;
+const MIN_COMPILE_MEMORY: i64 = 16 << 20;
 
 impl AgentConfiguration {
     /// Checks the constraints that the types cannot express.
@@ -43,7 +43,7 @@ impl AgentConfiguration {
             return Err(format!("userNamespaces.idsPerPod: must be a multiple of {IDS_PER_POD}"));
         }
         self.evictions()?;
-        self.bounds()?;
+        self.guest_limits()?;
         self.log()?;
         self.husk.devices.check()?;
         if self.max_pods == Some(0) {
@@ -55,14 +55,14 @@ impl AgentConfiguration {
                 "memoryThrottlingFactor: {factor} must be greater than 0 and less than or equal to 1.0"
             ));
         }
-        if let Some(most) = self.max_parallel_image_pulls {
+        if let Some(max) = self.max_parallel_image_pulls {
             let serialize = self.serialize_image_pulls.unwrap_or(true);
-            if most < 1 {
-                return Err(format!("maxParallelImagePulls: {most} must be a positive number"));
+            if max < 1 {
+                return Err(format!("maxParallelImagePulls: {max} must be a positive number"));
             }
-            if serialize && most > 1 {
+            if serialize && max > 1 {
                 return Err(format!(
-                    "maxParallelImagePulls: {most} cannot be larger than 1 unless serializeImagePulls is set to false"
+                    "maxParallelImagePulls: {max} cannot be larger than 1 unless serializeImagePulls is set to false"
                 ));
             }
         }
@@ -70,7 +70,7 @@ impl AgentConfiguration {
             return Err(problem);
         }
         let others = [("imageSources", self.husk.image_sources.len()), ("registries", self.husk.registries.len())];
-        if let Some((field, _)) = others.iter().find(|(_, of_them)| *of_them > 0)
+        if let Some((field, _)) = others.iter().find(|(_, count)| *count > 0)
             && self.husk.require_signed_bundles == Some(true)
         {
             return Err(format!(
@@ -88,7 +88,7 @@ impl AgentConfiguration {
             }
         }
         let memory = self.husk.compile_memory.as_deref().and_then(|text| Quantity::parse(text).ok());
-        if memory.is_some_and(|memory| memory.value() < LEAST_COMPILE_MEMORY) {
+        if memory.is_some_and(|memory| memory.value() < MIN_COMPILE_MEMORY) {
             return Err("husk.compileMemory: must be at least 16Mi".into());
         }
         if self.husk.compile_timeout.is_some_and(|span| span.0 < Duration::from_secs(1)) {

@@ -12,11 +12,11 @@ impl AgentConfiguration {
     /// Returns the eviction settings. As in the kubelet, `evictionHard` replaces all defaults, so omitted signals are
     /// not monitored.
     pub(super) fn evictions(&self) -> Result<EvictionConfig, String> {
-        let own = EvictionConfig::default();
+        let defaults = EvictionConfig::default();
         let reclaim = self.reclaim()?;
         let reclaim = |signal: Signal| reclaim.get(&signal).copied().unwrap_or(Amount::Of(0));
         let mut thresholds = match &self.eviction_hard {
-            None => own.thresholds,
+            None => defaults.thresholds,
             Some(hard) => {
                 let hard = read("evictionHard", hard)?.into_iter();
                 hard.map(|(signal, least)| Threshold { signal, least, grace_period: None, reclaim: Amount::Of(0) })
@@ -38,11 +38,11 @@ impl AgentConfiguration {
         for threshold in &mut thresholds {
             threshold.reclaim = reclaim(threshold.signal);
         }
-        let max_pod_grace_seconds = self.eviction_max_pod_grace_period.unwrap_or(own.max_pod_grace_seconds);
+        let max_pod_grace_seconds = self.eviction_max_pod_grace_period.unwrap_or(defaults.max_pod_grace_seconds);
         if max_pod_grace_seconds < 0 {
             return Err("evictionMaxPodGracePeriod: must not be negative".into());
         }
-        let transition = self.eviction_pressure_transition_period.map_or(own.transition, |span| span.0);
+        let transition = self.eviction_pressure_transition_period.map_or(defaults.transition, |span| span.0);
         Ok(EvictionConfig { thresholds, max_pod_grace_seconds, transition })
     }
 
@@ -72,15 +72,15 @@ mod tests {
 
     use super::*;
 
-    fn of(text: &str) -> EvictionConfig {
+    fn evictions_from(text: &str) -> EvictionConfig {
         AgentConfiguration::parse(text).expect("valid").limits().evictions
     }
 
     // spec: RES-09
     #[test]
     fn parses_kubelet_eviction_fields() {
-        assert_eq!(of("maxPods: 5"), EvictionConfig::default());
-        let read = of("
+        assert_eq!(evictions_from("maxPods: 5"), EvictionConfig::default());
+        let read = evictions_from("
 evictionHard: {memory.available: 100Mi, nodefs.available: 10%, imagefs.available: 0%}
 evictionSoft: {memory.available: 15%}
 evictionSoftGracePeriod: {memory.available: 1m30s}
@@ -105,13 +105,13 @@ evictionPressureTransitionPeriod: 1m
             transition: Duration::from_secs(60),
         };
         assert_eq!(read, expected);
-        assert_eq!(of("evictionHard: {}").thresholds, [], "no signal is monitored");
+        assert_eq!(evictions_from("evictionHard: {}").thresholds, [], "no signal is monitored");
     }
 
     // spec: RES-09
     #[test]
     fn errors_name_the_invalid_field() {
-        for (text, said) in [
+        for (text, expected_error) in [
             (
                 "evictionHard: {memory.free: 1Mi}",
                 "evictionHard.memory.free: no such signal: there are memory.available",
@@ -125,7 +125,7 @@ evictionPressureTransitionPeriod: 1m
             ("evictionMaxPodGracePeriod: -1", "evictionMaxPodGracePeriod: must not be negative"),
         ] {
             let error = AgentConfiguration::parse(text).expect_err(text);
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(expected_error), "{text}: {error}");
         }
     }
 }

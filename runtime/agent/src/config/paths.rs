@@ -7,33 +7,33 @@ use std::path::PathBuf;
 /// Returns the default path of the API's Unix socket: `/run/husk/husk.sock` for root and `$XDG_RUNTIME_DIR/husk.sock`
 /// for other users. Without a runtime directory, the socket is in the data directory.
 pub fn default_socket() -> PathBuf {
-    Surroundings::present().socket()
+    ProcessEnv::current().socket()
 }
 
 /// Returns the default data directory: `/var/lib/husk` for root. For other users it is `$XDG_STATE_HOME/husk`, else
 /// `$XDG_DATA_HOME/husk`, else `~/.local/state/husk`.
 pub fn default_data_dir() -> PathBuf {
-    Surroundings::present().data_dir()
+    ProcessEnv::current().data_dir()
 }
 
 /// The user and the environment variables of a process.
-struct Surroundings<F> {
+struct ProcessEnv<F> {
     is_root: bool,
     variable: F,
 }
 
-impl Surroundings<fn(&str) -> Option<OsString>> {
-    fn present() -> Self {
+impl ProcessEnv<fn(&str) -> Option<OsString>> {
+    fn current() -> Self {
         Self { is_root: rustix::process::geteuid().is_root(), variable: |name| env::var_os(name) }
     }
 }
 
-impl<F: Fn(&str) -> Option<OsString>> Surroundings<F> {
+impl<F: Fn(&str) -> Option<OsString>> ProcessEnv<F> {
     fn socket(&self) -> PathBuf {
         if self.is_root {
             return "/run/husk/husk.sock".into();
         }
-        self.folder("XDG_RUNTIME_DIR").unwrap_or_else(|| self.data_dir()).join("husk.sock")
+        self.dir("XDG_RUNTIME_DIR").unwrap_or_else(|| self.data_dir()).join("husk.sock")
     }
 
     fn data_dir(&self) -> PathBuf {
@@ -42,13 +42,13 @@ impl<F: Fn(&str) -> Option<OsString>> Surroundings<F> {
         if self.is_root {
             return system();
         }
-        let own = self.folder("XDG_STATE_HOME").or_else(|| self.folder("XDG_DATA_HOME"));
-        let own = own.or_else(|| self.folder("HOME").map(|home| home.join(".local/state")));
-        own.map_or_else(system, |folder| folder.join("husk"))
+        let own = self.dir("XDG_STATE_HOME").or_else(|| self.dir("XDG_DATA_HOME"));
+        let own = own.or_else(|| self.dir("HOME").map(|home| home.join(".local/state")));
+        own.map_or_else(system, |dir| dir.join("husk"))
     }
 
     /// Returns the directory that a variable names. As the XDG specification requires, a relative path is ignored.
-    fn folder(&self, variable: &str) -> Option<PathBuf> {
+    fn dir(&self, variable: &str) -> Option<PathBuf> {
         (self.variable)(variable).map(PathBuf::from).filter(|path| path.is_absolute())
     }
 }
@@ -78,9 +78,9 @@ mod tests {
                 let found = variables.split(' ').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name);
                 found.map(|(_, value)| OsString::from(value))
             };
-            let surroundings = Surroundings { is_root, variable };
-            assert_eq!(surroundings.socket(), PathBuf::from(socket), "{variables:?}");
-            assert_eq!(surroundings.data_dir(), PathBuf::from(data_dir), "{variables:?}");
+            let process_env = ProcessEnv { is_root, variable };
+            assert_eq!(process_env.socket(), PathBuf::from(socket), "{variables:?}");
+            assert_eq!(process_env.data_dir(), PathBuf::from(data_dir), "{variables:?}");
         }
     }
 }

@@ -34,7 +34,7 @@ fn parses_every_device_kind() {
 // spec: RES-14
 #[test]
 fn errors_name_the_invalid_device_field() {
-    for (device, said) in [
+    for (device, expected) in [
         (
             "relay-1: {chip: gpiochip0, line: 3, direction: output}",
             "husk.devices[relay-1]: a device is called KIND/NAME",
@@ -62,7 +62,7 @@ fn errors_name_the_invalid_device_field() {
         ("serial.husk.dev/a: {path: /dev/ttyS0, baudRate: 0}", ".baudRate"),
     ] {
         let error = parse(&format!("    {device}")).expect_err(device);
-        assert!(error.contains(said), "{device}: {error}");
+        assert!(error.contains(expected), "{device}: {error}");
     }
 }
 
@@ -71,7 +71,7 @@ fn errors_name_the_invalid_device_field() {
 fn rejects_two_names_for_one_device() {
     let line = |name: &str, rest: &str| format!("    gpio.husk.dev/{name}: {{{rest}, direction: output}}\n");
     let bus = |name: &str, rest: &str| format!("    i2c.husk.dev/{name}: {{path: /dev/i2c-1{rest}}}\n");
-    for (devices, is_right) in [
+    for (devices, is_valid) in [
         (line("a", "chip: gpiochip0, line: 3") + &line("b", "chip: /dev/gpiochip0, line: 3"), false),
         (line("a", "chip: gpiochip0, line: 3") + &line("b", "chip: gpiochip1, line: 3"), true),
         (line("a", "chip: gpiochip0, line: 3") + &line("a", "chip: gpiochip0, line: 4"), false),
@@ -81,7 +81,7 @@ fn rejects_two_names_for_one_device() {
         (bus("a", ", addresses: [1, 2]") + &bus("b", ", addresses: [3]"), true),
     ] {
         let read = parse(&devices);
-        assert_eq!(read.is_ok(), is_right, "{devices}: {read:?}");
+        assert_eq!(read.is_ok(), is_valid, "{devices}: {read:?}");
         if let Err(error) = read {
             assert!(error.contains("gpio.husk.dev/a") || error.contains("i2c.husk.dev/a"), "{error}");
         }

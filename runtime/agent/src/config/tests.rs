@@ -42,19 +42,19 @@ fn accepts_upstream_sample_configurations() {
 
 #[test]
 fn memory_qos_needs_configuration_and_feature_gate() {
-    let of = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().memory_qos;
+    let parse = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().memory_qos;
     let wanted = include_str!("../../tests/seeds/memory-qos.yaml");
     let is = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
-    assert_eq!(of(wanted), is);
-    assert_eq!(of("maxPods: 5"), MemoryQos::default());
-    assert_eq!(of(&format!("{wanted}\nfeatureGates: {{MemoryQoS: false}}")), MemoryQos::default());
+    assert_eq!(parse(wanted), is);
+    assert_eq!(parse("maxPods: 5"), MemoryQos::default());
+    assert_eq!(parse(&format!("{wanted}\nfeatureGates: {{MemoryQoS: false}}")), MemoryQos::default());
 }
 
 #[test]
 fn differences_report_changed_and_reloadable_fields() {
-    let of = |text: &str| AgentConfiguration::parse(text).expect("valid");
-    let before = of("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
-    let after = of("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
+    let parse = |text: &str| AgentConfiguration::parse(text).expect("valid");
+    let before = parse("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
+    let after = parse("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
     let named = |list: &[(&str, bool)]| -> Vec<_> { list.iter().map(|(n, now)| ((*n).to_owned(), *now)).collect() };
     let mut differences = before.differences(&after);
     differences.sort();
@@ -68,7 +68,7 @@ fn differences_report_changed_and_reloadable_fields() {
     assert_eq!(differences, named(&expected));
     assert_eq!(before.differences(&before), []);
     let mut now = before.clone();
-    now.take_what_takes_effect(&after);
+    now.apply_reloadable(&after);
     let still: Vec<_> = differences.into_iter().filter(|(_, takes_effect)| !takes_effect).collect();
     let mut left = now.differences(&after);
     left.sort();
@@ -77,7 +77,7 @@ fn differences_report_changed_and_reloadable_fields() {
 
 #[test]
 fn parses_image_pull_settings() {
-    let of = |text: &str| AgentConfiguration::parse(text).expect(text).images().registries.expect("some");
+    let parse = |text: &str| AgentConfiguration::parse(text).expect(text).images().registries.expect("some");
     for (text, parallel) in [
         ("{}", Some(1)),
         ("maxParallelImagePulls: 1", Some(1)),
@@ -85,10 +85,10 @@ fn parses_image_pull_settings() {
         ("serializeImagePulls: false", None),
         ("{serializeImagePulls: false, maxParallelImagePulls: 3}", Some(3)),
     ] {
-        assert_eq!(of(text).parallel.map(NonZeroU32::get), parallel, "{text}");
+        assert_eq!(parse(text).parallel.map(NonZeroU32::get), parallel, "{text}");
     }
     let text = "husk: {registries: [{host: 'localhost:5000', insecure: true}], registryCredentials: /etc/husk/docker.json, imagePullProgressTimeout: 5s}";
-    let registries = of(text);
+    let registries = parse(text);
     assert!(registries.known[0].insecure && registries.known[0].host == "localhost:5000");
     assert_eq!(registries.credentials.as_deref(), Some(Path::new("/etc/husk/docker.json")));
     assert_eq!(registries.patience, Duration::from_secs(5));
@@ -98,7 +98,7 @@ fn parses_image_pull_settings() {
 #[test]
 fn reloadable_fields_exist() {
     let fields = serde_json::to_value(AgentConfiguration::default()).expect("JSON");
-    for name in AT_RUN_TIME {
+    for name in RELOADABLE_FIELDS {
         let known = match name.strip_prefix("husk.") {
             Some(own) => fields["husk"].get(own),
             None => fields.get(name),
@@ -109,14 +109,14 @@ fn reloadable_fields_exist() {
 
 #[test]
 fn feature_gate_reduces_crash_loop_back_off() {
-    let of = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().crash_loop;
-    assert_eq!(of("featureGates: {ReduceDefaultCrashLoopBackOffDecay: true}"), BackoffConfig::reduced(None));
-    assert_eq!(of("featureGates: {}"), BackoffConfig::standard(None));
+    let parse = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().crash_loop;
+    assert_eq!(parse("featureGates: {ReduceDefaultCrashLoopBackOffDecay: true}"), BackoffConfig::reduced(None));
+    assert_eq!(parse("featureGates: {}"), BackoffConfig::standard(None));
 }
 
 #[test]
 fn errors_name_the_invalid_field() {
-    for (text, said) in [
+    for (text, expected_error) in [
         ("staticPodPaths: /x", "staticPodPaths"),
         ("kind: Kubelet", "kind: `Kubelet` is not supported"),
         ("shutdownGracePeriod: soon", "`soon` is not a valid duration"),
@@ -158,7 +158,7 @@ fn errors_name_the_invalid_field() {
         ("husk: {compileTimeout: 1ms}", "husk.compileTimeout: must be at least 1s"),
     ] {
         let error = AgentConfiguration::parse(text).expect_err(text);
-        assert!(error.contains(said), "{text}: {error}");
+        assert!(error.contains(expected_error), "{text}: {error}");
     }
 }
 

@@ -8,16 +8,16 @@ use husk_api::Gates;
 use husk_core::eviction::EvictionConfig;
 use husk_core::spec::ResourceList;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::AgentConfig;
+use husk_node::KubeletConfig;
 
 use crate::sources::bundles::inbox::BundlesConfig;
 use crate::sources::static_pods::StaticPodsConfig;
 
 /// Configuration of the long-running agent.
 #[derive(Clone)]
-pub struct DeviceConfig {
+pub struct DaemonConfig {
     /// The node's configuration. Its references are resolved from the API's objects.
-    pub node: AgentConfig,
+    pub node: KubeletConfig,
     /// The Unix socket of the API.
     pub socket: PathBuf,
     /// An additional loopback address for the API.
@@ -58,7 +58,7 @@ pub struct Reconfiguration {
     pub shutdown_grace_critical: Duration,
 }
 
-impl DeviceConfig {
+impl DaemonConfig {
     /// Returns the settings that can change while the agent runs.
     pub fn reconfiguration(&self) -> Reconfiguration {
         Reconfiguration {

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
-use husk_node::AgentError;
+use husk_node::KubeletError;
 use husk_store::OpenError;
 
 /// An error from starting or stopping the agent.
 #[derive(Debug, thiserror::Error)]
-pub enum DeviceError {
+pub enum DaemonError {
     /// The data directory cannot be used.
     #[error("can't use the data directory {path}: {error}; choose another with --data-dir")]
     Data {
@@ -22,7 +22,7 @@ pub enum DeviceError {
     Store(#[from] OpenError),
     /// The node cannot start.
     #[error(transparent)]
-    Node(#[from] AgentError),
+    Node(#[from] KubeletError),
     /// The API cannot listen on a socket or address.
     #[error("can't listen on {place}: {error}")]
     Listen {

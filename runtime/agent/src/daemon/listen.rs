@@ -4,20 +4,20 @@ use std::os::unix::fs::DirBuilderExt;
 
 use husk_apiserver::Listener;
 
-use super::{DeviceConfig, DeviceError};
+use super::{DaemonConfig, DaemonError};
 
 /// Binds the Unix socket and the configured TCP addresses.
-pub(super) async fn listen(config: &DeviceConfig) -> Result<Vec<Listener>, DeviceError> {
+pub(super) async fn listen(config: &DaemonConfig) -> Result<Vec<Listener>, DaemonError> {
     let socket = &config.socket;
-    if let Some(folder) = socket.parent() {
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-        made.map_err(|error| DeviceError::Listen { place: socket.display().to_string(), error })?;
+    if let Some(dir) = socket.parent() {
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        created.map_err(|error| DaemonError::Listen { place: socket.display().to_string(), error })?;
     }
     let unix = Listener::unix(socket);
-    let mut listeners = vec![unix.map_err(|error| DeviceError::Listen { place: socket.display().to_string(), error })?];
+    let mut listeners = vec![unix.map_err(|error| DaemonError::Listen { place: socket.display().to_string(), error })?];
     if let Some(address) = config.listen {
         let tcp = Listener::tcp(address).await;
-        listeners.push(tcp.map_err(|error| DeviceError::Listen { place: address.to_string(), error })?);
+        listeners.push(tcp.map_err(|error| DaemonError::Listen { place: address.to_string(), error })?);
     }
     if let Some((address, credentials)) = &config.secure_listen {
         // Pods do not need the network, so a failure here is not fatal (NODE-05).

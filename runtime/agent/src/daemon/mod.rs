@@ -13,7 +13,7 @@ use husk_apiserver::Api;
 use husk_core::Input;
 use husk_core::event::EventKind;
 use husk_core::node::MAX_SUSPEND_DURATION;
-use husk_node::Notice;
+use husk_node::NodeUpdate;
 use husk_node::host::clock::Clock;
 use husk_store::Store;
 use tokio::sync::broadcast::error::RecvError;
@@ -23,23 +23,23 @@ use tokio::task::JoinSet;
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::node_events;
-use crate::sources::bundles::inbox::Reminder;
+use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::StaticPods;
-use crate::state::records::Records;
+use crate::state::records::RecordWriter;
 
-pub use self::config::{DeviceConfig, Reconfiguration};
-pub use self::error::DeviceError;
+pub use self::config::{DaemonConfig, Reconfiguration};
+pub use self::error::DaemonError;
 
 /// Time that a shutdown waits beyond the pods' grace period.
-const FAREWELL: Duration = Duration::from_secs(5);
+const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
 /// A running agent. Dropping it is equivalent to a crash: all pods resume at the next start.
-pub struct Device {
+pub struct Daemon {
     node: Arc<LocalNode>,
     api: Api,
     static_pods: Option<StaticPods>,
-    inbox: Option<Reminder>,
-    records: Arc<Records>,
+    inbox: Option<RescanHandle>,
+    records: Arc<RecordWriter>,
     store: Arc<Store>,
     clock: Clock,
     tasks: JoinSet<&'static str>,
@@ -48,7 +48,7 @@ pub struct Device {
     health: Arc<Health>,
 }
 
-impl Device {
+impl Daemon {
     /// Returns the node.
     pub fn node(&self) -> &Arc<LocalNode> {
         &self.node
@@ -60,12 +60,12 @@ impl Device {
     }
 
     /// Triggers an immediate scan of the static pod and bundle directories.
-    pub fn look(&self) {
+    pub fn rescan(&self) {
         if let Some(inbox) = &self.inbox {
             inbox.look();
         }
         if let Some(static_pods) = &self.static_pods {
-            static_pods.look();
+            static_pods.rescan();
         }
     }
 
@@ -81,7 +81,7 @@ impl Device {
     }
 
     /// Resolves with a description when a background task exits, which should never happen.
-    pub async fn broken(&mut self) -> String {
+    pub async fn task_exited(&mut self) -> String {
         match self.tasks.join_next().await {
             Some(Ok(name)) => format!("{name} ended"),
             Some(Err(error)) => error.to_string(),
@@ -95,21 +95,21 @@ impl Device {
     }
 
     /// Shuts the node down gracefully (TERM-10): stops the pods, critical ones last, and writes all state to the disk.
-    pub async fn shut_down(self) -> Result<(), DeviceError> {
-        let timeout = self.shutdown_timeout() + FAREWELL;
+    pub async fn shut_down(self) -> Result<(), DaemonError> {
+        let timeout = self.shutdown_timeout() + SHUTDOWN_MARGIN;
         let Self { node, api, static_pods, inbox: _, records, store, clock, mut tasks, grace, max_pods: _, health } =
             self;
         let (grace, critical) = grace;
-        health.is_ending.store(true, Ordering::Relaxed);
-        let remark = (EventKind::Normal, "Shutdown", "Shutdown manager detected shutdown event".to_owned());
-        node_events::record(api.objects(), node.node_name(), vec![remark]).await;
+        health.is_shutting_down.store(true, Ordering::Relaxed);
+        let event = (EventKind::Normal, "Shutdown", "Shutdown manager detected shutdown event".to_owned());
+        node_events::record(api.objects(), node.node_name(), vec![event]).await;
         if let Some(static_pods) = static_pods {
             static_pods.stop().await;
         }
         let mut notices = node.watch();
-        node.tell(Input::Shutdown { grace, critical });
+        node.send_input(Input::Shutdown { grace, critical });
         let stopped =
-            async { while !matches!(notices.recv().await, Ok(Notice::ShutDown { .. }) | Err(RecvError::Closed)) {} };
+            async { while !matches!(notices.recv().await, Ok(NodeUpdate::ShutDown { .. }) | Err(RecvError::Closed)) {} };
         if tokio::time::timeout(timeout, stopped).await.is_err() {
             tracing::warn!("pods remain after the shutdown grace period");
         }
@@ -129,7 +129,7 @@ impl Device {
             match closed {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::warn!(%error, "cannot close the store cleanly"),
-                Err(error) => return Err(DeviceError::Lost(error.to_string())),
+                Err(error) => return Err(DaemonError::Lost(error.to_string())),
             }
         }
         Ok(())

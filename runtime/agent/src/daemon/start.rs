@@ -7,38 +7,38 @@ use std::sync::Arc;
 use husk_apiserver::{Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, controllers, serve_connections};
 use husk_core::event::EventKind;
 use husk_core::record::Interruption;
-use husk_images::bundle::{ForNode, pods_folder};
+use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
 use husk_node::pod::directory::remove;
-use husk_node::{AgentConfig, Continuation, volumes};
+use husk_node::{KubeletConfig, RestoredState, volumes};
 use husk_store::{Opened, Options, Store};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::listen::listen;
-use super::{Device, DeviceConfig, DeviceError, grace};
+use super::{Daemon, DaemonConfig, DaemonError, grace};
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::node_events;
-use crate::pod_sync::Pods;
+use crate::pod_sync::PodSync;
 use crate::sources::bundles;
-use crate::sources::bundles::inbox::Reminder;
+use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
-use crate::state::before::{self, Bases, Before};
+use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::boot::boot;
-use crate::state::records::Records;
+use crate::state::records::RecordWriter;
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
 use crate::status::disk_full::DiskMonitor;
 use crate::status::manifests;
-use crate::status::measured::MeasuredObjects;
-use crate::status::node_facts::NodeFactsKeeper;
-use crate::status::wall::WallClock;
+use crate::status::metrics_storage::MetricsStorage;
+use crate::status::node_status::NodeStatusUpdater;
+use crate::status::wall_clock::WallClock;
 
 /// Number of lease changes that are retained for watches.
-const LEASES: usize = 16;
+const LEASE_HISTORY: usize = 16;
 /// Name of the store's file in the data directory.
-const STATE: &str = "state.redb";
+const STATE_FILE: &str = "state.redb";
 
 /// The open store, and the interfaces through which the rest of the agent uses it.
 struct State {
@@ -46,7 +46,7 @@ struct State {
     /// Latest version of the store.
     version: watch::Receiver<u64>,
     objects: Objects,
-    records: Arc<Records>,
+    records: Arc<RecordWriter>,
     references: Arc<StoredReferences>,
     clock: Clock,
     wall: Arc<WallClock>,
@@ -56,23 +56,23 @@ struct State {
 /// Background tasks. Each returns its name if it ends.
 type Tasks = JoinSet<&'static str>;
 
-impl Device {
+impl Daemon {
     /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
-    pub async fn start(config: DeviceConfig) -> Result<Self, DeviceError> {
+    pub async fn start(config: DaemonConfig) -> Result<Self, DaemonError> {
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, on_change).await?;
-        let mut events = node_events::of_start(&opened, &config.node.node_name, &boot().id);
-        let (mut state, continuation, mut recovery) = recover(&config, opened, version).await;
+        let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
+        let (mut state, restored, mut recovery) = recover(&config, opened, version).await;
 
-        let node_config = AgentConfig { references: state.references.clone(), ..config.node.clone() };
-        let node = Arc::new(LocalNode::go_on(node_config, continuation)?);
+        let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
+        let node = Arc::new(LocalNode::restore(node_config, restored)?);
         state.objects = with_resource_metrics(state.objects, &node);
         let api = new_api(&config, &state, &node);
         let listeners = listen(&config).await?;
 
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
-        let node_status = NodeFactsKeeper::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk);
+        let node_status = NodeStatusUpdater::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk);
         node_status.report().await;
         let name = node.node_name();
         events.push((EventKind::Normal, "NodeReady", format!("Node {name} status is now: NodeReady")));
@@ -85,8 +85,8 @@ impl Device {
         tasks.spawn(named("the API", serve_api(api.clone(), listeners)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the pods", pod_sync.run()));
-        tasks.spawn(named("the node's state", node_status.keep()));
-        tasks.spawn(named("the devices", node.devices().clone().keep()));
+        tasks.spawn(named("the node's state", node_status.run()));
+        tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
         tasks.spawn(named("the records", state.records.clone().write(state.version.clone())));
         tasks.spawn(named("the references", state.references.clone().follow(state.objects.clone())));
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
@@ -99,16 +99,16 @@ impl Device {
 }
 
 /// Puts the peripherals into their safe state and opens the store.
-async fn open_store(config: &AgentConfig, on_change: watch::Sender<u64>) -> Result<Opened, DeviceError> {
+async fn open_store(config: &KubeletConfig, on_change: watch::Sender<u64>) -> Result<Opened, DaemonError> {
     // A crash may have left an output active, so peripherals are reset before anything that can fail or be slow. If another agent
     // is still running, they belong to it until it releases the store.
-    let is_alone = !Store::is_in_use(&config.data_dir.join(STATE));
+    let is_alone = !Store::is_in_use(&config.data_dir.join(STATE_FILE));
     if is_alone {
-        config.devices.look().await;
+        config.devices.check().await;
     }
     let opened = open(&config.data_dir, on_change).await?;
     if !is_alone {
-        config.devices.look().await;
+        config.devices.check().await;
     }
     if let Some(set_aside) = &opened.set_aside {
         tracing::error!("{set_aside}");
@@ -124,10 +124,10 @@ async fn open_store(config: &AgentConfig, on_change: watch::Sender<u64>) -> Resu
 
 /// Reads the pods of the previous run from the store. Returns the part that the kubelet restores and the rest separately.
 async fn recover(
-    config: &DeviceConfig,
+    config: &DaemonConfig,
     opened: Opened,
     version: watch::Receiver<u64>,
-) -> (State, Continuation, Before) {
+) -> (State, RestoredState, RecoveredPods) {
     let Opened { store, now, interruption, records, unreadable, degraded, .. } = opened;
     let state = State::new(store, Clock::starting_at(now), version);
     if let Some(error) = &degraded {
@@ -135,12 +135,12 @@ async fn recover(
     }
     let data_dir = &config.node.data_dir;
     // The store is locked by now, so no other agent uses this directory.
-    let memory = volumes::Memory::of(data_dir);
+    let memory = volumes::MemoryVolumes::for_data_dir(data_dir);
     let manifests = config.static_pods.as_ref().and_then(|source| source.folder.as_deref());
-    let bases = Bases { data_dir, manifests, bundles: &pods_folder(data_dir), memory: &memory };
+    let bases = Bases { data_dir, manifests, bundles: &pods_dir(data_dir), memory: &memory };
     let wall = state.wall.now();
-    let mut recovery = before::gather(&state.objects, &state.store, now, records, &unreadable, bases, &wall).await;
-    let continuation = Continuation {
+    let mut recovery = recovery::gather(&state.objects, &state.store, now, records, &unreadable, bases, &wall).await;
+    let restored = RestoredState {
         now,
         after: interruption.unwrap_or(Interruption::Reboot),
         pods: std::mem::take(&mut recovery.restored),
@@ -148,7 +148,7 @@ async fn recover(
         keeper: state.records.clone(),
         memory,
     };
-    (state, continuation, recovery)
+    (state, restored, recovery)
 }
 
 impl State {
@@ -158,8 +158,8 @@ impl State {
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in memory.
         let objects = Objects::new(Arc::new(storage))
             .with("events", Arc::new(Memory::default()))
-            .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASES)));
-        let records = Arc::new(Records::new(store.clone(), clock, health.clone()));
+            .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
+        let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone()));
         let references = Arc::new(StoredReferences::new(store.clone()));
         Self { store, version, objects, records, references, clock, wall: Arc::new(WallClock::new(clock)), health }
     }
@@ -168,23 +168,23 @@ impl State {
 /// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
 fn with_resource_metrics(objects: Objects, node: &LocalNode) -> Objects {
     let metrics =
-        Arc::new(MeasuredObjects { measures: node.measures().clone(), node_name: node.node_name().to_owned() });
+        Arc::new(MetricsStorage { measures: node.measures().clone(), node_name: node.node_name().to_owned() });
     objects.with(&NODE_METRICS.qualified(), metrics.clone()).with(&POD_METRICS.qualified(), metrics)
 }
 
-fn new_api(config: &DeviceConfig, state: &State, node: &Arc<LocalNode>) -> Api {
-    let info = husk_apiserver::Device {
+fn new_api(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>) -> Api {
+    let info = husk_apiserver::NodeInfo {
         node_name: node.node_name().to_owned(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         gates: config.gates,
     };
     let checks = state.health.checks(node, &state.store, state.clock);
-    Api::new(state.objects.clone(), Arc::new(node.containers()), info).checked(checks)
+    Api::new(state.objects.clone(), Arc::new(node.containers()), info).with_checks(checks)
 }
 
 /// Applies the pods that were created again, and writes every pod's status so that no client sees a pod without one.
-async fn start_pod_sync(config: &DeviceConfig, state: &State, node: &Arc<LocalNode>, recovery: &mut Before) -> Pods {
-    let mut pod_sync = Pods::new(
+async fn start_pod_sync(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>, recovery: &mut RecoveredPods) -> PodSync {
+    let mut pod_sync = PodSync::new(
         node.clone(),
         state.objects.clone(),
         state.wall.clone(),
@@ -196,7 +196,7 @@ async fn start_pod_sync(config: &DeviceConfig, state: &State, node: &Arc<LocalNo
     for (pod, base) in std::mem::take(&mut recovery.recreated) {
         node.apply(pod, base);
     }
-    pod_sync.begin().await;
+    pod_sync.publish_restored().await;
     pod_sync
 }
 
@@ -209,30 +209,30 @@ async fn serve_api(api: Api, listeners: Vec<Listener>) {
 
 /// Starts importing bundles, if a directory is configured for them.
 async fn start_bundles(
-    config: &DeviceConfig,
+    config: &DaemonConfig,
     objects: &Objects,
     node: &LocalNode,
     tasks: &mut Tasks,
-) -> Option<Reminder> {
+) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;
     let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
     let target = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
-    let (inbox, importer) = bundles::begin(source, &config.node.data_dir, target, objects).await;
+    let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects).await;
     tasks.spawn(named("the bundles", importer));
     Some(inbox)
 }
 
 /// Starts running the pods of manifest files and bundles. If neither is configured, deletes the static pods of the previous run.
 fn start_static_pods(
-    config: &DeviceConfig,
+    config: &DaemonConfig,
     objects: &Objects,
     node: &Arc<LocalNode>,
-    recovery: Before,
+    recovery: RecoveredPods,
     tasks: &mut Tasks,
 ) -> Option<StaticPods> {
-    let bundles = config.bundles.as_ref().map(|_| pods_folder(&config.node.data_dir));
+    let bundles = config.bundles.as_ref().map(|_| pods_dir(&config.node.data_dir));
     if config.static_pods.is_none() && bundles.is_none() {
-        for pod in &recovery.from_files {
+        for pod in &recovery.static_pods {
             node.delete(&pod.metadata.uid.as_deref().unwrap_or_default().into(), None);
         }
         node.forget_unclaimed();
@@ -241,8 +241,8 @@ fn start_static_pods(
     }
     let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
     let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
-    let static_pods = StaticPods::go_on(source, node.clone(), recovery.from_files, recovery.leftovers);
-    let reporter = manifests::tell(static_pods.problems(), objects.clone(), node.node_name().to_owned());
+    let static_pods = StaticPods::restore(source, node.clone(), recovery.static_pods, recovery.leftovers);
+    let reporter = manifests::report_errors(static_pods.problems(), objects.clone(), node.node_name().to_owned());
     tasks.spawn(named("the manifests", reporter));
     Some(static_pods)
 }
@@ -258,16 +258,16 @@ fn named(
 }
 
 /// Opens the store, creating the data directory with access for this user only.
-async fn open(data_dir: &Path, told: watch::Sender<u64>) -> Result<Opened, DeviceError> {
+async fn open(data_dir: &Path, version_sender: watch::Sender<u64>) -> Result<Opened, DaemonError> {
     let path = data_dir.to_owned();
     let opening = husk_engine::task::spawn_blocking(move || {
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        made.map_err(|error| DeviceError::Data { path: path.clone(), error })?;
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        created.map_err(|error| DaemonError::Data { path: path.clone(), error })?;
         let options = Options {
-            on_change: Box::new(move |version| told.send_modify(|known| *known = version)),
+            on_change: Box::new(move |version| version_sender.send_modify(|known| *known = version)),
             ..Options::new(boot())
         };
-        Ok(Store::open(&path.join(STATE), options)?)
+        Ok(Store::open(&path.join(STATE_FILE), options)?)
     });
-    opening.await.map_err(|error| DeviceError::Lost(error.to_string()))?
+    opening.await.map_err(|error| DaemonError::Lost(error.to_string()))?
 }

@@ -3,7 +3,7 @@
 use husk_apiserver::{Key, STATIC_POD_UID, StorageError};
 use husk_core::io::PodUid;
 
-use super::{Known, Pods};
+use super::{KnownPod, PodSync};
 use crate::status::pod_object::{self, State, key_of, object_uid, uid_of};
 
 /// Whether the disk has refused a mirror pod before. Only the first failure is logged.
@@ -13,7 +13,7 @@ pub(super) enum Attempt {
     Retry,
 }
 
-impl Pods {
+impl PodSync {
     /// Creates the mirrors of the static pods whose name has become free.
     pub(super) async fn make_mirrors(&mut self, key: &Key) -> Result<(), StorageError> {
         let with_name = self.known.iter().filter(|(_, known)| known.is_static && known.key == *key);
@@ -29,8 +29,8 @@ impl Pods {
         let Some(state) = states.into_iter().find(|state| state.uid == *uid) else { return Ok(false) };
         let Some(mut object) = pod_object::mirror(&state.pod) else { return Ok(false) };
         let key = key_of(&object);
-        let known = self.known.entry(uid.clone()).or_insert_with(|| Known::of(&object));
-        let Some(state) = State::of(&state) else { return Ok(true) };
+        let known = self.known.entry(uid.clone()).or_insert_with(|| KnownPod::from_object(&object));
+        let Some(state) = State::from_pod_state(&state) else { return Ok(true) };
         // Set here and nowhere else: a manifest may have been saved from a mirror pod.
         if let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {
             annotations.remove(STATIC_POD_UID);
@@ -40,7 +40,7 @@ impl Pods {
             object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
             object["metadata"]["annotations"][STATIC_POD_UID] = (*uid.0).into();
         }
-        pod_object::show(&mut object, &state, true, &self.wall.now());
+        pod_object::apply_state(&mut object, &state, true, &self.wall.now());
         match self.objects.create(&key, object).await {
             // On a conflict, this is called again when the other object with that name is deleted.
             Ok(_) | Err(StorageError::Conflict) => Ok(true),
@@ -48,7 +48,7 @@ impl Pods {
                 if attempt == Attempt::First {
                     tracing::warn!(pod = %key.name, %error, "a static pod runs without a mirror pod until one can be stored");
                 }
-                self.heard.retry_mirror(uid);
+                self.pending.retry_mirror(uid);
                 Ok(true)
             }
             Err(error) => Err(error),

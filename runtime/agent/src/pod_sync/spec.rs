@@ -4,17 +4,17 @@ use husk_apiserver::{Change, Shared, StorageError};
 use husk_core::Input;
 use serde_json::Value;
 
-use super::{Known, Pods};
-use crate::status::pod_object::{self, is_from_file, is_leaving, object_uid, uid_of};
+use super::{KnownPod, PodSync};
+use crate::status::pod_object::{self, is_mirror_pod, is_terminating, object_uid, uid_of};
 
-impl Pods {
+impl PodSync {
     /// Handles a change of a pod object.
     pub(super) async fn changed(&mut self, change: &Change) -> Result<(), StorageError> {
         match (&change.after, &change.before) {
             (Some(object), before) => {
-                self.wanted(object, before.as_ref());
+                self.apply_desired(object, before.as_ref());
                 let is_mirror = self.known.get(&uid_of(object)).is_some_and(|known| known.is_static);
-                if is_mirror && is_leaving(object) && before.as_ref().is_none_or(|before| !is_leaving(before)) {
+                if is_mirror && is_terminating(object) && before.as_ref().is_none_or(|before| !is_terminating(before)) {
                     // Deleting a mirror pod does not delete the static pod (META-12).
                     self.objects.remove(&change.key, object_uid(object)).await?;
                 }
@@ -27,7 +27,7 @@ impl Pods {
                     self.records.forget(&uid);
                 } else if let Some(known) = self.known.get_mut(&uid).filter(|known| known.is_static) {
                     known.mirror_was_deleted = true;
-                } else if !is_from_file(before) {
+                } else if !is_mirror_pod(before) {
                     // The object is gone: either it was force-deleted, or the node removed it and ignores this call.
                     self.node.delete(&uid, Some(0));
                 }
@@ -38,29 +38,29 @@ impl Pods {
     }
 
     /// Passes a pod's desired state to the node. `before` is the previous version of the object.
-    pub(super) fn wanted(&mut self, object: &Shared, before: Option<&Shared>) {
+    pub(super) fn apply_desired(&mut self, object: &Shared, before: Option<&Shared>) {
         let uid = uid_of(object);
-        if is_from_file(object) {
+        if is_mirror_pod(object) {
             return;
         }
         let is_new = !self.known.contains_key(&uid);
-        if is_new && is_leaving(object) && (before.is_some() || is_over(object)) {
+        if is_new && is_terminating(object) && (before.is_some() || is_over(object)) {
             // The node has already terminated the pod: this change is stale, or a finalizer keeps the object.
             return;
         }
-        if is_new || before.is_some_and(|before| pod_object::asks_otherwise(before, object)) {
+        if is_new || before.is_some_and(|before| pod_object::desired_state_changed(before, object)) {
             match husk_api::from_json(object) {
                 Ok(pod) => drop(self.node.apply(pod, self.base.clone())),
                 Err(error) => return tracing::error!(pod = %uid, %error, "cannot decode the Pod object"),
             }
-            self.known.insert(uid.clone(), Known::of(object));
+            self.known.insert(uid.clone(), KnownPod::from_object(object));
         }
-        for condition in pod_object::conditions_of_clients(object, before) {
-            self.node.tell(Input::ConditionSet { pod: uid.clone(), condition });
+        for condition in pod_object::changed_client_conditions(object, before) {
+            self.node.send_input(Input::ConditionSet { pod: uid.clone(), condition });
         }
         let grace = |object: &Shared| object["metadata"]["deletionGracePeriodSeconds"].as_i64();
-        if is_leaving(object) && before.is_none_or(|before| !is_leaving(before) || grace(before) != grace(object)) {
-            self.node.tell(pod_object::deletion(object));
+        if is_terminating(object) && before.is_none_or(|before| !is_terminating(before) || grace(before) != grace(object)) {
+            self.node.send_input(pod_object::deletion(object));
         }
     }
 }

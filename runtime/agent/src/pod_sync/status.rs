@@ -1,18 +1,18 @@
 //! From the kubelet to the API: writes statuses and events, and removes the objects of terminated pods.
 
-use husk_api::static_pod::FILE;
+use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::{EventTimes, Key, StorageError};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
 use serde_json::{Value, json};
 
-use super::Pods;
+use super::PodSync;
 use super::mirrors::Attempt;
 use crate::node_events;
-use crate::pod_sync::news::OfPod;
+use crate::pod_sync::status_queue::PendingUpdate;
 use crate::status::pod_object::{self, State, uid_of};
 
-impl Pods {
+impl PodSync {
     /// Publishes the updates of pods whose records are on disk, so that a power cut never reverts what a client has
     /// seen. While the disk rejects records, updates are published anyway. A failed write for one pod is retried
     /// without delaying the others.
@@ -22,54 +22,54 @@ impl Pods {
     }
 
     pub(super) async fn write_if(&mut self, is_durable: impl Fn(&PodUid) -> bool) {
-        let of_node = std::mem::take(&mut self.heard.of_node);
-        node_events::record(&self.objects, self.node.node_name(), of_node).await;
-        let ready = self.heard.take_ready(is_durable);
+        let events = std::mem::take(&mut self.pending.node_events);
+        node_events::record(&self.objects, self.node.node_name(), events).await;
+        let ready = self.pending.take_ready(is_durable);
         let mut refused = None;
-        for (uid, mut news) in ready {
-            if refused.is_some() && news.needs_disk() {
-                self.heard.put_back(uid, news);
-            } else if let Err(error) = self.write_news(&uid, &mut news).await {
+        for (uid, mut update) in ready {
+            if refused.is_some() && update.needs_disk() {
+                self.pending.requeue(uid, update);
+            } else if let Err(error) = self.write_update(&uid, &mut update).await {
                 refused = Some(error);
-                self.heard.put_back(uid, news);
+                self.pending.requeue(uid, update);
             }
         }
         match &refused {
             Some(error) if !self.refused => {
                 tracing::warn!(%error, "cannot remove terminated pods yet; retrying")
             }
-            None if self.refused && self.heard.is_empty() => tracing::info!("terminated pods can be removed again"),
+            None if self.refused && self.pending.is_empty() => tracing::info!("terminated pods can be removed again"),
             Some(_) | None => {}
         }
-        self.refused = refused.is_some() || self.refused && !self.heard.is_empty();
+        self.refused = refused.is_some() || self.refused && !self.pending.is_empty();
     }
 
     /// Writes a pod's pending updates, clearing each one that succeeds.
-    async fn write_news(&mut self, uid: &PodUid, news: &mut OfPod) -> Result<(), StorageError> {
-        if news.replaces_predecessor {
+    async fn write_update(&mut self, uid: &PodUid, update: &mut PendingUpdate) -> Result<(), StorageError> {
+        if update.replaces_predecessor {
             self.gone(uid).await?;
             self.known.remove(uid);
-            news.replaces_predecessor = false;
+            update.replaces_predecessor = false;
         }
-        if std::mem::take(&mut news.needs_mirror) {
+        if std::mem::take(&mut update.needs_mirror) {
             self.make_mirror(uid, Attempt::Retry).await?;
         }
-        if let Some(state) = news.state.take() {
+        if let Some(state) = update.state.take() {
             self.write_status(uid, &state).await?;
         }
-        if let Some(file) = &news.file {
+        if let Some(file) = &update.file {
             self.write_file(uid, file).await?;
-            news.file = None;
+            update.file = None;
         }
         // Write the events first, because the pod may be removed next.
-        for event in std::mem::take(&mut news.events) {
+        for event in std::mem::take(&mut update.events) {
             self.write_event(&event).await?;
         }
-        if news.is_gone {
+        if update.is_gone {
             self.gone(uid).await?;
-            news.is_gone = false;
+            update.is_gone = false;
         }
-        if news.is_forgotten {
+        if update.is_forgotten {
             self.forgotten(uid).await?;
         }
         Ok(())
@@ -96,7 +96,7 @@ impl Pods {
         let Some(known) = self.known.get(uid) else { return Ok(()) };
         let wall = self.wall.now();
         let written = self.objects.update(&known.key, |object| {
-            uid_of(object) == *uid && pod_object::show(object, state, known.is_static, &wall)
+            uid_of(object) == *uid && pod_object::apply_state(object, state, known.is_static, &wall)
         });
         written.await.map(drop)
     }
@@ -106,7 +106,7 @@ impl Pods {
     async fn write_file(&self, uid: &PodUid, file: &str) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid).filter(|known| known.is_static) else { return Ok(()) };
         let is_new = |object: &mut Value| {
-            let known = &mut object["metadata"]["annotations"][FILE];
+            let known = &mut object["metadata"]["annotations"][FILE_ANNOTATION];
             let is_new = *known != file;
             *known = file.into();
             is_new

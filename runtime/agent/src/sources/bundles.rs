@@ -6,58 +6,58 @@ use std::path::Path;
 
 use husk_apiserver::Objects;
 use husk_core::event::EventKind;
-use husk_images::bundle::{ForNode, finish, pods_folder};
+use husk_images::bundle::{ForNode, finish_interrupted_import, pods_dir};
 use husk_images::{ImageStore, files};
 
-use crate::node_events::{self, Remark};
-use crate::sources::bundles::inbox::{BundlesConfig, Inbox, News, Reminder};
+use crate::node_events::{self, NodeEvent};
+use crate::sources::bundles::inbox::{BundlesConfig, Inbox, InboxEvent, RescanHandle};
 
 /// Recovers the bundle state of the previous run, and returns a rescan handle and the task that watches the directory.
 /// Disk errors are only logged, so that they do not prevent other pods from running.
-pub(crate) async fn begin(
+pub(crate) async fn start(
     config: BundlesConfig,
     data_dir: &Path,
     node: ForNode,
     objects: &Objects,
-) -> (Reminder, impl Future<Output = ()> + use<>) {
-    let (folder, data, signed_only) = (config.folder.clone(), data_dir.to_owned(), config.signed_only);
-    let in_order = husk_engine::task::spawn_blocking(move || put_in_order(&folder, &data, signed_only)).await;
-    for trouble in in_order.unwrap_or_default() {
-        tracing::warn!("bundles: {trouble}");
+) -> (RescanHandle, impl Future<Output = ()> + use<>) {
+    let (dir, data, signed_only) = (config.folder.clone(), data_dir.to_owned(), config.signed_only);
+    let prepared = husk_engine::task::spawn_blocking(move || prepare_state(&dir, &data, signed_only)).await;
+    for problem in prepared.unwrap_or_default() {
+        tracing::warn!("bundles: {problem}");
     }
     let (objects, name) = (objects.clone(), node.name.clone());
     let inbox = Inbox::new(config, data_dir.to_owned(), node);
-    let reminder = inbox.reminder();
-    let looking_after = inbox.keep(move |news| {
+    let rescan = inbox.rescan_handle();
+    let watcher = inbox.run(move |event| {
         let (objects, name) = (objects.clone(), name.clone());
-        async move { node_events::record(&objects, &name, news.iter().map(remark).collect()).await }
+        async move { node_events::record(&objects, &name, event.iter().map(to_node_event).collect()).await }
     });
-    (reminder, looking_after)
+    (rescan, watcher)
 }
 
 /// Completes an interrupted import, applies the signature policy and creates the directories. Returns the errors.
-fn put_in_order(folder: &Path, data_dir: &Path, signed_only: bool) -> Vec<String> {
-    let mut troubles = Vec::new();
-    let mut note = |path: &Path, error: String| troubles.push(format!("{}: {error}", path.display()));
-    if let Err(error) = finish(data_dir) {
+fn prepare_state(dir: &Path, data_dir: &Path, signed_only: bool) -> Vec<String> {
+    let mut problems = Vec::new();
+    let mut note = |path: &Path, error: String| problems.push(format!("{}: {error}", path.display()));
+    if let Err(error) = finish_interrupted_import(data_dir) {
         note(data_dir, error.to_string());
     }
     if let Err(error) = ImageStore::of(data_dir).set_signed_only(signed_only) {
         note(data_dir, error.to_string());
     }
     // Create the drop directory only inside the data directory, never on the mount point of an absent USB drive.
-    let own = [Some(pods_folder(data_dir)), folder.starts_with(data_dir).then(|| folder.to_path_buf())];
+    let own = [Some(pods_dir(data_dir)), dir.starts_with(data_dir).then(|| dir.to_path_buf())];
     for path in own.into_iter().flatten() {
-        if let Err(error) = files::make_folder(&path) {
+        if let Err(error) = files::make_dir(&path) {
             note(&path, error.to_string());
         }
     }
-    troubles
+    problems
 }
 
-fn remark(news: &News) -> Remark {
-    match news {
-        News::Taken(path, taken) => {
+fn to_node_event(event: &InboxEvent) -> NodeEvent {
+    match event {
+        InboxEvent::Imported(path, taken) => {
             let notes = taken.images.iter().flat_map(|image| {
                 let name = image.names.first().map(String::as_str).unwrap_or_default();
                 image.notes.iter().map(move |note| format!("; {name}: {note}"))
@@ -66,12 +66,12 @@ fn remark(news: &News) -> Remark {
             tracing::info!("{message}");
             (EventKind::Normal, "BundleTaken", message)
         }
-        News::Refused(error) => {
+        InboxEvent::Rejected(error) => {
             let message = format!("bundle rejected, and nothing was changed: {error}");
             tracing::warn!("{message}");
             (EventKind::Warning, "BundleRefused", message)
         }
-        News::NoKey(error) => {
+        InboxEvent::InvalidKey(error) => {
             tracing::warn!("ignoring an invalid key: {error}");
             (EventKind::Warning, "InvalidKey", error.to_string())
         }

@@ -1,5 +1,5 @@
 //! Sources of pods other than the API: manifest files and bundles.
 
 pub(crate) mod bundles;
-mod hints;
+mod dir_watcher;
 pub(crate) mod static_pods;

@@ -1,6 +1,6 @@
 //! Durable state: API objects and pod records in the store, and their recovery at start-up.
 
-pub(crate) mod before;
+pub(crate) mod recovery;
 pub(crate) mod boot;
 pub(crate) mod records;
 pub(crate) mod references;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use husk_core::Instant;
 use husk_core::io::{PodUid, Urgency};
 use husk_core::record::PodRecord;
-use husk_node::Keeper;
+use husk_node::Checkpointer;
 use husk_node::host::clock::Clock;
 use husk_store::{DiskError, Store};
 use tokio::sync::{Mutex, Notify, watch};
@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, Notify, watch};
 use crate::health::Health;
 
 /// Persists the node's pod records.
-pub(crate) struct Records {
+pub(crate) struct RecordWriter {
     store: Arc<Store>,
     clock: Clock,
     health: Arc<Health>,
@@ -26,7 +26,7 @@ pub(crate) struct Records {
     written: watch::Sender<u64>,
 }
 
-impl Keeper for Records {
+impl Checkpointer for RecordWriter {
     fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency) {
         self.store.persist(now, &record.uid().0, record.to_bytes(), urgency);
         self.marked.notify_one();
@@ -37,7 +37,7 @@ impl Keeper for Records {
     }
 }
 
-impl Records {
+impl RecordWriter {
     pub(crate) fn new(store: Arc<Store>, clock: Clock, health: Arc<Health>) -> Self {
         Self { store, clock, health, marked: Notify::new(), writing: Mutex::new(()), written: watch::Sender::new(0) }
     }

@@ -38,9 +38,9 @@ impl StoreStorage {
         let written = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
         written.map_err(|error| StorageError::Failed(error.to_string()))?.map_err(|error| match error {
             CommitError::Conflict(_) => StorageError::Conflict,
-            CommitError::Disk(refusal) => {
-                self.health.store.failed(&refusal);
-                StorageError::Failed(format!("the change was not stored: {refusal}, then repeat the request"))
+            CommitError::Disk(disk_error) => {
+                self.health.store.failed(&disk_error);
+                StorageError::Failed(format!("the change was not stored: {disk_error}, then repeat the request"))
             }
             CommitError::Invalid(_) => StorageError::Failed(error.to_string()),
         })
@@ -104,13 +104,13 @@ impl Storage for StoreStorage {
         let mut reader = Reader {
             store: self.store.clone(),
             scope,
-            taken: since,
-            given: since,
+            fetched: since,
+            delivered: since,
             waiting: VecDeque::new(),
             version: self.version.clone(),
         };
         // Fetch once, so that an expired or future revision fails immediately.
-        reader.take()?;
+        reader.fetch()?;
         Ok(Box::new(reader))
     }
 }
@@ -119,25 +119,25 @@ struct Reader {
     store: Arc<Store>,
     scope: Scope,
     /// Version up to which changes have been fetched from the store.
-    taken: u64,
+    fetched: u64,
     /// Version up to which changes have been delivered.
-    given: u64,
+    delivered: u64,
     waiting: VecDeque<Arc<husk_store::Change>>,
     version: watch::Receiver<u64>,
 }
 
 impl Reader {
     /// Fetches the available changes and returns whether there may be more.
-    fn take(&mut self) -> Result<bool, StorageError> {
+    fn fetch(&mut self) -> Result<bool, StorageError> {
         let scope = husk_store::Scope { resource: &self.scope.resource, namespace: self.scope.namespace.as_deref() };
-        let found = self.store.changes(scope, self.taken, CHUNK).map_err(|error| match error {
+        let found = self.store.changes(scope, self.fetched, CHUNK).map_err(|error| match error {
             WatchError::Expired { since, oldest } => StorageError::Expired { asked: since, oldest },
             WatchError::Ahead { since, current } => StorageError::Future { asked: since, current },
         })?;
-        let went_on = found.version != self.taken;
-        self.taken = found.version;
+        let advanced = found.version != self.fetched;
+        self.fetched = found.version;
         self.waiting.extend(found.changes);
-        Ok(went_on)
+        Ok(advanced)
     }
 }
 
@@ -146,19 +146,19 @@ impl Feed for Reader {
     async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
         loop {
             if let Some(change) = self.waiting.pop_front() {
-                self.given = change.version();
+                self.delivered = change.version();
                 return change_of(&self.scope, &change).map(Arc::new);
             }
-            self.given = self.taken;
+            self.delivered = self.fetched;
             self.version.mark_unchanged();
-            if !self.take()? && self.version.changed().await.is_err() {
+            if !self.fetch()? && self.version.changed().await.is_err() {
                 return Err(StorageError::Failed("the store is closed".into()));
             }
         }
     }
 
     fn revision(&self) -> u64 {
-        self.given
+        self.delivered
     }
 }
 

@@ -11,7 +11,7 @@ use husk_node::host::machine;
 use husk_store::Store;
 
 use crate::health::Health;
-use crate::node_events::Remark;
+use crate::node_events::NodeEvent;
 
 /// The disk counts as full with fewer available bytes than this.
 const MIN_AVAILABLE_BYTES: u64 = 256 << 10;
@@ -41,11 +41,11 @@ impl DiskMonitor {
     }
 
     /// Checks the disk and the store, and returns the node events for what has changed.
-    pub(crate) async fn poll(&self) -> Vec<Remark> {
-        let mut events = Vec::from_iter(self.health.store.remark(&self.data_dir));
+    pub(crate) async fn poll(&self) -> Vec<NodeEvent> {
+        let mut events = Vec::from_iter(self.health.store.take_event(&self.data_dir));
         if self.health.store.is_full() {
             // A test write clears the failure once there is space. The outcome is in `health`.
-            let _ = self.health.look_at(self.store.clone(), self.clock).await;
+            let _ = self.health.check_store(self.store.clone(), self.clock).await;
         }
         let is_full = self.health.store.is_full() || self.has_no_space();
         if self.is_full.swap(is_full, Ordering::Relaxed) != is_full {
@@ -55,14 +55,14 @@ impl DiskMonitor {
     }
 
     fn has_no_space(&self) -> bool {
-        let disk = machine::look_at_disk(&self.data_dir);
+        let disk = machine::observe_disk(&self.data_dir);
         let is_below = |signal, minimum| {
             disk.get(&signal).copied().flatten().is_some_and(|left| left.capacity > 0 && left.available < minimum)
         };
         is_below(Signal::NodefsAvailable, MIN_AVAILABLE_BYTES) || is_below(Signal::NodefsInodesFree, 1)
     }
 
-    fn event(&self, is_full: bool) -> Remark {
+    fn event(&self, is_full: bool) -> NodeEvent {
         let disk = format!("The disk of {}", self.data_dir.display());
         if is_full {
             let message = format!("{disk} is full: containers cannot start; delete pods or files to free space");

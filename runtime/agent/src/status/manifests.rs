@@ -17,15 +17,15 @@ use crate::sources::static_pods::ManifestProblem;
 /// The reason that upstream uses for an invalid static pod.
 const REASON: &str = "FailedValidation";
 /// Interval at which a persistent error is reported again, because events are kept for only an hour.
-const AGAIN: Duration = Duration::from_mins(30);
+const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 
 /// The event message for each pod. The key `None` stands for the node.
-type Complaints = BTreeMap<Option<PodName>, String>;
+type Messages = BTreeMap<Option<PodName>, String>;
 
 /// Records events for manifest errors for as long as the agent runs. No event is recorded when an error is fixed.
-pub(crate) async fn tell(mut problems: watch::Receiver<Vec<ManifestProblem>>, objects: Objects, node: String) {
-    let mut again = interval_at(Instant::now() + AGAIN, AGAIN);
-    let mut told = Complaints::new();
+pub(crate) async fn report_errors(mut problems: watch::Receiver<Vec<ManifestProblem>>, objects: Objects, node: String) {
+    let mut repeat = interval_at(Instant::now() + REPEAT_INTERVAL, REPEAT_INTERVAL);
+    let mut reported = Messages::new();
     loop {
         tokio::select! {
             changed = problems.changed() => match changed {
@@ -33,20 +33,20 @@ pub(crate) async fn tell(mut problems: watch::Receiver<Vec<ManifestProblem>>, ob
                 // The static pod reconciler has stopped.
                 Err(_) => std::future::pending().await,
             },
-            _ = again.tick() => told.clear(),
+            _ = repeat.tick() => reported.clear(),
         }
-        let complaints = complaints(&problems.borrow_and_update());
-        for (pod, message) in &complaints {
-            if told.get(pod) != Some(message) {
+        let messages_by_pod = messages_by_pod(&problems.borrow_and_update());
+        for (pod, message) in &messages_by_pod {
+            if reported.get(pod) != Some(message) {
                 record(&objects, &node, pod.as_ref(), message).await;
             }
         }
-        told = complaints;
+        reported = messages_by_pod;
     }
 }
 
 /// Returns one message per pod, with its first error and the number of further errors.
-fn complaints(problems: &[ManifestProblem]) -> Complaints {
+fn messages_by_pod(problems: &[ManifestProblem]) -> Messages {
     let mut by_pod: BTreeMap<Option<&PodName>, Vec<&ManifestProblem>> = BTreeMap::new();
     for problem in problems {
         for pod in problem.pods.iter() {
@@ -61,15 +61,15 @@ fn complaints(problems: &[ManifestProblem]) -> Complaints {
 
 fn message(pod: Option<&PodName>, problems: &[&ManifestProblem]) -> String {
     let files = problems.iter().map(|problem| &problem.problem.file).collect::<HashSet<_>>().len();
-    let what = match (pod, files) {
+    let summary = match (pod, files) {
         (Some(PodName { name, .. }), _) => format!("Error validating pod {name} from file, ignoring"),
         (None, 1) => "Error in a file of static pods, ignoring".into(),
         (None, files) => format!("Errors in {files} files of static pods, ignoring; the first"),
     };
     let first = problems.first().map(|problem| problem.to_string()).unwrap_or_default();
     match problems.len() {
-        1 => format!("{what}: {first}"),
-        all => format!("{what}: {first} (and {} more)", all - 1),
+        1 => format!("{summary}: {first}"),
+        all => format!("{summary}: {first} (and {} more)", all - 1),
     }
 }
 
@@ -78,7 +78,7 @@ async fn record(objects: &Objects, node: &str, pod: Option<&PodName>, message: &
         |PodName { namespace, name, uid }| json!({"metadata": {"namespace": namespace, "name": name, "uid": uid}}),
     );
     let about = object.as_ref().map_or(Involved::Node, Involved::Pod);
-    if let Err(error) = objects.record_remark(about, node, EventKind::Warning, REASON, message).await {
+    if let Err(error) = objects.record_occurrence(about, node, EventKind::Warning, REASON, message).await {
         tracing::warn!(%error, message, "cannot record an event for a static pod");
     }
 }
@@ -100,10 +100,10 @@ mod tests {
         let mut problems: Vec<_> =
             (0..10_000).map(|n| ManifestProblem { problem: problem(n), pods: [].into() }).collect();
         problems.push(ManifestProblem { problem: problem(0), pods: [web.clone()].into() });
-        let said: Vec<_> = complaints(&problems).into_iter().collect();
-        let of_node = "Errors in 10000 files of static pods, ignoring; the first: 0.yaml, document 1: is no manifest (and 9999 more)";
-        let of_pod = "Error validating pod web from file, ignoring: 0.yaml, document 1: is no manifest";
-        assert_eq!(said, [(None, of_node.to_owned()), (Some(web), of_pod.to_owned())]);
-        assert_eq!(complaints(&[]), Complaints::new());
+        let messages: Vec<_> = messages_by_pod(&problems).into_iter().collect();
+        let node_message = "Errors in 10000 files of static pods, ignoring; the first: 0.yaml, document 1: is no manifest (and 9999 more)";
+        let pod_message = "Error validating pod web from file, ignoring: 0.yaml, document 1: is no manifest";
+        assert_eq!(messages, [(None, node_message.to_owned()), (Some(web), pod_message.to_owned())]);
+        assert_eq!(messages_by_pod(&[]), Messages::new());
     }
 }

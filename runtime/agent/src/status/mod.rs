@@ -2,7 +2,7 @@
 
 pub(crate) mod disk_full;
 pub(crate) mod manifests;
-pub(crate) mod measured;
-pub(crate) mod node_facts;
+pub(crate) mod metrics_storage;
+pub(crate) mod node_status;
 pub(crate) mod pod_object;
-pub(crate) mod wall;
+pub(crate) mod wall_clock;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use husk_api::{Wall, status_object};
+use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
 use husk_core::deletion::Deletion;
 use husk_core::disruption::Disruption;
@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 /// The annotation that marks a static pod.
-const FROM_FILE: &str = "kubernetes.io/config.source";
+const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 
 /// The state of a pod as reported by the node.
 pub(crate) struct State {
@@ -27,7 +27,7 @@ pub(crate) struct State {
 
 impl State {
     /// Returns the pod's state, or `None` if watchers have already seen the pod as gone.
-    pub(crate) fn of(pod: &PodState) -> Option<Self> {
+    pub(crate) fn from_pod_state(pod: &PodState) -> Option<Self> {
         Some(Self { status: pod.status.clone()?, views: pod.views.clone(), deletion: pod.deletion })
     }
 }
@@ -51,7 +51,7 @@ pub(crate) fn object_uid(object: &Value) -> &str {
 /// Returns the pod that the node runs for an object, or `None` if the object is not a valid pod.
 pub(crate) fn pod_of(object: &Value) -> Option<Pod> {
     let mut pod: Pod = husk_api::from_json(object).ok()?;
-    if is_from_file(object) {
+    if is_mirror_pod(object) {
         pod.metadata.uid = Some(node_pod_uid(object).to_owned());
         pod.metadata.annotations.as_mut()?.remove(STATIC_POD_UID);
     }
@@ -66,23 +66,23 @@ pub(crate) fn set_initial_status(object: &mut Value) {
 }
 
 /// Returns whether the object is the mirror of a static pod.
-pub(crate) fn is_from_file(object: &Value) -> bool {
-    object["metadata"]["annotations"][FROM_FILE].is_string()
+pub(crate) fn is_mirror_pod(object: &Value) -> bool {
+    object["metadata"]["annotations"][CONFIG_SOURCE].is_string()
 }
 
 /// Returns whether a client changed the desired pod. Changes to the status and the resource version are ignored.
-pub(crate) fn asks_otherwise(before: &Value, after: &Value) -> bool {
+pub(crate) fn desired_state_changed(before: &Value, after: &Value) -> bool {
     let metadata = ["annotations", "generation", "labels"];
     before["spec"] != after["spec"]
         || metadata.iter().any(|field| before["metadata"][field] != after["metadata"][field])
 }
 
 /// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
-pub(crate) fn conditions_of_clients(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
+pub(crate) fn changed_client_conditions(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
     let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let known = before.map(|before| conditions(before)).unwrap_or_default();
-    let said = conditions(after).into_iter().filter(|condition| is_of_client(condition) && !known.contains(condition));
-    said.map(|condition| {
+    let changed = conditions(after).into_iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
+    changed.map(|condition| {
         let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
         Condition {
             kind: text("type").into(),
@@ -109,7 +109,7 @@ fn is_evicted(object: &Value) -> bool {
 }
 
 /// Returns whether the object is being deleted.
-pub(crate) fn is_leaving(object: &Value) -> bool {
+pub(crate) fn is_terminating(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
 
@@ -124,18 +124,18 @@ pub(crate) fn deletion(object: &Value) -> Input {
 }
 
 /// Writes the node's state into an object. Returns `false` if the object was already up to date.
-pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wall) -> bool {
+pub(crate) fn apply_state(object: &mut Value, state: &State, is_static: bool, wall: &WallClockEpoch) -> bool {
     let State { status, views, deletion } = state;
     let mut new = status_object(status, wall);
     ContainerView::complete(views, &mut new);
     let Ok(mut new) = serde_json::to_value(new) else { return false };
     let old = &object["status"];
     let conditions = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
-    let of_clients: Vec<Value> = conditions(old).into_iter().filter(is_of_client).collect();
-    if let Some(shown) = new["conditions"].as_array_mut() {
+    let client_conditions: Vec<Value> = conditions(old).into_iter().filter(is_client_condition).collect();
+    if let Some(node_conditions) = new["conditions"].as_array_mut() {
         // A condition in the object is newer than the node's copy of it.
-        shown.retain(|condition| of_clients.iter().all(|theirs| theirs["type"] != condition["type"]));
-        shown.extend(of_clients);
+        node_conditions.retain(|condition| client_conditions.iter().all(|theirs| theirs["type"] != condition["type"]));
+        node_conditions.extend(client_conditions);
     }
     if status.start_time.is_some() {
         new["hostIP"] = "127.0.0.1".into();
@@ -158,7 +158,7 @@ pub(crate) fn show(object: &mut Value, state: &State, is_static: bool, wall: &Wa
 /// Returns the mirror pod for a static pod, or `None` for any other pod.
 pub(crate) fn mirror(pod: &Pod) -> Option<Value> {
     let annotations = pod.metadata.annotations.as_ref()?;
-    annotations.get(FROM_FILE)?;
+    annotations.get(CONFIG_SOURCE)?;
     let mut pod = pod.clone();
     pod.status = None;
     pod.metadata.creation_timestamp.get_or_insert_with(|| {
@@ -169,7 +169,7 @@ pub(crate) fn mirror(pod: &Pod) -> Option<Value> {
     serde_json::to_value(pod).ok()
 }
 
-fn is_of_client(condition: &Value) -> bool {
+fn is_client_condition(condition: &Value) -> bool {
     let kind = condition["type"].as_str().unwrap_or_default();
     !reasons::is_owned_by_node(kind) && !reasons::is_shared_by_node(kind)
 }

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::kubectl::{Kubectl, said};
-use crate::world::{World, shell_pod, within};
+use crate::kubectl::{Kubectl, command_output};
+use crate::world::{Fixture, shell_pod, within};
 
 /// Returns a pod that echoes its input.
-fn answering_pod(name: &str, once: bool) -> Value {
+fn echo_pod(name: &str, once: bool) -> Value {
     let script = "echo up; while read line; do echo \"got $line\"; done; echo over >&2";
     let mut pod = shell_pod(name, script);
     pod["spec"]["restartPolicy"] = "Never".into();
@@ -18,8 +18,8 @@ fn answering_pod(name: &str, once: bool) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn detaching_leaves_the_container_running() {
-    let world = World::start().await;
-    world.create(&answering_pod("web", false)).await;
+    let world = Fixture::start().await;
+    world.create(&echo_pod("web", false)).await;
     world.running("web").await;
     for (n, program) in Kubectl::versions().iter().enumerate() {
         let kubectl = Kubectl::new(program, &world);
@@ -31,17 +31,17 @@ async fn detaching_leaves_the_container_running() {
         child.kill().await.expect("killed");
     }
     let (_, text) = world.client().get("/api/v1/namespaces/default/pods/web/log").await;
-    let words = Kubectl::versions().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
-    assert_eq!(text, format!("up\n{words}"), "its input is still open");
+    let echoed = Kubectl::versions().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
+    assert_eq!(text, format!("up\n{echoed}"), "its input is still open");
     assert_eq!(world.status("web").await["phase"], "Running");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stdin_once_closes_after_first_attach() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     for (n, program) in Kubectl::versions().iter().enumerate() {
         let (name, kubectl) = (format!("web-{n}"), Kubectl::new(program, &world));
-        world.create(&answering_pod(&name, true)).await;
+        world.create(&echo_pod(&name, true)).await;
         world.running(&name).await;
         let attached = kubectl.with_input(&["attach", "-i", &name], "a word\n").await;
         assert_eq!(attached.out, "got a word\n", "{program:?}: {attached:?}");
@@ -54,7 +54,7 @@ async fn stdin_once_closes_after_first_attach() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attach_without_stdin_streams_output() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     world.create(&shell_pod("web", "while :; do echo tick; sleep 0.05; done")).await;
     world.running("web").await;
     let Some(program) = Kubectl::versions().pop() else { return };
@@ -64,5 +64,5 @@ async fn attach_without_stdin_streams_output() {
     assert_eq!(&ticks, b"tick\ntick\n");
     let deleted = world.client().send("DELETE", "/api/v1/namespaces/default/pods/web", &Value::Null).await;
     assert!(deleted.0 < 300, "{deleted:?}");
-    assert_eq!(said(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+    assert_eq!(command_output(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
 }

@@ -9,11 +9,11 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-use crate::world::{World, within};
+use crate::world::{Fixture, within};
 
-pub(crate) struct Client<'a>(&'a World);
+pub(crate) struct Client<'a>(&'a Fixture);
 
-impl World {
+impl Fixture {
     pub(crate) fn client(&self) -> Client<'_> {
         Client(self)
     }

@@ -5,11 +5,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdout;
 
 use crate::kubectl::Kubectl;
-use crate::world::{TIMEOUT, World, shell_pod, within};
+use crate::world::{TIMEOUT, Fixture, shell_pod, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_sees_target_files_and_env() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     let mut pod = shell_pod("web", "echo secret > /data/file; echo up; sleep 86400");
     pod["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     let main = &mut pod["spec"]["containers"][0];
@@ -33,7 +33,7 @@ async fn debug_container_sees_target_files_and_env() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_reads_stdin() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     world.create(&shell_pod("web", "sleep 86400")).await;
     world.running("web").await;
     for (n, program) in Kubectl::versions().iter().enumerate() {
@@ -41,8 +41,8 @@ async fn debug_container_reads_stdin() {
         let name = format!("debugger-{n}");
         let script = "read line; echo \"got $line\"";
         let named = ["debug", "-i", "web", "--image=toolbox", "--profile=general", "-c", &name];
-        let said = kubectl.with_input(&[&named[..], &["--", "sh", "-c", script]].concat(), "a word\n").await;
-        assert!(said.code == 0 && said.out.contains("got a word"), "{program:?}: {said:?}");
+        let output = kubectl.with_input(&[&named[..], &["--", "sh", "-c", script]].concat(), "a word\n").await;
+        assert!(output.code == 0 && output.out.contains("got a word"), "{program:?}: {output:?}");
     }
 }
 
@@ -62,7 +62,7 @@ async fn until(screen: &mut ChildStdout, wanted: &str) {
 // spec: EPH-06
 #[tokio::test(flavor = "multi_thread")]
 async fn interactive_shell_works_with_debug_and_exec() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     world.create(&shell_pod("web", "sleep 86400")).await;
     world.running("web").await;
     for (n, program) in Kubectl::versions().iter().enumerate() {

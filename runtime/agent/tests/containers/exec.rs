@@ -2,12 +2,12 @@
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::kubectl::{Kubectl, said};
-use crate::world::{World, shell_pod, within};
+use crate::kubectl::{Kubectl, command_output};
+use crate::world::{Fixture, shell_pod, within};
 
 /// Starts a node with one running pod.
-async fn world_with_pod() -> World {
-    let world = World::start().await;
+async fn world_with_pod() -> Fixture {
+    let world = Fixture::start().await;
     world.create(&shell_pod("web", "echo up; sleep 86400")).await;
     world.running("web").await;
     world
@@ -20,14 +20,14 @@ async fn exec_has_its_own_output_and_exit_code() {
         let kubectl = Kubectl::new(&program, &world);
         for code in [0, 3, 126, 255] {
             let script = format!("echo out; echo bad >&2; exit {code}");
-            let said = kubectl.run(&["exec", "web", "--", "sh", "-c", &script]).await;
-            assert_eq!((said.code, said.out.as_str()), (code, "out\n"), "{program:?}: {said:?}");
-            let words = if code == 0 { String::new() } else { format!("command terminated with exit code {code}\n") };
-            assert_eq!(said.err, format!("bad\n{words}"));
+            let output = kubectl.run(&["exec", "web", "--", "sh", "-c", &script]).await;
+            assert_eq!((output.code, output.out.as_str()), (code, "out\n"), "{program:?}: {output:?}");
+            let exit_message = if code == 0 { String::new() } else { format!("command terminated with exit code {code}\n") };
+            assert_eq!(output.err, format!("bad\n{exit_message}"));
         }
-        let said = kubectl.run(&["exec", "web", "--", "nosuch", "word"]).await;
-        assert_eq!(said.code, 127, "{program:?}: {said:?}");
-        assert!(said.err.contains("nosuch: not found"), "{said:?}");
+        let output = kubectl.run(&["exec", "web", "--", "nosuch", "word"]).await;
+        assert_eq!(output.code, 127, "{program:?}: {output:?}");
+        assert!(output.err.contains("nosuch: not found"), "{output:?}");
         assert_eq!(kubectl.run(&["logs", "web"]).await.ok(), "up\n", "exec output is not in the container's log");
     }
 }
@@ -46,7 +46,7 @@ async fn exec_streams_fifty_megabytes_unchanged() {
     let mut received = Vec::new();
     within("all output arrives", stdout.read_to_end(&mut received)).await.expect("read");
     sending.await.expect("no panic").expect("written");
-    assert_eq!(said(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+    assert_eq!(command_output(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
     assert!(received == sent, "{} bytes of {}", received.len(), sent.len());
 }
 

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-use crate::world::{World, within};
+use crate::world::{Fixture, within};
 
 /// One version of `kubectl` for one server, with its own cache directory.
 pub(crate) struct Kubectl {
@@ -18,13 +18,13 @@ pub(crate) struct Kubectl {
 
 /// Exit code and output of a command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Said {
+impl CommandOutput {
     #[track_caller]
     pub(crate) fn ok(self) -> String {
         assert_eq!(self.code, 0, "{self:?}");
@@ -48,7 +48,7 @@ impl Kubectl {
         versions
     }
 
-    pub(crate) fn new(program: &Path, world: &World) -> Self {
+    pub(crate) fn new(program: &Path, world: &Fixture) -> Self {
         let server = format!("http://{}", world.address);
         Self { program: program.into(), server, home: tempfile::tempdir().expect("temp dir") }
     }
@@ -79,21 +79,21 @@ impl Kubectl {
             .expect("kubectl starts")
     }
 
-    pub(crate) async fn run(&self, arguments: &[&str]) -> Said {
+    pub(crate) async fn run(&self, arguments: &[&str]) -> CommandOutput {
         self.with_input(arguments, "").await
     }
 
-    pub(crate) async fn with_input(&self, arguments: &[&str], input: &str) -> Said {
+    pub(crate) async fn with_input(&self, arguments: &[&str], input: &str) -> CommandOutput {
         let mut child = self.start(arguments);
         let mut stdin = child.stdin.take().expect("a pipe");
         // `kubectl` may exit before reading its input.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);
-        said(within("kubectl ends", child.wait_with_output()).await.expect("kubectl runs"))
+        command_output(within("kubectl ends", child.wait_with_output()).await.expect("kubectl runs"))
     }
 }
 
-pub(crate) fn said(output: Output) -> Said {
+pub(crate) fn command_output(output: Output) -> CommandOutput {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Said { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
+    CommandOutput { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
 }

@@ -3,8 +3,8 @@
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use crate::kubectl::{Kubectl, said};
-use crate::world::{World, shell_pod, within};
+use crate::kubectl::{Kubectl, command_output};
+use crate::world::{Fixture, shell_pod, within};
 
 /// Returns a shell command that waits for a file in a volume, so that a test controls the script's progress.
 fn wait_for(file: &str) -> String {
@@ -12,8 +12,8 @@ fn wait_for(file: &str) -> String {
 }
 
 /// Returns a pod that mounts a directory of the test at `/gate`.
-fn gated_pod(world: &World, name: &str, script: &str) -> serde_json::Value {
-    let gate = world.folder.path().join("gate");
+fn gated_pod(world: &Fixture, name: &str, script: &str) -> serde_json::Value {
+    let gate = world.dir.path().join("gate");
     std::fs::create_dir_all(&gate).expect("made");
     let mut pod = shell_pod(name, script);
     pod["spec"]["volumes"] = json!([{"name": "gate", "hostPath": {"path": gate}}]);
@@ -21,13 +21,13 @@ fn gated_pod(world: &World, name: &str, script: &str) -> serde_json::Value {
     pod
 }
 
-fn open(world: &World, file: &str) {
-    std::fs::write(world.folder.path().join("gate").join(file), "").expect("written");
+fn open_gate(world: &Fixture, file: &str) {
+    std::fs::write(world.dir.path().join("gate").join(file), "").expect("written");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_covers_one_instance() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     // The first instance fails, and the second keeps running.
     let script = format!(
         "if [ -e /gate/second ]; then echo two; echo again; {}; echo end; exit 0; fi; echo one; echo bad >&2; touch /gate/second; exit 3",
@@ -61,18 +61,18 @@ async fn log_covers_one_instance() {
         assert_eq!([one.expect("read"), two.expect("read")], [Some("two".into()), Some("again".into())]);
         following.push((child, lines));
     }
-    open(&world, "go");
+    open_gate(&world, "go");
     for (child, mut lines) in following {
         assert_eq!(within("a line", lines.next_line()).await.expect("read"), Some("end".into()));
         // The stream ends, because the restarted container is a new instance.
         assert_eq!(within("an end", lines.next_line()).await.expect("read"), None);
-        assert_eq!(said(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+        assert_eq!(command_output(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn long_and_unterminated_lines_are_intact() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     let script = "i=0; while [ $i -lt 2500 ]; do printf 0123456789; i=$((i+1)); done; echo; printf 'no end'";
     let mut pod = shell_pod("web", script);
     pod["spec"]["restartPolicy"] = "Never".into();

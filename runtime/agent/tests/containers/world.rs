@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use husk_agent::LocalNode;
-use husk_api::{Wall, status_object};
+use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{
-    Api, Device, Key, Listener, Memory, Objects, RESOURCES, Resource, Shared, controllers, serve_connections,
+    Api, NodeInfo, Key, Listener, Memory, Objects, RESOURCES, Resource, Shared, controllers, serve_connections,
 };
 use husk_core::backoff::BackoffConfig;
 use husk_core::io::PodUid;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, MemoryReferences, NodeLimits, Notice};
+use husk_node::{KubeletConfig, Peripherals, MemoryReferences, NodeLimits, NodeUpdate};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -22,27 +22,27 @@ use tokio::task::JoinHandle;
 
 /// Timeout that far exceeds any step's duration on the slowest machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(240);
-const PAUSE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Object keys of the pods, by UID.
 type Keys = Arc<Mutex<HashMap<PodUid, Key>>>;
 
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) address: SocketAddr,
-    pub(crate) folder: TempDir,
+    pub(crate) dir: TempDir,
     api: Api,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl World {
+impl Fixture {
     pub(crate) async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let config = AgentConfig {
-            data_dir: folder.path().join("data"),
+        let dir = tempfile::tempdir().expect("temp dir");
+        let config = KubeletConfig {
+            data_dir: dir.path().join("data"),
             cache_dir: Some(Path::new(env!("CARGO_TARGET_TMPDIR")).join("modules")),
             images: ImageTable::new([("toolbox".into(), guest("toolbox.wasm"))]),
             images_config: ImagesConfig::default(),
-            devices: Devices::default(),
+            devices: Peripherals::default(),
             references: Arc::new(MemoryReferences::default()),
             node_name: "device".into(),
             // Restart a crashed container quickly.
@@ -53,10 +53,10 @@ impl World {
         };
         let node = Arc::new(LocalNode::start(config).expect("an agent"));
         let objects = Objects::new(Arc::new(Memory::default()));
-        let device = Device { node_name: "device".into(), agent_version: "0.1.0".into(), ..Device::default() };
+        let device = NodeInfo { node_name: "device".into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
         let api = Api::new(objects.clone(), Arc::new(node.containers()), device);
         let tcp = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
-        let unix = Listener::unix(&folder.path().join("api.sock")).expect("a socket");
+        let unix = Listener::unix(&dir.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
         let served = api.clone();
         let serving = tokio::spawn(async move {
@@ -68,14 +68,14 @@ impl World {
         });
         let keys = Keys::default();
         let statuses = tokio::spawn(report(node.clone(), objects.clone(), keys.clone()));
-        let pods = tokio::spawn(apply(node, objects, keys, folder.path().to_owned()));
-        let world = Self { address, folder, api, tasks: vec![serving, statuses, pods] };
+        let pods = tokio::spawn(apply(node, objects, keys, dir.path().to_owned()));
+        let world = Self { address, dir, api, tasks: vec![serving, statuses, pods] };
         world.until("there are namespaces", async || world.object("Namespace", "", "kube-system").await).await;
         world
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
-        self.folder.path().join("api.sock")
+        self.dir.path().join("api.sock")
     }
 
     async fn object(&self, kind: &str, namespace: &str, name: &str) -> Option<Shared> {
@@ -95,7 +95,7 @@ impl World {
 
     /// Waits until the status of a container satisfies `wanted`.
     pub(crate) async fn container(&self, pod: &str, name: &str, what: &str, wanted: impl Fn(&Value) -> bool) {
-        let given_up = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let status = self.status(pod).await;
             let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
@@ -103,8 +103,8 @@ impl World {
             if all.any(|status| status["name"] == name && wanted(status)) {
                 return;
             }
-            assert!(Instant::now() < given_up, "timed out after {TIMEOUT:?}: {name} {what}: {status}");
-            tokio::time::sleep(PAUSE).await;
+            assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?}: {name} {what}: {status}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -114,20 +114,20 @@ impl World {
     }
 
     /// Polls until the closure returns a value.
-    pub(crate) async fn until<T>(&self, what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+    pub(crate) async fn until<T>(&self, what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
         let answered = async {
             loop {
-                if let Some(answer) = ask().await {
+                if let Some(answer) = poll().await {
                     return answer;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         within(what, answered).await
     }
 }
 
-impl Drop for World {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.api.end();
         self.tasks.iter().for_each(JoinHandle::abort);
@@ -165,7 +165,7 @@ fn resource(kind: &str) -> &'static Resource {
 }
 
 /// Applies pod objects to the node, as the agent does.
-async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, folder: PathBuf) {
+async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, dir: PathBuf) {
     let mut changes = objects.watch(resource("Pod").scope(None), 1).expect("a watch");
     loop {
         let change = changes.next().await.expect("a change");
@@ -176,20 +176,20 @@ async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, folder: PathB
         if pod.metadata.deletion_timestamp.is_some() {
             node.delete(&uid, pod.metadata.deletion_grace_period_seconds);
         } else if change.before.as_ref().is_none_or(|before| before["spec"] != object["spec"]) {
-            node.apply(Pod { status: None, ..pod }, folder.clone());
+            node.apply(Pod { status: None, ..pod }, dir.clone());
         }
     }
 }
 
 /// Writes pod statuses to the objects, as the agent does.
 async fn report(node: Arc<LocalNode>, objects: Objects, keys: Keys) {
-    let wall = Wall(node.epoch().try_into().expect("a time"));
+    let wall = WallClockEpoch(node.epoch().try_into().expect("a time"));
     let mut notices = node.watch();
     drop(node);
     while let Ok(notice) = notices.recv().await {
         let key = |uid: &PodUid| keys.lock().expect("a lock").get(uid).cloned().expect("it was applied");
         match notice {
-            Notice::Status { pod, status, .. } => {
+            NodeUpdate::Status { pod, status, .. } => {
                 let status = serde_json::to_value(status_object(&status, &wall)).expect("JSON");
                 let change = |object: &mut Value| {
                     object["status"] = status.clone();
@@ -197,12 +197,12 @@ async fn report(node: Arc<LocalNode>, objects: Objects, keys: Keys) {
                 };
                 objects.update(&key(&pod), change).await.expect("memory");
             }
-            Notice::Gone { pod, .. } => objects.remove(&key(&pod), &pod.0).await.expect("memory"),
-            Notice::Event { .. }
-            | Notice::Moved { .. }
-            | Notice::Forgotten { .. }
-            | Notice::Node { .. }
-            | Notice::ShutDown { .. } => {}
+            NodeUpdate::Gone { pod, .. } => objects.remove(&key(&pod), &pod.0).await.expect("memory"),
+            NodeUpdate::Event { .. }
+            | NodeUpdate::Moved { .. }
+            | NodeUpdate::Forgotten { .. }
+            | NodeUpdate::Node { .. }
+            | NodeUpdate::ShutDown { .. } => {}
         }
     }
 }

@@ -39,15 +39,15 @@ pub(super) use fields;
 
 pub(super) fn apply(fields: Fields<'_>) {
     let image = fields.image.as_deref().unwrap_or_default();
-    set_text(fields.image_pull_policy, if has_latest_tag(image) { "Always" } else { "IfNotPresent" });
-    set_text(fields.termination_message_path, "/dev/termination-log");
-    set_text(fields.termination_message_policy, "File");
+    default_string(fields.image_pull_policy, if has_latest_tag(image) { "Always" } else { "IfNotPresent" });
+    default_string(fields.termination_message_path, "/dev/termination-log");
+    default_string(fields.termination_message_policy, "File");
     for port in fields.ports.iter_mut().flatten() {
-        set_text(&mut port.protocol, "TCP");
+        default_string(&mut port.protocol, "TCP");
     }
     for source in fields.env.iter_mut().flatten().filter_map(|variable| variable.value_from.as_mut()) {
         if let Some(field) = &mut source.field_ref {
-            set_text(&mut field.api_version, "v1");
+            default_string(&mut field.api_version, "v1");
         }
         if let Some(resource) = &mut source.resource_field_ref {
             divisor(&mut resource.divisor);
@@ -87,8 +87,8 @@ fn apply_to_probe(probe: &mut k8s::Probe) {
 }
 
 fn http_get(action: &mut k8s::HTTPGetAction) {
-    set_text(&mut action.path, "/");
-    set_text(&mut action.scheme, "HTTP");
+    default_string(&mut action.path, "/");
+    default_string(&mut action.scheme, "HTTP");
 }
 
 /// Canonicalizes a divisor. An unset divisor becomes 0.
@@ -118,7 +118,7 @@ pub(super) fn requests_from_limits(resources: &mut k8s::ResourceRequirements) {
 }
 
 /// Sets a string to `default` if it is missing or empty.
-pub(super) fn set_text(text: &mut Option<String>, default: &str) {
+pub(super) fn default_string(text: &mut Option<String>, default: &str) {
     if text.as_deref().unwrap_or_default().is_empty() {
         *text = Some(default.into());
     }

@@ -13,11 +13,11 @@ pub(crate) fn has_latest_tag(image: &str) -> bool {
         Some(colon) => (&name[..last + colon], Some(&name[last + colon + 1..])),
         None => (name, None),
     };
-    let newest = match tag {
+    let is_latest = match tag {
         Some(tag) => is_tag(tag) && tag == "latest",
         None => !has_digest,
     };
-    newest && is_name(name)
+    is_latest && is_name(name)
 }
 
 fn is_digest(text: &str) -> bool {
@@ -91,8 +91,8 @@ mod tests {
             ("a..b", false),
             ("i:latest:latest", false),
         ];
-        for (image, newest) in table {
-            assert_eq!(has_latest_tag(image), newest, "{image}");
+        for (image, is_latest) in table {
+            assert_eq!(has_latest_tag(image), is_latest, "{image}");
         }
     }
 }

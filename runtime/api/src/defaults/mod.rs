@@ -8,5 +8,5 @@ mod volumes;
 
 pub(crate) use image::has_latest_tag;
 pub use objects::{default_json, default_object};
-pub(crate) use pod::of_containers;
+pub(crate) use pod::containers_only_spec;
 pub use pod::{default_pod, default_template};

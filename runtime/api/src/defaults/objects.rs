@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::container::set_text;
+use super::container::default_string;
 use super::pod::{fill_pod, fill_template};
 use super::{default_pod, default_template, volumes};
 use crate::Object;
@@ -47,27 +47,27 @@ pub fn default_json(json: &Json) -> Option<Json> {
             fill_pod(&mut pod);
             serde_json::to_value(pod).ok()
         }
-        "Job" => with(json, job),
-        "CronJob" => with(json, cron_job),
-        "Deployment" => with(json, deployment),
-        "ReplicaSet" => with(json, replica_set),
-        "DaemonSet" => with(json, daemon_set),
-        "StatefulSet" => with(json, stateful_set).map(|object| without_added_types(object, json)),
-        "Service" => with(json, service),
-        "PersistentVolumeClaim" => with(json, claim),
-        "Secret" => with(json, secret),
+        "Job" => apply_typed(json, job),
+        "CronJob" => apply_typed(json, cron_job),
+        "Deployment" => apply_typed(json, deployment),
+        "ReplicaSet" => apply_typed(json, replica_set),
+        "DaemonSet" => apply_typed(json, daemon_set),
+        "StatefulSet" => apply_typed(json, stateful_set).map(|object| without_added_types(object, json)),
+        "Service" => apply_typed(json, service),
+        "PersistentVolumeClaim" => apply_typed(json, claim),
+        "Secret" => apply_typed(json, secret),
         _ => Some(json.clone()),
     }
 }
 
-fn with<T: DeserializeOwned + Serialize>(json: &Json, apply: impl FnOnce(&mut T)) -> Option<Json> {
+fn apply_typed<T: DeserializeOwned + Serialize>(json: &Json, apply: impl FnOnce(&mut T)) -> Option<Json> {
     let mut object: T = crate::from_json(json).ok()?;
     apply(&mut object);
     serde_json::to_value(object).ok()
 }
 
 fn secret(secret: &mut k8s::Secret) {
-    set_text(&mut secret.type_, "Opaque");
+    default_string(&mut secret.type_, "Opaque");
 }
 
 /// Removes `apiVersion` and `kind` from a StatefulSet's claim templates unless the input had them.
@@ -108,13 +108,13 @@ fn job(job: &mut Job) {
 fn failure_policy(spec: &mut JobSpec) {
     let rules = spec.pod_failure_policy.iter_mut().flat_map(|policy| &mut policy.rules);
     for pattern in rules.flat_map(|rule| rule.on_pod_conditions.iter_mut().flatten()) {
-        set_text(&mut pattern.status, "True");
+        default_string(&mut pattern.status, "True");
     }
 }
 
 fn cron_job(cron_job: &mut CronJob) {
     let spec = &mut cron_job.spec;
-    set_text(&mut spec.concurrency_policy, "Allow");
+    default_string(&mut spec.concurrency_policy, "Allow");
     spec.suspend.get_or_insert(false);
     spec.successful_jobs_history_limit.get_or_insert(3);
     spec.failed_jobs_history_limit.get_or_insert(1);
@@ -131,7 +131,7 @@ fn deployment(deployment: &mut Deployment) {
     spec.revision_history_limit.get_or_insert(REVISIONS);
     spec.progress_deadline_seconds.get_or_insert(600);
     let strategy = spec.strategy.get_or_insert_with(DeploymentStrategy::default);
-    set_text(&mut strategy.type_, ROLLING_UPDATE);
+    default_string(&mut strategy.type_, ROLLING_UPDATE);
     if strategy.type_.as_deref() == Some(ROLLING_UPDATE) {
         let rolling = strategy.rolling_update.get_or_insert_with(RollingUpdateDeployment::default);
         let quarter = || IntOrString::String("25%".into());
@@ -151,7 +151,7 @@ fn daemon_set(daemon_set: &mut DaemonSet) {
     let spec = &mut daemon_set.spec;
     spec.revision_history_limit.get_or_insert(REVISIONS);
     let strategy = spec.update_strategy.get_or_insert_with(DaemonSetUpdateStrategy::default);
-    set_text(&mut strategy.type_, ROLLING_UPDATE);
+    default_string(&mut strategy.type_, ROLLING_UPDATE);
     if strategy.type_.as_deref() == Some(ROLLING_UPDATE) {
         let rolling = strategy.rolling_update.get_or_insert_with(RollingUpdateDaemonSet::default);
         rolling.max_unavailable.get_or_insert(IntOrString::Int(1));
@@ -164,7 +164,7 @@ fn stateful_set(stateful_set: &mut StatefulSet) {
     let spec = &mut stateful_set.spec;
     spec.replicas.get_or_insert(1);
     spec.revision_history_limit.get_or_insert(REVISIONS);
-    set_text(&mut spec.pod_management_policy, "OrderedReady");
+    default_string(&mut spec.pod_management_policy, "OrderedReady");
     let strategy = spec.update_strategy.get_or_insert_with(StatefulSetUpdateStrategy::default);
     if strategy.type_.as_deref().unwrap_or_default().is_empty() {
         strategy.type_ = Some(ROLLING_UPDATE.into());
@@ -176,20 +176,20 @@ fn stateful_set(stateful_set: &mut StatefulSet) {
     let retention = spec
         .persistent_volume_claim_retention_policy
         .get_or_insert_with(StatefulSetPersistentVolumeClaimRetentionPolicy::default);
-    set_text(&mut retention.when_deleted, "Retain");
-    set_text(&mut retention.when_scaled, "Retain");
+    default_string(&mut retention.when_deleted, "Retain");
+    default_string(&mut retention.when_scaled, "Retain");
     spec.volume_claim_templates.iter_mut().flatten().for_each(claim);
     fill_template(&mut spec.template);
 }
 
 fn claim(claim: &mut k8s::PersistentVolumeClaim) {
-    set_text(&mut claim.status.get_or_insert_default().phase, "Pending");
+    default_string(&mut claim.status.get_or_insert_default().phase, "Pending");
     volumes::claim_spec(claim.spec.get_or_insert_default());
 }
 
 fn service(service: &mut k8s::Service) {
     let spec = service.spec.get_or_insert_default();
-    set_text(&mut spec.session_affinity, "None");
+    default_string(&mut spec.session_affinity, "None");
     match spec.session_affinity.as_deref() {
         Some("ClientIP") => {
             let client = spec.session_affinity_config.get_or_insert_default().client_ip.get_or_insert_default();
@@ -198,12 +198,12 @@ fn service(service: &mut k8s::Service) {
         Some("None") => spec.session_affinity_config = None,
         _ => {}
     }
-    set_text(&mut spec.type_, "ClusterIP");
+    default_string(&mut spec.type_, "ClusterIP");
     let kind = spec.type_.as_deref().unwrap_or_default();
-    let takes_from_outside = matches!(kind, "NodePort" | "LoadBalancer")
+    let is_externally_accessible = matches!(kind, "NodePort" | "LoadBalancer")
         || (kind == "ClusterIP" && spec.external_ips.as_ref().is_some_and(|ips| !ips.is_empty()));
-    if takes_from_outside {
-        set_text(&mut spec.external_traffic_policy, "Cluster");
+    if is_externally_accessible {
+        default_string(&mut spec.external_traffic_policy, "Cluster");
     }
     if matches!(kind, "NodePort" | "LoadBalancer" | "ClusterIP") {
         spec.internal_traffic_policy.get_or_insert_with(|| "Cluster".into());
@@ -218,7 +218,7 @@ fn service(service: &mut k8s::Service) {
         }
     }
     for port in spec.ports.iter_mut().flatten() {
-        set_text(&mut port.protocol, "TCP");
+        default_string(&mut port.protocol, "TCP");
         let is_unset = match &port.target_port {
             None | Some(IntOrString::Int(0)) => true,
             Some(IntOrString::String(name)) => name.is_empty(),

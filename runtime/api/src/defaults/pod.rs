@@ -7,25 +7,25 @@ use husk_core::spec::PodSpec;
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::container::{self, fields, requests_from_limits, set_text};
+use super::container::{self, fields, requests_from_limits, default_string};
 use super::volumes;
 use crate::{amount, core_spec};
 
 /// Applies the defaults that Kubernetes sets when a pod is created.
 pub fn default_pod(pod: &mut k8s::Pod) {
     fill_pod(pod);
-    pod.spec.iter_mut().for_each(older_names);
+    pod.spec.iter_mut().for_each(sync_deprecated_fields);
 }
 
 /// Applies the defaults of a pod template. Values derived from other fields are set only on the pod itself.
 pub fn default_template(template: &mut k8s::PodTemplateSpec) {
     fill_template(template);
-    template.spec.iter_mut().for_each(older_names);
+    template.spec.iter_mut().for_each(sync_deprecated_fields);
 }
 
 /// Keeps the deprecated `serviceAccount` equal to `serviceAccountName`. Upstream does this in conversion, not in
 /// defaulting.
-fn older_names(spec: &mut k8s::PodSpec) {
+fn sync_deprecated_fields(spec: &mut k8s::PodSpec) {
     match spec.service_account_name.clone().filter(|name| !name.is_empty()) {
         Some(name) => spec.service_account = Some(name),
         None => spec.service_account_name = spec.service_account.clone(),
@@ -56,9 +56,9 @@ pub(super) fn fill_template(template: &mut k8s::PodTemplateSpec) {
 }
 
 fn fill_pod_spec(spec: &mut k8s::PodSpec) {
-    set_text(&mut spec.dns_policy, "ClusterFirst");
-    set_text(&mut spec.restart_policy, "Always");
-    set_text(&mut spec.scheduler_name, "default-scheduler");
+    default_string(&mut spec.dns_policy, "ClusterFirst");
+    default_string(&mut spec.restart_policy, "Always");
+    default_string(&mut spec.scheduler_name, "default-scheduler");
     spec.termination_grace_period_seconds.get_or_insert(30);
     spec.security_context.get_or_insert_default();
     spec.volumes.iter_mut().flatten().for_each(volumes::apply);
@@ -77,8 +77,8 @@ fn pod_resources(spec: &mut k8s::PodSpec) {
     let Some(resources) = &spec.resources else { return };
     let has = |list: &Option<BTreeMap<String, Quantity>>| list.as_ref().is_some_and(|list| !list.is_empty());
     let (has_limits, has_requests) = (has(&resources.limits), has(&resources.requests));
-    let of_containers = of_containers(spec);
-    let (requested, limited) = (pod_requests(&of_containers), pod_limits(&of_containers));
+    let containers_only_spec = containers_only_spec(spec);
+    let (requested, limited) = (pod_requests(&containers_only_spec), pod_limits(&containers_only_spec));
     let Some(resources) = &mut spec.resources else { return };
     if has_limits || has_requests {
         for (name, amount) in limited.iter().filter(|(name, _)| name.starts_with("hugepages-")) {
@@ -100,7 +100,7 @@ fn pod_resources(spec: &mut k8s::PodSpec) {
 }
 
 /// Converts a pod spec for the core, omitting the pod-level resources and the overhead.
-pub(crate) fn of_containers(spec: &k8s::PodSpec) -> PodSpec {
+pub(crate) fn containers_only_spec(spec: &k8s::PodSpec) -> PodSpec {
     let spec = k8s::PodSpec { resources: None, overhead: None, ..spec.clone() };
     core_spec(&k8s::Pod { spec: Some(spec), ..k8s::Pod::default() })
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1 as k8s;
 
-use super::container::{divisor, set_text};
+use super::container::{divisor, default_string};
 use super::has_latest_tag;
 use crate::amount;
 
@@ -34,8 +34,8 @@ pub(super) fn apply(volume: &mut k8s::Volume) {
         projected.sources.iter_mut().flatten().for_each(projection);
     }
     if let Some(image) = &mut volume.image {
-        let newest = has_latest_tag(image.reference.as_deref().unwrap_or_default());
-        set_text(&mut image.pull_policy, if newest { "Always" } else { "IfNotPresent" });
+        let is_latest = has_latest_tag(image.reference.as_deref().unwrap_or_default());
+        default_string(&mut image.pull_policy, if is_latest { "Always" } else { "IfNotPresent" });
     }
     if let Some(claim) = volume.ephemeral.as_mut().and_then(|ephemeral| ephemeral.volume_claim_template.as_mut()) {
         claim_spec(&mut claim.spec);
@@ -46,12 +46,12 @@ pub(super) fn apply(volume: &mut k8s::Volume) {
 /// Applies the defaults of network storage volumes.
 fn network_disks(volume: &mut k8s::Volume) {
     if let Some(iscsi) = &mut volume.iscsi {
-        set_text(&mut iscsi.iscsi_interface, "default");
+        default_string(&mut iscsi.iscsi_interface, "default");
     }
     if let Some(rbd) = &mut volume.rbd {
-        set_text(&mut rbd.pool, "rbd");
-        set_text(&mut rbd.user, "admin");
-        set_text(&mut rbd.keyring, "/etc/ceph/keyring");
+        default_string(&mut rbd.pool, "rbd");
+        default_string(&mut rbd.user, "admin");
+        default_string(&mut rbd.keyring, "/etc/ceph/keyring");
     }
     if let Some(disk) = &mut volume.azure_disk {
         disk.caching_mode.get_or_insert_with(|| "ReadWrite".into());
@@ -60,8 +60,8 @@ fn network_disks(volume: &mut k8s::Volume) {
         disk.read_only.get_or_insert(false);
     }
     if let Some(scale_io) = &mut volume.scale_io {
-        set_text(&mut scale_io.storage_mode, "ThinProvisioned");
-        set_text(&mut scale_io.fs_type, "xfs");
+        default_string(&mut scale_io.storage_mode, "ThinProvisioned");
+        default_string(&mut scale_io.fs_type, "xfs");
     }
 }
 
@@ -85,7 +85,7 @@ fn projection(projection: &mut k8s::VolumeProjection) {
 
 fn downward_file(file: &mut k8s::DownwardAPIVolumeFile) {
     if let Some(field) = &mut file.field_ref {
-        set_text(&mut field.api_version, "v1");
+        default_string(&mut field.api_version, "v1");
     }
     if let Some(resource) = &mut file.resource_field_ref {
         divisor(&mut resource.divisor);

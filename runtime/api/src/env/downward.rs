@@ -33,8 +33,8 @@ pub fn field_value(path: &str, pod: &k8s::Pod) -> Result<String, EnvError> {
         "metadata.name" => metadata.name.clone(),
         "metadata.namespace" => metadata.namespace.clone(),
         "metadata.uid" => metadata.uid.clone(),
-        "metadata.annotations" => Some(lines_of(metadata.annotations.as_ref())),
-        "metadata.labels" => Some(lines_of(metadata.labels.as_ref())),
+        "metadata.annotations" => Some(format_map(metadata.annotations.as_ref())),
+        "metadata.labels" => Some(format_map(metadata.labels.as_ref())),
         // `spec.host` is the legacy name of `spec.nodeName`.
         "spec.nodeName" | "spec.host" => spec.and_then(|spec| spec.node_name.clone()),
         "spec.serviceAccountName" => spec.and_then(|spec| spec.service_account_name.clone()),
@@ -62,7 +62,7 @@ pub fn resource_value(
 ) -> Result<String, EnvError> {
     let container = match field.container_name.as_deref().filter(|name| !name.is_empty()) {
         None => container,
-        Some(name) => named(pod, name).ok_or_else(|| EnvError(format!("container {name} not found")))?,
+        Some(name) => find_container(pod, name).ok_or_else(|| EnvError(format!("container {name} not found")))?,
     };
     let unsupported = || EnvError(format!("unsupported container resource: {}", field.resource));
     let (list, resource) = field.resource.split_once('.').ok_or_else(unsupported)?;
@@ -73,9 +73,9 @@ pub fn resource_value(
         "requests" if is_known => amount::list(resources.and_then(|resources| resources.requests.as_ref())),
         _ => return Err(unsupported()),
     };
-    let node_has = allocatable.get(resource).filter(|_| list == "limits" && !resource.starts_with("hugepages-"));
-    let amount = amounts.get(resource).filter(|a| list == "requests" || !a.is_zero()).or(node_has).cloned();
-    let divisor = field.divisor.as_ref().map(amount::of).filter(|divisor| !divisor.is_zero());
+    let node_allocatable = allocatable.get(resource).filter(|_| list == "limits" && !resource.starts_with("hugepages-"));
+    let amount = amounts.get(resource).filter(|a| list == "requests" || !a.is_zero()).or(node_allocatable).cloned();
+    let divisor = field.divisor.as_ref().map(amount::parse_or_zero).filter(|divisor| !divisor.is_zero());
     let divisor = divisor.unwrap_or(Quantity::new(1, Notation::Decimal));
     // CPU is counted in milli-units, all other resources in whole units.
     let count = |quantity: &Quantity| if resource == "cpu" { quantity.milli_value() } else { quantity.value() };
@@ -83,7 +83,7 @@ pub fn resource_value(
     Ok((amount / divisor + i64::from(amount % divisor != 0)).to_string())
 }
 
-fn named<'a>(pod: &'a k8s::Pod, name: &str) -> Option<&'a k8s::Container> {
+fn find_container<'a>(pod: &'a k8s::Pod, name: &str) -> Option<&'a k8s::Container> {
     let spec = pod.spec.as_ref()?;
     spec.init_containers.iter().flatten().chain(&spec.containers).find(|container| container.name == name)
 }
@@ -94,7 +94,7 @@ fn subscript(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Formats a map as one `key="value"` per line, sorted by key.
-fn lines_of(entries: Option<&BTreeMap<String, String>>) -> String {
+fn format_map(entries: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> =
         entries.into_iter().flatten().map(|(key, value)| format!("{key}={}", quote(value))).collect();
     lines.join("\n")

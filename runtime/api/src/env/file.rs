@@ -55,14 +55,14 @@ impl<'a> Reader<'a> {
         if name.ends_with(char::is_whitespace) {
             return Err(self.problem("white space before `=`"));
         }
-        let behind = &self.rest[name_end + 1..];
-        if behind.is_empty() || behind.starts_with(char::is_whitespace) {
+        let after_equals = &self.rest[name_end + 1..];
+        if after_equals.is_empty() || after_equals.starts_with(char::is_whitespace) {
             // As in a shell, the variable is empty and the rest of the line is not part of its value.
-            self.rest = behind;
+            self.rest = after_equals;
             self.rest_of_line();
             return Ok((name, ""));
         }
-        let Some(quoted) = behind.strip_prefix('\'') else { return Err(self.problem("value not in single quotes")) };
+        let Some(quoted) = after_equals.strip_prefix('\'') else { return Err(self.problem("value not in single quotes")) };
         let Some((value, after)) = quoted.split_once('\'') else { return Err(self.problem("quote not closed")) };
         self.rest = after;
         let trailing = self.rest_of_line().trim();

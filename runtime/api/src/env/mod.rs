@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
-use husk_core::expansion::{Room, TooLong, expand};
+use husk_core::expansion::{ByteBudget, TooLong, expand};
 use husk_core::spec::ResourceList;
 use k8s_openapi::api::core::v1 as k8s;
 
@@ -76,20 +76,20 @@ pub fn container_env(
     let mut env = Env::default();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
-        for (key, value) in all_of(source, sources)? {
+        for (key, value) in resolve_env_from(source, sources)? {
             env.set(format!("{prefix}{key}"), value);
         }
     }
     let services = visible_services(pod, sources);
-    let mut room = Room::default();
+    let mut budget = ByteBudget::default();
     for variable in container.env.iter().flatten() {
         let written = variable.value.as_deref().unwrap_or_default();
         let value = match &variable.value_from {
-            Some(origin) if written.is_empty() => match from_elsewhere(origin, pod, container, sources)? {
+            Some(origin) if written.is_empty() => match resolve_value_from(origin, pod, container, sources)? {
                 Some(value) => value,
                 None => continue,
             },
-            _ => expand(written, |name| env.get(name).or(services.get(name)), &mut room).map_err(too_long)?,
+            _ => expand(written, |name| env.get(name).or(services.get(name)), &mut budget).map_err(too_long)?,
         };
         env.set(variable.name.clone(), value);
     }
@@ -105,19 +105,19 @@ pub fn container_env(
 #[derive(Default)]
 struct Env {
     variables: Vec<(String, String)>,
-    places: HashMap<String, usize>,
+    indices: HashMap<String, usize>,
 }
 
 impl Env {
     fn get(&self, name: &str) -> Option<&str> {
-        self.places.get(name).map(|&place| self.variables[place].1.as_str())
+        self.indices.get(name).map(|&index| self.variables[index].1.as_str())
     }
 
     fn set(&mut self, name: String, value: String) {
-        match self.places.get(&name) {
-            Some(&place) => self.variables[place].1 = value,
+        match self.indices.get(&name) {
+            Some(&index) => self.variables[index].1 = value,
             None => {
-                self.places.insert(name.clone(), self.variables.len());
+                self.indices.insert(name.clone(), self.variables.len());
                 self.variables.push((name, value));
             }
         }
@@ -138,10 +138,10 @@ fn visible_services(pod: &k8s::Pod, sources: &dyn EnvSources) -> Env {
     let all = sources.services();
     for service in all.iter().filter(|service| services::has_address(service)) {
         let name = service.metadata.name.as_deref().unwrap_or_default();
-        let its_namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-        if its_namespace == namespace && links {
+        let service_namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+        if service_namespace == namespace && links {
             by_name.insert(name, service);
-        } else if (its_namespace, name) == MASTER {
+        } else if (service_namespace, name) == MASTER {
             by_name.entry(name).or_insert(service);
         }
     }
@@ -153,25 +153,25 @@ fn visible_services(pod: &k8s::Pod, sources: &dyn EnvSources) -> Env {
 }
 
 /// Returns all variables of an `envFrom` entry.
-fn all_of(source: &k8s::EnvFromSource, sources: &dyn EnvSources) -> Result<Vec<(String, String)>, EnvError> {
+fn resolve_env_from(source: &k8s::EnvFromSource, sources: &dyn EnvSources) -> Result<Vec<(String, String)>, EnvError> {
     if let Some(reference) = &source.config_map_ref {
         let Some(map) = sources.config_map(&reference.name) else {
-            return absent("configmaps", &reference.name, reference.optional).map(|()| Vec::new());
+            return not_found_unless_optional("configmaps", &reference.name, reference.optional).map(|()| Vec::new());
         };
         return Ok(map.data.clone().unwrap_or_default().into_iter().collect());
     }
     if let Some(reference) = &source.secret_ref {
         let Some(secret) = sources.secret(&reference.name) else {
-            return absent("secrets", &reference.name, reference.optional).map(|()| Vec::new());
+            return not_found_unless_optional("secrets", &reference.name, reference.optional).map(|()| Vec::new());
         };
         let data = secret.data.iter().flatten();
-        return Ok(data.map(|(key, value)| (key.clone(), text_of(&value.0))).collect());
+        return Ok(data.map(|(key, value)| (key.clone(), lossy_string(&value.0))).collect());
     }
     Ok(Vec::new())
 }
 
 /// Resolves the `valueFrom` of an `env` entry. Returns `None` if the reference is optional and its target is missing.
-fn from_elsewhere(
+fn resolve_value_from(
     origin: &k8s::EnvVarSource,
     pod: &k8s::Pod,
     container: &k8s::Container,
@@ -186,17 +186,17 @@ fn from_elsewhere(
     }
     if let Some(reference) = &origin.config_map_key_ref {
         let Some(map) = sources.config_map(&reference.name) else {
-            return absent("configmaps", &reference.name, reference.optional).map(|()| None);
+            return not_found_unless_optional("configmaps", &reference.name, reference.optional).map(|()| None);
         };
         let value = map.data.as_ref().and_then(|data| data.get(&reference.key)).cloned();
-        return keyed(value, "ConfigMap", namespace, &reference.name, &reference.key, reference.optional);
+        return require_key(value, "ConfigMap", namespace, &reference.name, &reference.key, reference.optional);
     }
     if let Some(reference) = &origin.secret_key_ref {
         let Some(secret) = sources.secret(&reference.name) else {
-            return absent("secrets", &reference.name, reference.optional).map(|()| None);
+            return not_found_unless_optional("secrets", &reference.name, reference.optional).map(|()| None);
         };
-        let value = secret.data.as_ref().and_then(|data| data.get(&reference.key)).map(|value| text_of(&value.0));
-        return keyed(value, "Secret", namespace, &reference.name, &reference.key, reference.optional);
+        let value = secret.data.as_ref().and_then(|data| data.get(&reference.key)).map(|value| lossy_string(&value.0));
+        return require_key(value, "Secret", namespace, &reference.name, &reference.key, reference.optional);
     }
     if let Some(reference) = &origin.file_key_ref {
         let optional = reference.optional.unwrap_or_default();
@@ -214,11 +214,11 @@ fn from_elsewhere(
     Ok(Some(String::new()))
 }
 
-fn absent(kind: &str, name: &str, optional: Option<bool>) -> Result<(), EnvError> {
+fn not_found_unless_optional(kind: &str, name: &str, optional: Option<bool>) -> Result<(), EnvError> {
     if optional.unwrap_or_default() { Ok(()) } else { Err(EnvError(format!("{kind} {name:?} not found"))) }
 }
 
-fn keyed(
+fn require_key(
     value: Option<String>,
     kind: &str,
     namespace: &str,
@@ -234,7 +234,7 @@ fn keyed(
     }
 }
 
-fn text_of(bytes: &[u8]) -> String {
+fn lossy_string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use husk_core::expansion::{Room, TooLong, expand};
+use husk_core::expansion::{ByteBudget, TooLong, expand};
 use k8s_openapi::api::core::v1 as k8s;
 
 /// Returns the command of an exec probe of `container` with `$(VAR)` references expanded.
@@ -16,8 +16,8 @@ pub fn probe_command(container: &k8s::Container, command: &[String]) -> Result<V
     let entries = container.env.iter().flatten();
     let values: HashMap<_, _> =
         entries.map(|entry| (&*entry.name, entry.value.as_deref().unwrap_or_default())).collect();
-    let mut room = Room::default();
-    command.iter().map(|word| expand(word, |name| values.get(name).copied(), &mut room)).collect()
+    let mut budget = ByteBudget::default();
+    command.iter().map(|word| expand(word, |name| values.get(name).copied(), &mut budget)).collect()
 }
 
 #[cfg(test)]

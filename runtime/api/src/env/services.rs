@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1 as k8s;
 /// Returns `NAME_SERVICE_HOST`, `NAME_SERVICE_PORT` and related variables for each Service that has a cluster IP and a
 /// port, in order.
 pub fn service_variables<'a>(services: impl IntoIterator<Item = &'a k8s::Service>) -> Vec<(String, String)> {
-    services.into_iter().flat_map(of_service).collect()
+    services.into_iter().flat_map(variables_for_service).collect()
 }
 
 /// Returns whether the Service has a cluster IP.
@@ -18,7 +18,7 @@ fn address_of(service: &k8s::Service) -> Option<&str> {
     address.filter(|ip| !ip.is_empty() && *ip != "None")
 }
 
-fn of_service(service: &k8s::Service) -> Vec<(String, String)> {
+fn variables_for_service(service: &k8s::Service) -> Vec<(String, String)> {
     let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
     let (Some(address), Some(first)) = (address_of(service), ports.first()) else { return Vec::new() };
 

@@ -7,21 +7,21 @@ use super::{Gate, Gates};
 /// Removes the fields of disabled features. Returns the path and gate of each removed field.
 pub fn drop_disabled_fields(pod: &mut k8s::Pod, gates: &Gates) -> Vec<(String, Gate)> {
     let Some(spec) = &mut pod.spec else { return Vec::new() };
-    let mut dropping = Dropping { gates: *gates, dropped: Vec::new() };
-    dropping.field(Gate::GenericWorkload, "spec.schedulingGroup", &mut spec.scheduling_group);
-    dropping.field(Gate::HostnameOverride, "spec.hostnameOverride", &mut spec.hostname_override);
-    dropping.field(Gate::PodLevelResources, "spec.resources", &mut spec.resources);
-    dropping.field(Gate::UserNamespacesSupport, "spec.hostUsers", &mut spec.host_users);
-    dropping.image_volumes(spec);
-    dropping.projected(spec);
-    dropping.containers("spec.initContainers", spec.init_containers.as_deref_mut().unwrap_or_default(), true);
-    dropping.containers("spec.containers", &mut spec.containers, false);
+    let mut dropper = FieldDropper { gates: *gates, dropped: Vec::new() };
+    dropper.field(Gate::GenericWorkload, "spec.schedulingGroup", &mut spec.scheduling_group);
+    dropper.field(Gate::HostnameOverride, "spec.hostnameOverride", &mut spec.hostname_override);
+    dropper.field(Gate::PodLevelResources, "spec.resources", &mut spec.resources);
+    dropper.field(Gate::UserNamespacesSupport, "spec.hostUsers", &mut spec.host_users);
+    dropper.image_volumes(spec);
+    dropper.projected(spec);
+    dropper.containers("spec.initContainers", spec.init_containers.as_deref_mut().unwrap_or_default(), true);
+    dropper.containers("spec.containers", &mut spec.containers, false);
     for (index, container) in spec.ephemeral_containers.iter_mut().flatten().enumerate() {
         let path = format!("spec.ephemeralContainers[{index}]");
-        dropping.environment(&path, container.env.as_deref_mut().unwrap_or_default());
-        dropping.stop_signal(&path, container.lifecycle.as_mut());
+        dropper.environment(&path, container.env.as_deref_mut().unwrap_or_default());
+        dropper.stop_signal(&path, container.lifecycle.as_mut());
     }
-    dropping.dropped
+    dropper.dropped
 }
 
 /// Returns `gates` plus the gates that `old` already uses, so that an update does not drop accepted fields.
@@ -48,12 +48,12 @@ fn values_in_use(pod: &k8s::Pod) -> impl Iterator<Item = Gate> {
     used.into_iter().filter_map(|(gate, is_used)| is_used.then_some(gate))
 }
 
-struct Dropping {
+struct FieldDropper {
     gates: Gates,
     dropped: Vec<(String, Gate)>,
 }
 
-impl Dropping {
+impl FieldDropper {
     fn field<T>(&mut self, gate: Gate, path: &str, field: &mut Option<T>) {
         if !self.gates.has(gate) && field.take().is_some() {
             self.dropped.push((path.to_owned(), gate));
@@ -66,12 +66,12 @@ impl Dropping {
             return;
         }
         let volumes = spec.volumes.iter().flatten().enumerate().filter(|(_, volume)| volume.image.is_some());
-        let (places, names): (Vec<_>, Vec<_>) =
+        let (paths, names): (Vec<_>, Vec<_>) =
             volumes.map(|(index, volume)| (format!("spec.volumes[{index}].image"), volume.name.clone())).unzip();
         if names.is_empty() {
             return;
         }
-        self.dropped.extend(places.into_iter().map(|path| (path, Gate::ImageVolume)));
+        self.dropped.extend(paths.into_iter().map(|path| (path, Gate::ImageVolume)));
         if let Some(volumes) = &mut spec.volumes {
             volumes.retain(|volume| volume.image.is_none());
         }

@@ -32,7 +32,7 @@ pub enum Gate {
 }
 
 /// Definition of a configurable gate.
-struct Switch {
+struct GateSpec {
     gate: Gate,
     name: &'static str,
     /// Default in Kubernetes.
@@ -40,20 +40,20 @@ struct Switch {
     /// Default in Husk.
     here: bool,
     /// Description of the gated feature.
-    turns_on: &'static str,
+    description: &'static str,
 }
 
-const fn switch(gate: Gate, name: &'static str, upstream: bool, turns_on: &'static str) -> Switch {
-    Switch { gate, name, upstream, here: upstream, turns_on }
+const fn switch(gate: Gate, name: &'static str, upstream: bool, description: &'static str) -> GateSpec {
+    GateSpec { gate, name, upstream, here: upstream, description }
 }
 
 /// Defines a gate that is disabled by default in Kubernetes but enabled by default in Husk.
-const fn on_here(gate: Gate, name: &'static str, turns_on: &'static str) -> Switch {
-    Switch { gate, name, upstream: false, here: true, turns_on }
+const fn enabled_in_husk(gate: Gate, name: &'static str, description: &'static str) -> GateSpec {
+    GateSpec { gate, name, upstream: false, here: true, description }
 }
 
 /// All configurable gates, in the order of [`Gate`].
-const SWITCHES: [Switch; 17] = [
+const SWITCHES: [GateSpec; 17] = [
     switch(
         Gate::ClusterTrustBundleProjection,
         "ClusterTrustBundleProjection",
@@ -66,10 +66,10 @@ const SWITCHES: [Switch; 17] = [
         true,
         "`restartPolicy` and `restartPolicyRules` of containers; sidecars are not affected",
     ),
-    on_here(Gate::ContainerStopSignals, "ContainerStopSignals", "`lifecycle.stopSignal`"),
+    enabled_in_husk(Gate::ContainerStopSignals, "ContainerStopSignals", "`lifecycle.stopSignal`"),
     switch(Gate::EnvFiles, "EnvFiles", true, "`fileKeyRef` in `env`"),
     switch(Gate::GenericWorkload, "GenericWorkload", false, "`schedulingGroup`"),
-    on_here(Gate::H2CContainerProbe, "H2CContainerProbe", "`protocol` of `httpGet`"),
+    enabled_in_husk(Gate::H2CContainerProbe, "H2CContainerProbe", "`protocol` of `httpGet`"),
     switch(Gate::HostnameOverride, "HostnameOverride", true, "`hostnameOverride`"),
     switch(Gate::ImageVolume, "ImageVolume", true, "`image` volumes"),
     switch(
@@ -78,7 +78,7 @@ const SWITCHES: [Switch; 17] = [
         true,
         "`crashLoopBackOff.maxContainerRestartPeriod` in the agent configuration",
     ),
-    on_here(
+    enabled_in_husk(
         Gate::MemoryQoS,
         "MemoryQoS",
         "`memoryThrottlingFactor` and `memoryReservationPolicy` in the agent configuration",
@@ -151,7 +151,7 @@ impl Gates {
     const fn by_default(upstream: bool) -> Self {
         let (mut bits, mut index) = (0, 0);
         while index < SWITCHES.len() {
-            let Switch { gate, upstream: there, here, .. } = &SWITCHES[index];
+            let GateSpec { gate, upstream: there, here, .. } = &SWITCHES[index];
             assert!(*gate as usize == index, "`SWITCHES` must be in the order of `Gate`");
             if if upstream { *there } else { *here } {
                 bits |= 1 << index;
@@ -184,9 +184,9 @@ impl Gates {
     ///
     /// # Errors
     /// Returns an error if a gate is unknown.
-    pub fn configured(wishes: &BTreeMap<String, bool>) -> Result<(Self, Vec<String>), String> {
+    pub fn configured(overrides: &BTreeMap<String, bool>) -> Result<(Self, Vec<String>), String> {
         let (mut gates, mut warnings) = (Self::default(), Vec::new());
-        for (name, on) in wishes {
+        for (name, on) in overrides {
             if let Some(switch) = SWITCHES.iter().find(|switch| switch.name == name) {
                 gates = gates.with(switch.gate, *on);
             } else if let Some((_, fixed)) = FIXED.iter().find(|(known, _)| known == name) {
@@ -207,8 +207,8 @@ impl Gates {
 impl Default for Gates {
     /// Returns Husk's defaults.
     fn default() -> Self {
-        const HERE: Gates = Gates::by_default(false);
-        HERE
+        const HUSK_DEFAULTS: Gates = Gates::by_default(false);
+        HUSK_DEFAULTS
     }
 }
 
@@ -222,8 +222,8 @@ impl std::fmt::Debug for Gates {
 pub fn gate_table_markdown() -> String {
     let word = |on: bool| if on { "on" } else { "off" };
     let mut table = String::from(HEAD);
-    for Switch { name, upstream, here, turns_on, .. } in &SWITCHES {
-        table.push_str(&format!("| `{name}` | {} | {} | {turns_on} |\n", word(*upstream), word(*here)));
+    for GateSpec { name, upstream, here, description, .. } in &SWITCHES {
+        table.push_str(&format!("| `{name}` | {} | {} | {description} |\n", word(*upstream), word(*here)));
     }
     let fixed = |on: bool| {
         let names = FIXED.iter().filter(|(_, fixed)| *fixed == on).map(|(name, _)| format!("`{name}`"));
@@ -250,16 +250,16 @@ mod tests {
 
     #[test]
     fn configuration_overrides_defaults() {
-        let wishes = |list: &[(&str, bool)]| list.iter().map(|(name, on)| ((*name).to_owned(), *on)).collect();
+        let overrides = |list: &[(&str, bool)]| list.iter().map(|(name, on)| ((*name).to_owned(), *on)).collect();
         let (gates, warnings) =
-            Gates::configured(&wishes(&[("EnvFiles", false), ("GenericWorkload", true)])).expect("known");
+            Gates::configured(&overrides(&[("EnvFiles", false), ("GenericWorkload", true)])).expect("known");
         assert!(!gates.has(Gate::EnvFiles) && gates.has(Gate::GenericWorkload) && gates.has(Gate::ImageVolume));
         assert_eq!(warnings, [""; 0]);
-        let (gates, warnings) = Gates::configured(&wishes(&[("SidecarContainers", false)])).expect("known");
+        let (gates, warnings) = Gates::configured(&overrides(&[("SidecarContainers", false)])).expect("known");
         assert_eq!(gates, Gates::default());
         assert_eq!(warnings, ["featureGates.SidecarContainers: ignored; the gate is locked to true in Husk"]);
         assert_eq!(
-            Gates::configured(&wishes(&[("EnvFile", true)])),
+            Gates::configured(&overrides(&[("EnvFile", true)])),
             Err("featureGates.EnvFile: unknown feature gate; did you mean `EnvFiles`?".into())
         );
     }

@@ -14,13 +14,13 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess
 use super::{KINDS, Object, Type};
 
 /// Field names by type name.
-type Met = BTreeMap<String, BTreeSet<String>>;
+type FieldsByType = BTreeMap<String, BTreeSet<String>>;
 
 /// A string that also parses as a timestamp.
 const TEXT: &str = "2026-01-01T00:00:00Z";
 
 struct Tracer<'a> {
-    met: &'a mut Met,
+    visited: &'a mut FieldsByType,
 }
 
 macro_rules! answers {
@@ -70,7 +70,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Once { met: self.met, is_done: false })
+        visitor.visit_seq(Once { visited: self.visited, is_done: false })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
@@ -87,7 +87,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(Fields { met: self.met, names: ["key"].iter() })
+        visitor.visit_map(Fields { visited: self.visited, names: ["key"].iter() })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -96,8 +96,8 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.met.insert(name.into(), fields.iter().map(|field| (*field).into()).collect());
-        visitor.visit_map(Fields { met: self.met, names: fields.iter() })
+        self.visited.insert(name.into(), fields.iter().map(|field| (*field).into()).collect());
+        visitor.visit_map(Fields { visited: self.visited, names: fields.iter() })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -112,7 +112,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
 
 /// A list of one item.
 struct Once<'a> {
-    met: &'a mut Met,
+    visited: &'a mut FieldsByType,
     is_done: bool,
 }
 
@@ -123,13 +123,13 @@ impl<'de> SeqAccess<'de> for Once<'_> {
         if core::mem::replace(&mut self.is_done, true) {
             return Ok(None);
         }
-        seed.deserialize(Tracer { met: self.met }).map(Some)
+        seed.deserialize(Tracer { visited: self.visited }).map(Some)
     }
 }
 
 /// An object with all its fields, or a map with one key.
 struct Fields<'a> {
-    met: &'a mut Met,
+    visited: &'a mut FieldsByType,
     names: core::slice::Iter<'static, &'static str>,
 }
 
@@ -145,34 +145,34 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        seed.deserialize(Tracer { met: self.met })
+        seed.deserialize(Tracer { visited: self.visited })
     }
 }
 
-fn trace<'de, T: Deserialize<'de>>(met: &mut Met) {
-    if let Err(error) = T::deserialize(Tracer { met }) {
+fn trace<'de, T: Deserialize<'de>>(visited: &mut FieldsByType) {
+    if let Err(error) = T::deserialize(Tracer { visited }) {
         panic!("{}: {error}", std::any::type_name::<T>());
     }
 }
 
-fn listed(object: &Object, met: &mut Met) {
+fn collect_object(object: &Object, visited: &mut FieldsByType) {
     let fields = object.fields.iter().map(|field| field.name.into()).collect();
-    if met.insert(object.name.into(), fields).is_none() {
-        object.fields.iter().for_each(|field| listed_type(&field.ty, met));
+    if visited.insert(object.name.into(), fields).is_none() {
+        object.fields.iter().for_each(|field| collect_type(&field.ty, visited));
     }
 }
 
-fn listed_type(ty: &Type, met: &mut Met) {
+fn collect_type(ty: &Type, visited: &mut FieldsByType) {
     match ty {
-        Type::Object(object) => listed(object, met),
-        Type::List(item) | Type::Map(item) => listed_type(item, met),
+        Type::Object(object) => collect_object(object, visited),
+        Type::List(item) | Type::Map(item) => collect_type(item, visited),
         _ => {}
     }
 }
 
 #[test]
 fn schema_matches_typed_objects() {
-    let mut typed = Met::new();
+    let mut typed = FieldsByType::new();
     trace::<PodSpec>(&mut typed);
     trace::<ObjectMeta>(&mut typed);
     trace::<JobSpec>(&mut typed);
@@ -180,8 +180,8 @@ fn schema_matches_typed_objects() {
     trace::<ReplicaSetSpec>(&mut typed);
     trace::<DaemonSetSpec>(&mut typed);
     trace::<StatefulSetSpec>(&mut typed);
-    let mut table = Met::new();
-    KINDS.iter().for_each(|kind| listed(kind.object, &mut table));
+    let mut table = FieldsByType::new();
+    KINDS.iter().for_each(|kind| collect_object(kind.object, &mut table));
     assert!(typed.len() > 100, "only {} types were visited", typed.len());
     // Opaque types such as the status have no schema entry.
     for (name, fields) in &table {

@@ -20,7 +20,7 @@ pub(super) static CONTAINER: Object = object(
         field("ports", List(&Object(&CONTAINER_PORT))),
         field("readinessProbe", Object(&PROBE)),
         field("resizePolicy", List(&Object(&CONTAINER_RESIZE_POLICY)))
-            .warned_alone("resources are not resized in place"),
+            .warned_standalone("resources are not resized in place"),
         field("resources", Object(&RESOURCE_REQUIREMENTS)),
         field("restartPolicy", Str),
         field("restartPolicyRules", List(&Object(&CONTAINER_RESTART_RULE))),
@@ -52,7 +52,7 @@ pub(super) static EPHEMERAL_CONTAINER: Object = object(
         field("ports", List(&Object(&CONTAINER_PORT))),
         field("readinessProbe", Object(&PROBE)),
         field("resizePolicy", List(&Object(&CONTAINER_RESIZE_POLICY)))
-            .warned_alone("resources are not resized in place"),
+            .warned_standalone("resources are not resized in place"),
         field("resources", Object(&RESOURCE_REQUIREMENTS)),
         field("restartPolicy", Str),
         field("restartPolicyRules", List(&Object(&CONTAINER_RESTART_RULE))),
@@ -194,10 +194,10 @@ pub(super) static VOLUME_MOUNT: Object = object(
     &[
         field("bindMountOptions", List(&Str)).warned("it is ignored"),
         field("mountPath", Str),
-        field("mountPropagation", Str).warned("mounts are not propagated").but(&["None"]),
+        field("mountPropagation", Str).warned("mounts are not propagated").except(&["None"]),
         field("name", Str),
         field("readOnly", Bool),
-        field("recursiveReadOnly", Str).warned("read-only mounts are always recursive").but(&["Enabled", "IfPossible"]),
+        field("recursiveReadOnly", Str).warned("read-only mounts are always recursive").except(&["Enabled", "IfPossible"]),
         field("subPath", Str),
         field("subPathExpr", Str),
     ],

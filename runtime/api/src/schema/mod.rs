@@ -59,7 +59,7 @@ pub(crate) struct Field {
     /// Husk's support for the field.
     pub(crate) support: Support,
     /// Values that match Husk's behaviour and therefore cause no warning or error.
-    pub(crate) but: &'static [&'static str],
+    pub(crate) except: &'static [&'static str],
     /// For maps and strings: the supported keys or values, and the handling of all others. `None` if there is no
     /// restriction.
     pub(crate) only: Option<(&'static [&'static str], Support)>,
@@ -73,7 +73,7 @@ pub(crate) enum Support {
     /// The field is accepted but has no effect. The text describes the actual behaviour.
     Warned(&'static str),
     /// The field is supported by an agent, but has no effect on a pod that runs without one.
-    WarnedAlone(&'static str),
+    WarnedStandalone(&'static str),
     /// A manifest that uses the field is rejected. The text suggests an alternative.
     Rejected(&'static str),
 }
@@ -82,7 +82,7 @@ pub(crate) enum Support {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runner {
     /// A standalone command such as `husk run`, which has no node to schedule pods on.
-    Alone,
+    Standalone,
     /// An agent.
     Agent,
 }
@@ -164,31 +164,31 @@ const fn object(name: &'static str, fields: &'static [Field]) -> Object {
 }
 
 const fn field(name: &'static str, ty: Type) -> Field {
-    Field { name, ty, support: Support::Honoured, but: &[], only: None }
+    Field { name, ty, support: Support::Honoured, except: &[], only: None }
 }
 
 impl Field {
     const fn with(self, support: Support) -> Self {
-        Self { name: self.name, ty: self.ty, support, but: self.but, only: self.only }
+        Self { name: self.name, ty: self.ty, support, except: self.except, only: self.only }
     }
 
-    const fn warned(self, what: &'static str) -> Self {
-        self.with(Support::Warned(what))
+    const fn warned(self, explanation: &'static str) -> Self {
+        self.with(Support::Warned(explanation))
     }
 
-    const fn warned_alone(self, what: &'static str) -> Self {
-        self.with(Support::WarnedAlone(what))
+    const fn warned_standalone(self, explanation: &'static str) -> Self {
+        self.with(Support::WarnedStandalone(explanation))
     }
 
-    const fn rejected(self, what: &'static str) -> Self {
-        self.with(Support::Rejected(what))
+    const fn rejected(self, explanation: &'static str) -> Self {
+        self.with(Support::Rejected(explanation))
     }
 
-    const fn but(self, values: &'static [&'static str]) -> Self {
-        Self { name: self.name, ty: self.ty, support: self.support, but: values, only: self.only }
+    const fn except(self, values: &'static [&'static str]) -> Self {
+        Self { name: self.name, ty: self.ty, support: self.support, except: values, only: self.only }
     }
 
     const fn only(self, these: &'static [&'static str], others: Support) -> Self {
-        Self { name: self.name, ty: self.ty, support: self.support, but: self.but, only: Some((these, others)) }
+        Self { name: self.name, ty: self.ty, support: self.support, except: self.except, only: Some((these, others)) }
     }
 }

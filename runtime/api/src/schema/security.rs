@@ -11,7 +11,7 @@ pub(super) static POD_SECURITY_CONTEXT: Object = object(
         field("fsGroup", Int64),
         field("fsGroupChangePolicy", Str)
             .warned("node-managed volumes are created with the right group")
-            .but(&["Always", "OnRootMismatch"]),
+            .except(&["Always", "OnRootMismatch"]),
         field("runAsGroup", Int64),
         field("runAsNonRoot", Bool),
         field("runAsUser", Int64),
@@ -23,7 +23,7 @@ pub(super) static POD_SECURITY_CONTEXT: Object = object(
         field("supplementalGroups", List(&Int64)),
         field("supplementalGroupsPolicy", Str)
             .warned("group memberships defined in the image are ignored")
-            .but(&["Strict"]),
+            .except(&["Strict"]),
         field("sysctls", List(&Object(&SYSCTL))).warned("a WebAssembly module has no kernel parameters"),
         field("windowsOptions", Object(&WINDOWS_SECURITY_CONTEXT_OPTIONS)).warned("this is not a Windows node"),
     ],
@@ -31,12 +31,12 @@ pub(super) static POD_SECURITY_CONTEXT: Object = object(
 pub(super) static SECURITY_CONTEXT: Object = object(
     "SecurityContext",
     &[
-        field("allowPrivilegeEscalation", Bool).warned("a WebAssembly module has no privileges").but(&["false"]),
+        field("allowPrivilegeEscalation", Bool).warned("a WebAssembly module has no privileges").except(&["false"]),
         field("appArmorProfile", Object(&APP_ARMOR_PROFILE))
             .warned("a WebAssembly module makes no system calls: there is nothing to confine"),
         field("capabilities", Object(&CAPABILITIES)),
-        field("privileged", Bool).warned("a WebAssembly module has no privileges").but(&["false"]),
-        field("procMount", Str).warned("there is no /proc").but(&["Default"]),
+        field("privileged", Bool).warned("a WebAssembly module has no privileges").except(&["false"]),
+        field("procMount", Str).warned("there is no /proc").except(&["Default"]),
         field("readOnlyRootFilesystem", Bool),
         field("runAsGroup", Int64),
         field("runAsNonRoot", Bool),
@@ -58,7 +58,7 @@ pub(super) static SECCOMP_PROFILE: Object = object(
         field("localhostProfile", Str),
         field("type", Str)
             .warned("a WebAssembly module makes no system calls: there is nothing to confine")
-            .but(&["RuntimeDefault"]),
+            .except(&["RuntimeDefault"]),
     ],
 );
 pub(super) static WINDOWS_SECURITY_CONTEXT_OPTIONS: Object = object(

@@ -15,7 +15,7 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 /// Legacy annotations that security contexts replace. The per-container keys end in the container's name.
 const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
+const SECCOMP_CONTAINER_PREFIX: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 const LOCALHOST: &str = "localhost/";
 
@@ -40,12 +40,12 @@ pub(super) fn validate(
     }
     if let Some(cost) = annotations.get(DELETION_COST) {
         // As upstream, reject a plus sign and leading zeros, but do not check for zeros after a minus sign.
-        let begins_well = cost == "0" || cost.starts_with(['-', '1', '2', '3', '4', '5', '6', '7', '8', '9']);
-        let is_number = begins_well && cost.parse::<i32>().is_ok();
+        let has_valid_prefix = cost == "0" || cost.starts_with(['-', '1', '2', '3', '4', '5', '6', '7', '8', '9']);
+        let is_number = has_valid_prefix && cost.parse::<i32>().is_ok();
         errors.invalid_if(!is_number, &path.key(DELETION_COST), "must be a 32bit integer");
     }
     for (key, profile) in annotations {
-        if key == SECCOMP || key.starts_with(SECCOMP_OF_CONTAINER) {
+        if key == SECCOMP || key.starts_with(SECCOMP_CONTAINER_PREFIX) {
             seccomp(profile, &path.child(key), errors);
         }
         if let Some(container) = key.strip_prefix(APP_ARMOR) {
@@ -70,9 +70,9 @@ fn seccomp(profile: &str, path: &Path, errors: &mut Errors) {
 
 /// Checks on creation that the legacy annotations agree with the security context fields.
 pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
-    let of_pod = spec.security_context.as_ref();
+    let pod_context = spec.security_context.as_ref();
     if let (Some(written), Some(profile)) =
-        (annotations.get(SECCOMP), of_pod.and_then(|context| context.seccomp_profile.as_ref()))
+        (annotations.get(SECCOMP), pod_context.and_then(|context| context.seccomp_profile.as_ref()))
     {
         let path = path.child("securityContext").child("seccompProfile");
         let (kind, file) = (profile.type_.as_str(), profile.localhost_profile.as_deref());
@@ -82,12 +82,12 @@ pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path:
     for (path, name, context) in containers(spec, path) {
         let path = path.child("securityContext");
         let seccomp = context.and_then(|context| context.seccomp_profile.as_ref());
-        if let (Some(written), Some(profile)) = (annotations.get(&format!("{SECCOMP_OF_CONTAINER}{name}")), seccomp) {
+        if let (Some(written), Some(profile)) = (annotations.get(&format!("{SECCOMP_CONTAINER_PREFIX}{name}")), seccomp) {
             let (kind, file) = (profile.type_.as_str(), profile.localhost_profile.as_deref());
             same_profile(written, "seccomp", kind, file, &path.child("seccompProfile"), errors);
         }
         let app_armor = context.and_then(|context| context.app_armor_profile.as_ref());
-        let app_armor = app_armor.or(of_pod.and_then(|context| context.app_armor_profile.as_ref()));
+        let app_armor = app_armor.or(pod_context.and_then(|context| context.app_armor_profile.as_ref()));
         if let (Some(written), Some(profile), false) =
             (annotations.get(&format!("{APP_ARMOR}{name}")), app_armor, on_windows)
         {
@@ -97,17 +97,17 @@ pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path:
     }
 }
 
-fn same_profile(written: &str, what: &str, kind: &str, file: Option<&str>, path: &Path, errors: &mut Errors) {
+fn same_profile(written: &str, mechanism: &str, kind: &str, file: Option<&str>, path: &Path, errors: &mut Errors) {
     let is_same = match kind {
         "Unconfined" => written == "unconfined",
-        "RuntimeDefault" => written == "runtime/default" || (what == "seccomp" && written == "docker/default"),
+        "RuntimeDefault" => written == "runtime/default" || (mechanism == "seccomp" && written == "docker/default"),
         "Localhost" => written.starts_with(LOCALHOST),
         _ => return,
     };
     if !is_same {
-        errors.forbidden(&path.child("type"), format!("{what} type in annotation and field must match"));
+        errors.forbidden(&path.child("type"), format!("{mechanism} type in annotation and field must match"));
     } else if kind == "Localhost" && written.strip_prefix(LOCALHOST) != file {
-        let rule = format!("{what} profile in annotation and field must match");
+        let rule = format!("{mechanism} profile in annotation and field must match");
         errors.forbidden(&path.child("localhostProfile"), rule);
     }
 }

@@ -70,15 +70,15 @@ fn access_modes(modes: &[String], path: &Path, errors: &mut Errors) {
     for mode in modes {
         errors.one_of(mode, path, &MODES);
     }
-    let of_one_pod = |mode: &String| mode == "ReadWriteOncePod";
+    let is_once_pod = |mode: &String| mode == "ReadWriteOncePod";
     let is_mixed =
-        modes.iter().any(of_one_pod) && modes.iter().any(|mode| !of_one_pod(mode) && MODES.contains(&mode.as_str()));
+        modes.iter().any(is_once_pod) && modes.iter().any(|mode| !is_once_pod(mode) && MODES.contains(&mode.as_str()));
     errors.forbidden_if(is_mixed, path, "may not use ReadWriteOncePod with other access modes");
 }
 
 fn storage(spec: &k8s::PersistentVolumeClaimSpec, path: &Path, errors: &mut Errors) {
     let requests = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-    match requests.and_then(|requests| requests.get("storage")).map(amount::of) {
+    match requests.and_then(|requests| requests.get("storage")).map(amount::parse_or_zero) {
         None => errors.required(path, ""),
         Some(amount) => {
             let is_positive = !amount.is_negative() && !amount.is_zero();

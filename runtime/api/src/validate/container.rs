@@ -111,7 +111,7 @@ pub(super) fn common(container: &k8s::Container, scope: &Scope<'_>, path: &Path,
     }
     resources::resize_policy(container, scope.spec, &path.child("resizePolicy"), errors);
     if let Some(context) = &container.security_context {
-        security::of_container(context, scope.spec, &path.child("securityContext"), errors);
+        security::container_context(context, scope.spec, &path.child("securityContext"), errors);
     }
 }
 
@@ -125,11 +125,11 @@ fn ports(ports: &[k8s::ContainerPort], path: &Path, errors: &mut Errors) {
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
         if let Some(name) = port.name.as_deref().filter(|name| !name.is_empty()) {
-            let broken = names::port(name);
-            if broken.is_empty() {
+            let violations = names::port(name);
+            if violations.is_empty() {
                 unique(name, &mut names, &path.child("name"), errors);
             }
-            errors.invalid_all(&path.child("name"), broken);
+            errors.invalid_all(&path.child("name"), violations);
         }
         if port.container_port == 0 {
             errors.required(&path.child("containerPort"), "");

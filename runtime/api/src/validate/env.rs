@@ -185,7 +185,7 @@ pub(super) fn container_resource(
     } else if !is_huge_page {
         errors.one_of(resource, &path.child("resource"), &RESOURCES);
     }
-    let divisor = selector.divisor.as_ref().map(amount::of).unwrap_or_default();
+    let divisor = selector.divisor.as_ref().map(amount::parse_or_zero).unwrap_or_default();
     if divisor == Quantity::default() {
         return;
     }

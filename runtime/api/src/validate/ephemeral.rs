@@ -7,7 +7,7 @@ use super::errors::{Errors, Path};
 use super::pod::{text, trimmed_image, unique};
 use crate::core_spec::as_container;
 
-const NOT_HERE: &str = "cannot be set for an Ephemeral Container";
+const FORBIDDEN_MESSAGE: &str = "cannot be set for an Ephemeral Container";
 
 pub(super) fn validate(scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     let spec = scope.spec;
@@ -37,12 +37,12 @@ pub(super) fn validate(scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
             (container.lifecycle.is_some(), "lifecycle"),
         ];
         for (is_set, field) in table {
-            errors.forbidden_if(is_set, &path.child(field), NOT_HERE);
+            errors.forbidden_if(is_set, &path.child(field), FORBIDDEN_MESSAGE);
         }
         for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
             let path = path.child("volumeMounts").index(index);
-            errors.forbidden_if(!text(&mount.sub_path).is_empty(), &path.child("subPath"), NOT_HERE);
-            errors.forbidden_if(!text(&mount.sub_path_expr).is_empty(), &path.child("subPathExpr"), NOT_HERE);
+            errors.forbidden_if(!text(&mount.sub_path).is_empty(), &path.child("subPath"), FORBIDDEN_MESSAGE);
+            errors.forbidden_if(!text(&mount.sub_path_expr).is_empty(), &path.child("subPathExpr"), FORBIDDEN_MESSAGE);
         }
     }
 }

@@ -131,8 +131,8 @@ impl Errors {
         }
     }
 
-    pub(super) fn invalid_if(&mut self, broken: bool, path: &Path, detail: &str) {
-        if broken {
+    pub(super) fn invalid_if(&mut self, condition: bool, path: &Path, detail: &str) {
+        if condition {
             self.invalid(path, detail);
         }
     }
@@ -141,8 +141,8 @@ impl Errors {
         self.push(ErrorKind::Forbidden, path, detail);
     }
 
-    pub(super) fn forbidden_if(&mut self, broken: bool, path: &Path, detail: &str) {
-        if broken {
+    pub(super) fn forbidden_if(&mut self, condition: bool, path: &Path, detail: &str) {
+        if condition {
             self.forbidden(path, detail);
         }
     }
@@ -155,12 +155,12 @@ impl Errors {
         self.push(ErrorKind::NotFound, path, "");
     }
 
-    pub(super) fn too_long(&mut self, path: &Path, most: usize) {
-        self.push(ErrorKind::TooLong, path, format!("may not be more than {most} bytes"));
+    pub(super) fn too_long(&mut self, path: &Path, max: usize) {
+        self.push(ErrorKind::TooLong, path, format!("may not be more than {max} bytes"));
     }
 
-    pub(super) fn too_many(&mut self, path: &Path, most: usize) {
-        self.push(ErrorKind::TooMany, path, format!("must have at most {most} items"));
+    pub(super) fn too_many(&mut self, path: &Path, max: usize) {
+        self.push(ErrorKind::TooMany, path, format!("must have at most {max} items"));
     }
 
     pub(super) fn not_supported(&mut self, path: &Path, values: &[&str]) {

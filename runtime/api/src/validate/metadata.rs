@@ -27,12 +27,12 @@ pub(super) fn validate(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) 
         namespace => errors.invalid_all(&path.child("namespace"), names::label(namespace)),
     }
     errors.not_negative(metadata.generation.unwrap_or_default(), &path.child("generation"));
-    changeable(metadata, path, errors);
+    mutable_fields(metadata, path, errors);
     finalizers(metadata, &path.child("finalizers"), errors);
 }
 
 /// Validates the mutable metadata fields, which are checked again on update.
-pub(super) fn changeable(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
+pub(super) fn mutable_fields(metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
     labels(metadata.labels.as_ref(), &path.child("labels"), errors);
     annotations(metadata.annotations.as_ref(), &path.child("annotations"), errors);
     owners(metadata.owner_references.as_deref().unwrap_or_default(), &path.child("ownerReferences"), errors);
@@ -95,12 +95,12 @@ fn managed_fields(entry: &ManagedFieldsEntry, path: &Path, errors: &mut Errors) 
     errors.invalid_if(!is_known, &path.child("operation"), "must be `Apply` or `Update`");
     let is_known = ["", "FieldsV1"].contains(&written(&entry.fields_type).as_str());
     errors.invalid_if(!is_known, &path.child("fieldsType"), "must be `FieldsV1`");
-    let (manager, path_to_it) = (written(&entry.manager), path.child("manager"));
+    let (manager, manager_path) = (written(&entry.manager), path.child("manager"));
     if manager.len() > MAX_MANAGER_BYTES {
-        errors.too_long(&path_to_it, MAX_MANAGER_BYTES);
+        errors.too_long(&manager_path, MAX_MANAGER_BYTES);
     }
     for (at, _) in manager.char_indices().filter(|(_, c)| c.is_control() || (c.is_whitespace() && *c != ' ')) {
-        errors.invalid(&path_to_it, format!("should only contain printable characters (at position {at})"));
+        errors.invalid(&manager_path, format!("should only contain printable characters (at position {at})"));
     }
     if written(&entry.subresource).len() > MAX_SUBRESOURCE_BYTES {
         errors.too_long(&path.child("subresource"), MAX_SUBRESOURCE_BYTES);

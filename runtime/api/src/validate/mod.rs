@@ -28,7 +28,7 @@ mod projected;
 mod resize;
 mod resources;
 mod restart_rules;
-mod same;
+mod equality;
 mod security;
 mod sources;
 mod update;

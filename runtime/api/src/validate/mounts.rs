@@ -13,7 +13,7 @@ pub(super) fn volume_mounts(container: &k8s::Container, scope: &Scope<'_>, path:
     let devices = container.volume_devices.as_deref().unwrap_or_default();
     let mut mount_paths: BTreeSet<&str> = BTreeSet::new();
     let names: BTreeSet<&str> = devices.iter().map(|device| device.name.as_str()).collect();
-    let places = last_of_names(devices.iter().map(|device| (device.name.as_str(), device.device_path.as_str())));
+    let known_paths = last_path_per_name(devices.iter().map(|device| (device.name.as_str(), device.device_path.as_str())));
     for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
         let at = path.index(index);
         errors.required_text(Some(&mount.name), &at.child("name"), "");
@@ -23,8 +23,8 @@ pub(super) fn volume_mounts(container: &k8s::Container, scope: &Scope<'_>, path:
         errors.required_text(Some(&mount.mount_path), &at.child("mountPath"), "");
         errors.invalid_if(!mount_paths.insert(&mount.mount_path), &at.child("mountPath"), "must be unique");
         errors.invalid_if(names.contains(&*mount.name), &at.child("name"), "must not already exist in volumeDevices");
-        let placed = places.contains(&*mount.mount_path);
-        errors.invalid_if(placed, &at.child("mountPath"), "must not already exist as a path in volumeDevices");
+        let is_path_in_use = known_paths.contains(&*mount.mount_path);
+        errors.invalid_if(is_path_in_use, &at.child("mountPath"), "must not already exist as a path in volumeDevices");
         // For the following fields, upstream's error paths omit the index.
         let (sub_path, expression) = (text(&mount.sub_path), text(&mount.sub_path_expr));
         paths::descending(sub_path, &path.child("subPath"), errors);
@@ -37,8 +37,8 @@ pub(super) fn volume_mounts(container: &k8s::Container, scope: &Scope<'_>, path:
 }
 
 /// Collects paths by volume name as upstream does, so that a later entry replaces earlier ones with the same name.
-fn last_of_names<'a>(places: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeSet<&'a str> {
-    places.collect::<BTreeMap<_, _>>().into_values().collect()
+fn last_path_per_name<'a>(known_paths: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeSet<&'a str> {
+    known_paths.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
 fn propagation(mount: &k8s::VolumeMount, container: &k8s::Container, path: &Path, errors: &mut Errors) {
@@ -68,13 +68,13 @@ fn recursive_read_only(mount: &k8s::VolumeMount, path: &Path, errors: &mut Error
 
 pub(super) fn volume_devices(container: &k8s::Container, scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     let mounts = container.volume_mounts.as_deref().unwrap_or_default();
-    let (mut names, mut places): (BTreeSet<&str>, BTreeSet<&str>) = Default::default();
+    let (mut names, mut known_paths): (BTreeSet<&str>, BTreeSet<&str>) = Default::default();
     let mounted: BTreeSet<&str> = mounts.iter().map(|mount| mount.name.as_str()).collect();
-    let mount_paths = last_of_names(mounts.iter().map(|mount| (mount.name.as_str(), mount.mount_path.as_str())));
+    let mount_paths = last_path_per_name(mounts.iter().map(|mount| (mount.name.as_str(), mount.mount_path.as_str())));
     for (index, device) in container.volume_devices.iter().flatten().enumerate() {
         let at = path.index(index);
-        let (name_path, place_path) = (at.child("name"), at.child("devicePath"));
-        let (name, place) = (device.name.as_str(), device.device_path.as_str());
+        let (name_path, device_path_field) = (at.child("name"), at.child("devicePath"));
+        let (name, device_path) = (device.name.as_str(), device.device_path.as_str());
         errors.required_text(Some(name), &name_path, "");
         errors.invalid_if(names.contains(name), &name_path, "must be unique");
         match scope.volumes.get(name) {
@@ -85,16 +85,16 @@ pub(super) fn volume_devices(container: &k8s::Container, scope: &Scope<'_>, path
                 errors.invalid_if(!is_claim, &name_path, rule);
             }
         }
-        errors.required_text(Some(place), &place_path, "");
-        errors.invalid_if(places.contains(place), &place_path, "must be unique");
-        if paths::has_backsteps(place) {
-            errors.invalid(&place_path, "can not contain backsteps ('..')");
+        errors.required_text(Some(device_path), &device_path_field, "");
+        errors.invalid_if(known_paths.contains(device_path), &device_path_field, "must be unique");
+        if paths::has_backsteps(device_path) {
+            errors.invalid(&device_path_field, "can not contain backsteps ('..')");
         } else {
-            places.insert(place);
+            known_paths.insert(device_path);
         }
         errors.invalid_if(mounted.contains(name), &name_path, "must not already exist in volumeMounts");
-        let placed = mount_paths.contains(place);
-        errors.invalid_if(placed, &place_path, "must not already exist as a path in volumeMounts");
+        let is_path_in_use = mount_paths.contains(device_path);
+        errors.invalid_if(is_path_in_use, &device_path_field, "must not already exist as a path in volumeMounts");
         if !name.is_empty() {
             names.insert(name);
         }

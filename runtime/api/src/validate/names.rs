@@ -24,7 +24,7 @@ const HEADER: &str = "a valid HTTP header must consist of alphanumeric character
 const VARIABLE: &str =
     "a valid environment variable name must consist only of printable ASCII characters other than '='";
 
-type Broken = Vec<String>;
+type Violations = Vec<String>;
 
 fn is_lower(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit()
@@ -46,44 +46,44 @@ fn is_subdomain(text: &str) -> bool {
 }
 
 /// Validates an RFC 1123 label, such as a container name.
-pub(super) fn label(text: &str) -> Broken {
-    let mut broken = longer_than(text, 63, "characters");
+pub(super) fn label(text: &str) -> Violations {
+    let mut violations = longer_than(text, 63, "characters");
     if !is_label(text) {
-        broken.push(if is_subdomain(text) { "must not contain dots".into() } else { LABEL.into() });
+        violations.push(if is_subdomain(text) { "must not contain dots".into() } else { LABEL.into() });
     }
-    broken
+    violations
 }
 
 /// Validates an RFC 1123 subdomain, such as a pod name.
-pub(super) fn subdomain(text: &str) -> Broken {
-    let mut broken = longer_than(text, 253, "characters");
+pub(super) fn subdomain(text: &str) -> Violations {
+    let mut violations = longer_than(text, 253, "characters");
     if !is_subdomain(text) {
-        broken.push(SUBDOMAIN.into());
+        violations.push(SUBDOMAIN.into());
     }
-    broken
+    violations
 }
 
 /// Validates a subdomain that may contain underscores, as in a DNS search path.
-pub(super) fn subdomain_with_underscore(text: &str) -> Broken {
+pub(super) fn subdomain_with_underscore(text: &str) -> Violations {
     let part = |part: &str| is_word(part.strip_prefix('_').unwrap_or(part), is_lower, b"-_");
-    let mut broken = longer_than(text, 253, "characters");
+    let mut violations = longer_than(text, 253, "characters");
     if !text.split('.').all(part) {
-        broken.push(SUBDOMAIN_UNDERSCORE.into());
+        violations.push(SUBDOMAIN_UNDERSCORE.into());
     }
-    broken
+    violations
 }
 
 /// Validates a qualified name, such as a label key: a name with an optional domain prefix and slash.
-pub(super) fn qualified(text: &str) -> Broken {
-    let mut broken = Broken::new();
+pub(super) fn qualified(text: &str) -> Violations {
+    let mut violations = Violations::new();
     let parts: Vec<&str> = text.split('/').collect();
     let name = match parts.as_slice() {
         [name] => name,
         [prefix, name] => {
             if prefix.is_empty() {
-                broken.push("prefix part must be non-empty".into());
+                violations.push("prefix part must be non-empty".into());
             } else {
-                broken.extend(subdomain(prefix).into_iter().map(|rule| format!("prefix part {rule}")));
+                violations.extend(subdomain(prefix).into_iter().map(|rule| format!("prefix part {rule}")));
             }
             name
         }
@@ -93,62 +93,62 @@ pub(super) fn qualified(text: &str) -> Broken {
         }
     };
     if name.is_empty() {
-        broken.push("name part must be non-empty".into());
+        violations.push("name part must be non-empty".into());
     } else {
-        broken.extend(longer_than(name, 63, "bytes").into_iter().map(|rule| format!("name part {rule}")));
+        violations.extend(longer_than(name, 63, "bytes").into_iter().map(|rule| format!("name part {rule}")));
     }
     if !is_word(name, |byte| byte.is_ascii_alphanumeric(), b"-_.") {
-        broken.push(format!("name part {NAME_PART}"));
+        violations.push(format!("name part {NAME_PART}"));
     }
-    broken
+    violations
 }
 
 /// Validates a label value.
-pub(super) fn label_value(text: &str) -> Broken {
-    let mut broken = longer_than(text, 63, "bytes");
+pub(super) fn label_value(text: &str) -> Violations {
+    let mut violations = longer_than(text, 63, "bytes");
     if !text.is_empty() && !is_word(text, |byte| byte.is_ascii_alphanumeric(), b"-_.") {
-        broken.push(LABEL_VALUE.into());
+        violations.push(LABEL_VALUE.into());
     }
-    broken
+    violations
 }
 
 /// Validates the name of an environment variable.
-pub(super) fn variable(text: &str) -> Broken {
+pub(super) fn variable(text: &str) -> Violations {
     let fits = |c: char| matches!(c, ' '..='~') && c != '=';
     if text.is_empty() {
         vec!["environment variable name must be non-empty".into()]
     } else if text.chars().all(fits) {
-        Broken::new()
+        Violations::new()
     } else {
         vec![VARIABLE.into()]
     }
 }
 
 /// Validates a key of a ConfigMap or Secret.
-pub(super) fn config_key(text: &str) -> Broken {
-    let mut broken = longer_than(text, 253, "characters");
+pub(super) fn config_key(text: &str) -> Violations {
+    let mut violations = longer_than(text, 253, "characters");
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     if text.is_empty() || !text.bytes().all(fits) {
-        broken.push(CONFIG_KEY.into());
+        violations.push(CONFIG_KEY.into());
     }
     match text {
-        "." => broken.push("must not be '.'".into()),
-        ".." => broken.push("must not be '..'".into()),
-        text if text.starts_with("..") => broken.push("must not start with '..'".into()),
+        "." => violations.push("must not be '.'".into()),
+        ".." => violations.push("must not be '..'".into()),
+        text if text.starts_with("..") => violations.push("must not start with '..'".into()),
         _ => {}
     }
-    broken
+    violations
 }
 
 /// Validates the name of an HTTP header.
-pub(super) fn header(text: &str) -> Broken {
+pub(super) fn header(text: &str) -> Violations {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-    if !text.is_empty() && text.bytes().all(fits) { Broken::new() } else { vec![HEADER.into()] }
+    if !text.is_empty() && text.bytes().all(fits) { Violations::new() } else { vec![HEADER.into()] }
 }
 
 /// Validates a port name.
-pub(super) fn port(text: &str) -> Broken {
-    let mut broken = longer_than(text, 15, "characters");
+pub(super) fn port(text: &str) -> Violations {
+    let mut violations = longer_than(text, 15, "characters");
     let rules = [
         (
             !text.is_empty() && text.bytes().all(|byte| is_lower(byte) || byte == b'-'),
@@ -158,8 +158,8 @@ pub(super) fn port(text: &str) -> Broken {
         (!text.contains("--"), "must not contain consecutive hyphens"),
         (!text.starts_with('-') && !text.ends_with('-'), "must not begin or end with a hyphen"),
     ];
-    broken.extend(rules.into_iter().filter(|(holds, _)| !holds).map(|(_, rule)| rule.into()));
-    broken
+    violations.extend(rules.into_iter().filter(|(holds, _)| !holds).map(|(_, rule)| rule.into()));
+    violations
 }
 
 /// Returns whether `text` is a valid sysctl name, separated by dots or slashes.
@@ -168,7 +168,7 @@ pub(super) fn is_sysctl(text: &str) -> bool {
 }
 
 /// Validates a name prefix, which may end in a dash.
-pub(super) fn subdomain_prefix(text: &str) -> Broken {
+pub(super) fn subdomain_prefix(text: &str) -> Violations {
     // As upstream, the character before the dash is not checked.
     match text.strip_suffix('-').and_then(|start| start.char_indices().next_back()) {
         Some((last, _)) => subdomain(&format!("{}a", &text[..last])),
@@ -177,10 +177,10 @@ pub(super) fn subdomain_prefix(text: &str) -> Broken {
 }
 
 /// Validates an IP address in a legacy field.
-pub(super) fn ip(text: &str) -> Broken {
+pub(super) fn ip(text: &str) -> Violations {
     let rule = match text.parse::<IpAddr>() {
         Ok(IpAddr::V6(address)) if address.to_ipv4_mapped().is_some() => "must not be an IPv4-mapped IPv6 address",
-        Ok(_) => return Broken::new(),
+        Ok(_) => return Violations::new(),
         // Leading zeros, as in 010.0.0.1, are ambiguous: some programs parse them as octal.
         Err(_) if without_leading_zeros(text).parse::<IpAddr>().is_ok() => "must not have leading 0s",
         Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
@@ -197,8 +197,8 @@ fn without_leading_zeros(address: &str) -> String {
     address.split(':').map(quad).collect::<Vec<_>>().join(":")
 }
 
-fn longer_than(text: &str, most: usize, unit: &str) -> Broken {
-    if text.len() > most { vec![format!("must be no more than {most} {unit}")] } else { Broken::new() }
+fn longer_than(text: &str, max: usize, unit: &str) -> Violations {
+    if text.len() > max { vec![format!("must be no more than {max} {unit}")] } else { Violations::new() }
 }
 
 #[cfg(test)]
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn formats_report_expected_violation_count() {
-        type Form = fn(&str) -> Broken;
+        type Form = fn(&str) -> Violations;
         let table: [(Form, &str, usize); 30] = [
             (label, "a-b", 0),
             (label, "a.b", 1),
@@ -240,8 +240,8 @@ mod tests {
             (subdomain_prefix, "aB-", 0),
             (subdomain_prefix, "Ab-", 1),
         ];
-        for (form, text, broken) in table {
-            assert_eq!(form(text).len(), broken, "{text:?}: {:?}", form(text));
+        for (form, text, violations) in table {
+            assert_eq!(form(text).len(), violations, "{text:?}: {:?}", form(text));
         }
     }
 }

@@ -45,9 +45,9 @@ fn searches(searches: &[String], path: &Path, errors: &mut Errors) {
         errors.invalid(path, format!("must not have more than {MAX_SEARCHES} search paths"));
     }
     if searches.join(" ").len() > MAX_SEARCH_CHARACTERS {
-        let most = MAX_SEARCH_CHARACTERS;
+        let max = MAX_SEARCH_CHARACTERS;
         errors
-            .invalid(path, format!("must not have more than {most} characters (including spaces) in the search list"));
+            .invalid(path, format!("must not have more than {max} characters (including spaces) in the search list"));
     }
     for (index, search) in searches.iter().enumerate().filter(|(_, search)| *search != ".") {
         let name = search.strip_suffix('.').unwrap_or(search);

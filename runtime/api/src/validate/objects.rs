@@ -23,7 +23,7 @@ pub trait ObjectRules: Sized {
     /// Returns the errors that prevent the object from being created.
     fn validate(&self) -> Vec<FieldError> {
         let mut errors = Errors::default();
-        metadata_of(self.object_meta(), &mut errors);
+        validate_metadata(self.object_meta(), &mut errors);
         self.rules(&mut Report(&mut errors));
         errors.into_sorted()
     }
@@ -51,7 +51,7 @@ pub trait ObjectRules: Sized {
 pub struct Report<'a>(&'a mut Errors);
 
 /// Validates metadata without requiring a namespace. The caller, which knows the resource's scope, checks that.
-fn metadata_of(metadata: &ObjectMeta, errors: &mut Errors) {
+fn validate_metadata(metadata: &ObjectMeta, errors: &mut Errors) {
     let mut metadata = metadata.clone();
     metadata.namespace.get_or_insert_with(|| crate::DEFAULT_NAMESPACE.into());
     metadata::validate(&metadata, &Path::new("metadata"), errors);
@@ -140,7 +140,7 @@ impl ObjectRules for k8s::Secret {
         if data.values().map(|value| value.0.len()).sum::<usize>() > MAX_DATA_BYTES {
             errors.too_long(&Path::new("data"), MAX_DATA_BYTES);
         }
-        let needs: &[&str] = match self.type_.as_deref().unwrap_or_default() {
+        let required_keys: &[&str] = match self.type_.as_deref().unwrap_or_default() {
             "kubernetes.io/tls" => &["tls.crt", "tls.key"],
             "kubernetes.io/ssh-auth" => &["ssh-privatekey"],
             "kubernetes.io/dockercfg" => &[".dockercfg"],
@@ -148,10 +148,10 @@ impl ObjectRules for k8s::Secret {
             "kubernetes.io/basic-auth" if !data.contains_key("password") => &["username"],
             _ => &[],
         };
-        for key in needs.iter().filter(|key| !data.contains_key(**key)) {
+        for key in required_keys.iter().filter(|key| !data.contains_key(**key)) {
             errors.required(&Path::new("data").key(key), "");
         }
-        for key in [".dockercfg", ".dockerconfigjson"].iter().filter(|key| needs.contains(key)) {
+        for key in [".dockercfg", ".dockerconfigjson"].iter().filter(|key| required_keys.contains(key)) {
             let is_json =
                 |ByteString(bytes): &ByteString| serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok();
             let broken = data.get(*key).is_some_and(|value| !is_json(value));
@@ -174,9 +174,9 @@ impl ObjectRules for k8s::Event {
     }
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
-        let about = self.involved_object.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+        let object_namespace = self.involved_object.namespace.as_deref().filter(|namespace| !namespace.is_empty());
         // Events about cluster-scoped objects belong to the default namespace.
-        let namespace = about.unwrap_or(crate::DEFAULT_NAMESPACE);
+        let namespace = object_namespace.unwrap_or(crate::DEFAULT_NAMESPACE);
         let differs = self.metadata.namespace.as_deref().is_some_and(|own| own != namespace);
         errors.invalid_if(differs, &Path::new("involvedObject.namespace"), "does not match event.namespace");
     }
@@ -207,7 +207,7 @@ impl ObjectRules for PodDisruptionBudget {
         let both = spec.min_available.is_some() && spec.max_unavailable.is_some();
         errors.invalid_if(both, &path, "minAvailable and maxUnavailable cannot be both set");
         for (share, field) in [(&spec.min_available, "minAvailable"), (&spec.max_unavailable, "maxUnavailable")] {
-            share_rules(share.as_ref(), &path.child(field), errors);
+            validate_int_or_percent(share.as_ref(), &path.child(field), errors);
         }
         if let Err(error) = label_selector(spec.selector.as_ref()) {
             errors.invalid(&path.child("selector"), error.to_string());
@@ -218,7 +218,7 @@ impl ObjectRules for PodDisruptionBudget {
     }
 }
 
-fn share_rules(share: Option<&IntOrString>, path: &Path, errors: &mut Errors) {
+fn validate_int_or_percent(share: Option<&IntOrString>, path: &Path, errors: &mut Errors) {
     match share {
         None => {}
         Some(IntOrString::Int(count)) => errors.not_negative(i64::from(*count), path),
@@ -254,7 +254,7 @@ mod tests {
         serde_json::from_value(json).expect("an object")
     }
 
-    fn told(errors: &[FieldError]) -> Vec<String> {
+    fn messages(errors: &[FieldError]) -> Vec<String> {
         errors.iter().map(ToString::to_string).collect()
     }
 
@@ -262,7 +262,7 @@ mod tests {
     fn immutable_config_map_rejects_changes() {
         let map = |rest| read::<k8s::ConfigMap>("ConfigMap", "v1", rest);
         let old = map(serde_json::json!({"immutable": true, "data": {"a": "1"}}));
-        assert_eq!(told(&old.validate()), Vec::<String>::new());
+        assert_eq!(messages(&old.validate()), Vec::<String>::new());
         let new = map(serde_json::json!({"data": {"a": "2"}}));
         let fields: Vec<String> = new.validate_update(&old).into_iter().map(|error| error.field).collect();
         assert_eq!(fields, ["data", "immutable"]);
@@ -274,9 +274,9 @@ mod tests {
     fn secret_type_is_enforced() {
         let secret = |rest| read::<k8s::Secret>("Secret", "v1", rest);
         let tls = secret(serde_json::json!({"type": "kubernetes.io/tls", "data": {"tls.crt": ""}}));
-        assert_eq!(told(&tls.validate()), ["data[tls.key]: Required value"]);
+        assert_eq!(messages(&tls.validate()), ["data[tls.key]: Required value"]);
         let plain = secret(serde_json::json!({"type": "Opaque"}));
-        assert_eq!(told(&plain.validate_update(&tls)), ["type: Invalid value: field is immutable"]);
+        assert_eq!(messages(&plain.validate_update(&tls)), ["type: Invalid value: field is immutable"]);
     }
 
     #[test]

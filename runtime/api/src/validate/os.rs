@@ -98,19 +98,19 @@ fn contexts<'a>(spec: &'a k8s::PodSpec, path: &Path) -> Vec<(Path, &'a k8s::Secu
 
 /// Validates Windows HostProcess containers: either all containers of a pod use `hostProcess` or none does.
 pub(super) fn host_processes(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
-    let of_pod = spec.security_context.as_ref().and_then(|context| context.windows_options.as_ref());
-    let of_pod = of_pod.and_then(|options| options.host_process);
+    let pod_value = spec.security_context.as_ref().and_then(|context| context.windows_options.as_ref());
+    let pod_value = pod_value.and_then(|options| options.host_process);
     let containers = spec.containers.len()
         + spec.init_containers.as_ref().map_or(0, Vec::len)
         + spec.ephemeral_containers.as_ref().map_or(0, Vec::len);
-    let mut on_host = if of_pod == Some(true) { containers } else { 0 };
+    let mut on_host = if pod_value == Some(true) { containers } else { 0 };
     for (path, context) in contexts(spec, path) {
-        let Some(own) = context.windows_options.as_ref().and_then(|options| options.host_process) else { continue };
-        if let Some(of_pod) = of_pod.filter(|of_pod| *of_pod != own) {
-            let rule = format!("pod hostProcess value must be identical if both are specified, was {of_pod}");
+        let Some(container_value) = context.windows_options.as_ref().and_then(|options| options.host_process) else { continue };
+        if let Some(pod_value) = pod_value.filter(|pod_value| *pod_value != container_value) {
+            let rule = format!("pod hostProcess value must be identical if both are specified, was {pod_value}");
             errors.invalid(&path.child("windowsOptions").child("hostProcess"), rule);
         }
-        match (of_pod == Some(true), own) {
+        match (pod_value == Some(true), container_value) {
             (true, false) => on_host -= 1,
             (false, true) => on_host += 1,
             _ => {}
@@ -157,12 +157,12 @@ fn user_name(name: &str, path: &Path, errors: &mut Errors) {
         Some((domain, user)) => (Some(domain), user),
         None => (None, name),
     };
-    let (has_long_domain, has_odd_domain) =
+    let (has_long_domain, has_invalid_domain) =
         domain.map_or((false, false), |domain| (domain.len() >= 256, !is_net_bios(domain) && !is_dns(domain)));
-    let odd_characters = ['"', '/', '\\', ':', ';', '|', '=', ',', '+', '*', '?', '<', '>', '@', '[', ']'];
+    let forbidden_characters = ['"', '/', '\\', ':', ';', '|', '=', ',', '+', '*', '?', '<', '>', '@', '[', ']'];
     let rules = [
         (has_long_domain, "runAsUserName's Domain length must be under 256 characters"),
-        (has_odd_domain, "runAsUserName's Domain doesn't match the NetBios nor the DNS format"),
+        (has_invalid_domain, "runAsUserName's Domain doesn't match the NetBios nor the DNS format"),
         (user.is_empty(), "runAsUserName's User cannot be empty"),
         (user.len() > 104, "runAsUserName's User length must not be longer than 104 characters"),
         (
@@ -170,7 +170,7 @@ fn user_name(name: &str, path: &Path, errors: &mut Errors) {
             "runAsUserName's User cannot contain only periods or spaces",
         ),
         (
-            user.contains(odd_characters),
+            user.contains(forbidden_characters),
             "runAsUserName's User cannot contain the following characters: \"/\\:;|=,+*?<>@[]",
         ),
     ];
@@ -180,8 +180,8 @@ fn user_name(name: &str, path: &Path, errors: &mut Errors) {
 }
 
 fn is_net_bios(domain: &str) -> bool {
-    let odd_characters = ['\\', '/', ':', '*', '?', '"', '<', '>', '|'];
-    (1..=15).contains(&domain.chars().count()) && !domain.starts_with('.') && !domain.contains(odd_characters)
+    let forbidden_characters = ['\\', '/', ':', '*', '?', '"', '<', '>', '|'];
+    (1..=15).contains(&domain.chars().count()) && !domain.starts_with('.') && !domain.contains(forbidden_characters)
 }
 
 fn is_dns(domain: &str) -> bool {

@@ -48,12 +48,12 @@ pub(super) fn tolerations(tolerations: &[k8s::Toleration], gates: &Gates, path: 
         }
         let effect = text(&toleration.effect);
         let effect_path = path.child("effect");
-        let is_odd = toleration.toleration_seconds.is_some() && effect != "NoExecute";
-        errors.invalid_if(is_odd, &effect_path, "effect must be 'NoExecute' when `tolerationSeconds` is set");
+        let is_invalid = toleration.toleration_seconds.is_some() && effect != "NoExecute";
+        errors.invalid_if(is_invalid, &effect_path, "effect must be 'NoExecute' when `tolerationSeconds` is set");
         match operator {
             "Equal" | "" => {
-                let broken = names::label_value(value);
-                errors.invalid_if(!broken.is_empty(), &operator_path, &broken.join(";"));
+                let violations = names::label_value(value);
+                errors.invalid_if(!violations.is_empty(), &operator_path, &violations.join(";"));
             }
             "Exists" => {
                 errors.invalid_if(!value.is_empty(), &operator_path, "value must be empty when `operator` is 'Exists'");
@@ -88,18 +88,18 @@ fn is_digits(text: &str) -> bool {
 
 pub(super) fn topology_spread(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let constraints = spec.topology_spread_constraints.as_deref().unwrap_or_default();
-    let what = |constraint: &k8s::TopologySpreadConstraint| {
+    let identity = |constraint: &k8s::TopologySpreadConstraint| {
         (constraint.topology_key.clone(), constraint.when_unsatisfiable.clone())
     };
     // Of duplicate constraints, all but the last are reported.
-    let last: BTreeMap<_, usize> = constraints.iter().enumerate().map(|(index, one)| (what(one), index)).collect();
+    let last: BTreeMap<_, usize> = constraints.iter().enumerate().map(|(index, one)| (identity(one), index)).collect();
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);
         errors.invalid_if(constraint.max_skew <= 0, &path.child("maxSkew"), "must be greater than zero");
         errors.required_text(Some(&constraint.topology_key), &path.child("topologyKey"), "can not be empty");
         let action = constraint.when_unsatisfiable.as_str();
         errors.one_of(action, &path.child("whenUnsatisfiable"), &["DoNotSchedule", "ScheduleAnyway"]);
-        if last.get(&what(constraint)) != Some(&index) {
+        if last.get(&identity(constraint)) != Some(&index) {
             errors.duplicate(&path.child("{topologyKey, whenUnsatisfiable}"));
         }
         if let Some(domains) = constraint.min_domains {

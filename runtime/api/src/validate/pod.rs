@@ -73,7 +73,7 @@ fn validate_spec(
     network::dns_policy(spec, &path.child("dnsPolicy"), errors);
     metadata::labels(spec.node_selector.as_ref(), &path.child("nodeSelector"), errors);
     if let Some(context) = &spec.security_context {
-        security::of_pod(context, spec, &path.child("securityContext"), errors);
+        security::pod_context(context, spec, &path.child("securityContext"), errors);
     }
     affinity::validate(spec.affinity.as_ref(), &path.child("affinity"), errors);
     network::dns_config(spec, &path.child("dnsConfig"), errors);
@@ -82,7 +82,7 @@ fn validate_spec(
     placement::topology_spread(spec, &path.child("topologySpreadConstraints"), errors);
     os::host_processes(spec, path, errors);
     host::host_users(spec, gates, path, errors);
-    names_of_others(spec, path, errors);
+    referenced_names(spec, path, errors);
     if let Some(seconds) = spec.active_deadline_seconds {
         errors.in_range(seconds, 1, i64::from(i32::MAX), &path.child("activeDeadlineSeconds"));
     }
@@ -107,7 +107,7 @@ fn validate_spec(
 }
 
 /// Validates the names of the objects that the pod references.
-fn names_of_others(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
+fn referenced_names(spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let table = [
         (&spec.service_account_name, "serviceAccountName"),
         (&spec.node_name, "nodeName"),

@@ -7,7 +7,7 @@ use super::container::Scope;
 use super::errors::{Errors, Path};
 use super::resources;
 use crate::amount;
-use crate::defaults::of_containers;
+use crate::defaults::containers_only_spec;
 
 pub(super) fn validate(written: &k8s::ResourceRequirements, scope: &Scope<'_>, path: &Path, errors: &mut Errors) {
     if scope.spec.os.as_ref().is_some_and(|os| os.name == "windows") {
@@ -21,10 +21,10 @@ pub(super) fn validate(written: &k8s::ResourceRequirements, scope: &Scope<'_>, p
     for (index, container) in scope.spec.containers.iter().enumerate() {
         let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
         for (name, limit) in limits {
-            let Some(most) = written.limits.as_ref().and_then(|limits| limits.get(name)) else { continue };
-            if amount::of(limit) > amount::of(most) {
+            let Some(pod_limit) = written.limits.as_ref().and_then(|limits| limits.get(name)) else { continue };
+            if amount::parse_or_zero(limit) > amount::parse_or_zero(pod_limit) {
                 let path = path.child("containers").index(index).key(name).child("limits");
-                errors.invalid(&path, format!("must be less than or equal to pod limits of {}", amount::of(most)));
+                errors.invalid(&path, format!("must be less than or equal to pod limits of {}", amount::parse_or_zero(pod_limit)));
             }
         }
     }
@@ -32,13 +32,13 @@ pub(super) fn validate(written: &k8s::ResourceRequirements, scope: &Scope<'_>, p
 
 /// Checks that the containers' total requests, and their total huge page limits, do not exceed the pod-level values.
 fn sums(written: &k8s::ResourceRequirements, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
-    let containers = of_containers(spec);
+    let containers = containers_only_spec(spec);
     let (requested, mut limited) = (pod_requests(&containers), pod_limits(&containers));
     limited.retain(|name, _| resources::is_huge_page(name));
-    for (sums, bounds, field) in [(requested, &written.requests, "requests"), (limited, &written.limits, "limits")] {
+    for (sums, pod_amounts, field) in [(requested, &written.requests, "requests"), (limited, &written.limits, "limits")] {
         for (name, sum) in &sums {
-            let Some(bound) = bounds.as_ref().and_then(|bounds| bounds.get(name)) else { continue };
-            if *sum > amount::of(bound) {
+            let Some(pod_amount) = pod_amounts.as_ref().and_then(|pod_amounts| pod_amounts.get(name)) else { continue };
+            if *sum > amount::parse_or_zero(pod_amount) {
                 let rule = format!("must be greater than or equal to aggregate container {field} of {sum}");
                 errors.invalid(&path.child(field).key(name), rule);
             }

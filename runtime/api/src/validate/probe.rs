@@ -65,7 +65,7 @@ pub(super) struct Actions<'a> {
 impl Actions<'_> {
     /// Validates the handlers. `grace` is the pod's termination grace period, which limits a `sleep` hook.
     pub(super) fn validate(&self, grace: Option<i64>, path: &Path, errors: &mut Errors) {
-        let mut only = Only { has_one: false, path, errors };
+        let mut only = SingleHandler { has_one: false, path, errors };
         if let Some(action) = only.first(self.exec, "exec") {
             exec(action, &path.child("exec"), only.errors);
         }
@@ -92,13 +92,13 @@ impl Actions<'_> {
 }
 
 /// Accepts the first handler and reports each further one without validating its contents.
-struct Only<'a> {
+struct SingleHandler<'a> {
     has_one: bool,
     path: &'a Path,
     errors: &'a mut Errors,
 }
 
-impl Only<'_> {
+impl SingleHandler<'_> {
     fn first<'t, T>(&mut self, action: Option<&'t T>, field: &str) -> Option<&'t T> {
         let action = action?;
         if self.has_one {

@@ -14,7 +14,7 @@ const MAX_EXPIRATION: i64 = 1 << 32;
 /// Minimum and maximum lifetime of a pod certificate, in seconds. The `kubernetes.io` signers have a lower maximum.
 const MIN_CERTIFICATE: i32 = 60 * 60;
 const MAX_CERTIFICATE: i32 = 91 * 24 * 60 * 60;
-const MAX_OWN_CERTIFICATE: i32 = 24 * 60 * 60;
+const MAX_BUILTIN_CERTIFICATE: i32 = 24 * 60 * 60;
 const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
 
 pub(super) fn validate(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
@@ -35,8 +35,8 @@ pub(super) fn validate(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
         if let Some(written) = &source.service_account_token {
             token(written, &at.child("serviceAccountToken"), path, errors);
         }
-        for place in places(source) {
-            if !known.insert(place) {
+        for file_path in file_paths(source) {
+            if !known.insert(file_path) {
                 errors.invalid(path, "conflicting duplicate paths");
             }
         }
@@ -108,7 +108,7 @@ fn trust_bundle(bundle: &k8s::ClusterTrustBundleProjection, path: &Path, errors:
 
 /// Validates a trust bundle name, ignoring the signer prefix.
 fn bundle_name(name: &str) -> Vec<String> {
-    names::subdomain(name.rsplit_once(':').map_or(name, |(_, own)| own))
+    names::subdomain(name.rsplit_once(':').map_or(name, |(_, suffix)| suffix))
 }
 
 fn certificate(certificate: &k8s::PodCertificateProjection, path: &Path, errors: &mut Errors) {
@@ -118,9 +118,9 @@ fn certificate(certificate: &k8s::PodCertificateProjection, path: &Path, errors:
         let path = path.child("maxExpirationSeconds");
         errors.invalid_if(seconds < MIN_CERTIFICATE, &path, "if provided, maxExpirationSeconds must be >= 3600");
         let domain = certificate.signer_name.split('/').next().unwrap_or_default();
-        let is_own = domain == "kubernetes.io" || domain.ends_with(".kubernetes.io");
-        let most = if is_own { MAX_OWN_CERTIFICATE } else { MAX_CERTIFICATE };
-        errors.invalid_if(seconds > most, &path, &format!("if provided, maxExpirationSeconds must be <= {most}"));
+        let is_builtin = domain == "kubernetes.io" || domain.ends_with(".kubernetes.io");
+        let max = if is_builtin { MAX_BUILTIN_CERTIFICATE } else { MAX_CERTIFICATE };
+        errors.invalid_if(seconds > max, &path, &format!("if provided, maxExpirationSeconds must be <= {max}"));
     }
     let files = [
         (&certificate.credential_bundle_path, "credentialBundlePath"),
@@ -143,7 +143,7 @@ fn signer_name(name: &str, path: &Path, errors: &mut Errors) {
     if name.is_empty() {
         return errors.required(path, "");
     }
-    let Some((domain, own)) = name.split_once('/').filter(|(_, own)| !own.contains('/')) else {
+    let Some((domain, suffix)) = name.split_once('/').filter(|(_, suffix)| !suffix.contains('/')) else {
         let rule = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
         return errors.invalid(path, rule);
     };
@@ -152,23 +152,23 @@ fn signer_name(name: &str, path: &Path, errors: &mut Errors) {
     }
     let rule = "should be a domain with at least two segments separated by dots";
     errors.invalid_if(!domain.contains('.'), path, rule);
-    first_broken(domain, names::label, path, errors);
+    first_invalid_label(domain, names::label, path, errors);
     if name.len() > MAX_NAME {
         errors.too_long(path, MAX_NAME);
     }
-    first_broken(own, names::subdomain, path, errors);
+    first_invalid_label(suffix, names::subdomain, path, errors);
 }
 
-fn first_broken(text: &str, form: fn(&str) -> Vec<String>, path: &Path, errors: &mut Errors) {
-    let broken = text.split('.').map(|label| (label, form(label))).find(|(_, broken)| !broken.is_empty());
-    for rule in broken.iter().flat_map(|(_, broken)| broken) {
-        let label = broken.as_ref().map_or("", |(label, _)| label);
+fn first_invalid_label(text: &str, form: fn(&str) -> Vec<String>, path: &Path, errors: &mut Errors) {
+    let violations = text.split('.').map(|label| (label, form(label))).find(|(_, violations)| !violations.is_empty());
+    for rule in violations.iter().flat_map(|(_, violations)| violations) {
+        let label = violations.as_ref().map_or("", |(label, _)| label);
         errors.invalid(path, format!("validating label \"{label}\": {rule}"));
     }
 }
 
 /// Returns the file paths of a source that upstream checks for conflicts.
-fn places(source: &k8s::VolumeProjection) -> Vec<&str> {
+fn file_paths(source: &k8s::VolumeProjection) -> Vec<&str> {
     let secret = source.secret.iter().flat_map(|secret| secret.items.iter().flatten()).map(|item| &item.path);
     let map = source.config_map.iter().flat_map(|map| map.items.iter().flatten()).map(|item| &item.path);
     let downward = source.downward_api.iter().flat_map(|files| files.items.iter().flatten()).map(|file| &file.path);

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::errors::{Errors, Path};
 use super::pod::{metadata_and_spec, text};
-use super::same::equal;
+use super::equality::equal;
 use super::update::{is_mirror, object_meta, with_identity};
 use crate::core_spec;
 use crate::defaults::default_pod;
@@ -20,14 +20,14 @@ const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
 pub(super) fn validate(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &mut Errors) {
     let new = &only_resources(old, new);
-    let here = Path::new("");
+    let root = Path::new("");
     if is_mirror(old) {
-        return errors.forbidden(&here, "static pods cannot be resized");
+        return errors.forbidden(&root, "static pods cannot be resized");
     }
     let empty = k8s::PodSpec::default();
     let (old_spec, new_spec) = (old.spec.as_ref().unwrap_or(&empty), new.spec.as_ref().unwrap_or(&empty));
     if old_spec.os.as_ref().is_some_and(|os| os.name == "windows") {
-        return errors.forbidden(&here, "windows pods cannot be resized");
+        return errors.forbidden(&root, "windows pods cannot be resized");
     }
     object_meta(&old.metadata, &new.metadata, &Path::new("metadata"), errors);
     metadata_and_spec(new, gates, errors);
@@ -88,10 +88,10 @@ fn is_supported(pod: &k8s::Pod) -> bool {
 
 /// Validates a change of pod-level resources and resets them in `masked` to the old values.
 fn pod_level(old: &k8s::PodSpec, masked: &mut k8s::PodSpec, path: &Path, errors: &mut Errors) {
-    let says = |spec: &k8s::PodSpec| {
+    let has_resources = |spec: &k8s::PodSpec| {
         spec.resources.as_ref().is_some_and(|resources| !is_empty(&resources.requests) || !is_empty(&resources.limits))
     };
-    if !says(old) && !says(masked) {
+    if !has_resources(old) && !has_resources(masked) {
         return;
     }
     let resources_path = path.child("resources");
@@ -102,17 +102,17 @@ fn pod_level(old: &k8s::PodSpec, masked: &mut k8s::PodSpec, path: &Path, errors:
         };
         removed(old, new, "pod-level resource", &resources_path, errors);
     }
-    let mut back = new.as_ref().map(|new| k8s::ResourceRequirements {
+    let mut reset = new.as_ref().map(|new| k8s::ResourceRequirements {
         claims: new.claims.clone(),
-        ..set_back(&old.clone().unwrap_or_default(), new)
+        ..reset_resizable(&old.clone().unwrap_or_default(), new)
     });
-    if old.is_none() && back.as_ref().is_some_and(|back| equal(back, &k8s::ResourceRequirements::default())) {
-        back = None;
+    if old.is_none() && reset.as_ref().is_some_and(|reset| equal(reset, &k8s::ResourceRequirements::default())) {
+        reset = None;
     }
-    if !equal(&back, old) {
+    if !equal(&reset, old) {
         errors.forbidden(path, "only cpu and memory resources are mutable at pod-level");
     }
-    masked.resources = back;
+    masked.resources = reset;
 }
 
 fn is_empty(list: &Option<Amounts>) -> bool {
@@ -196,10 +196,10 @@ fn removed(
 /// cannot be resized.
 fn mask(container: &mut k8s::Container, old: &k8s::Container) {
     let (old, new) = (old.resources.clone().unwrap_or_default(), container.resources.clone().unwrap_or_default());
-    container.resources = Some(set_back(&old, &new));
+    container.resources = Some(reset_resizable(&old, &new));
 }
 
-fn set_back(old: &k8s::ResourceRequirements, new: &k8s::ResourceRequirements) -> k8s::ResourceRequirements {
+fn reset_resizable(old: &k8s::ResourceRequirements, new: &k8s::ResourceRequirements) -> k8s::ResourceRequirements {
     let list = |old: &Option<Amounts>, new: &Option<Amounts>| {
         let mut list = new.clone().unwrap_or_default();
         for name in RESIZABLE {

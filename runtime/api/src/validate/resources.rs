@@ -40,7 +40,7 @@ const STANDARD: [&str; 20] = [
 ];
 const FOR_CONTAINERS: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 /// Resources whose quantities must be integers.
-const WHOLE: [&str; 9] = [
+const INTEGER_RESOURCES: [&str; 9] = [
     "pods",
     "resourcequotas",
     "services",
@@ -93,13 +93,13 @@ pub(super) fn validate(
 fn amounts(
     written: Option<&BTreeMap<String, k8s_openapi::apimachinery::pkg::api::resource::Quantity>>,
 ) -> BTreeMap<&str, Quantity> {
-    written.into_iter().flatten().map(|(name, written)| (name.as_str(), amount::of(written))).collect()
+    written.into_iter().flatten().map(|(name, written)| (name.as_str(), amount::parse_or_zero(written))).collect()
 }
 
 fn amount_rules(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors) {
     errors.invalid_if(amount.is_negative(), path, "must be greater than or equal to 0");
     let is_fraction = amount.milli_value() % 1000 != 0;
-    errors.invalid_if(is_whole(name) && is_fraction, path, "must be an integer");
+    errors.invalid_if(is_integer_resource(name) && is_fraction, path, "must be an integer");
     if is_huge_page(name) && !fills_pages(name, amount) {
         errors.invalid(path, format!("{amount} is not positive integer multiple of {name}"));
     }
@@ -145,8 +145,8 @@ fn is_extended(name: &str) -> bool {
     !is_native(name) && !name.starts_with("requests.") && names::qualified(&format!("requests.{name}")).is_empty()
 }
 
-fn is_whole(name: &str) -> bool {
-    WHOLE.contains(&name) || is_extended(name)
+fn is_integer_resource(name: &str) -> bool {
+    INTEGER_RESOURCES.contains(&name) || is_extended(name)
 }
 
 /// Returns whether the limit of a resource may exceed its request.
@@ -155,9 +155,9 @@ fn may_overcommit(name: &str) -> bool {
 }
 
 /// Maximum number of claim names listed in a message.
-const MOST_SHOWN: usize = 100;
+const MAX_LISTED_NAMES: usize = 100;
 
-fn claim_names(claims: &[k8s::ResourceClaim], of_pod: &BTreeSet<&str>, path: &Path, errors: &mut Errors) {
+fn claim_names(claims: &[k8s::ResourceClaim], pod_claim_names: &BTreeSet<&str>, path: &Path, errors: &mut Errors) {
     let mut known: BTreeSet<(&str, &str)> = BTreeSet::new();
     for (index, claim) in claims.iter().enumerate() {
         let path = path.index(index);
@@ -182,10 +182,10 @@ fn claim_names(claims: &[k8s::ResourceClaim], of_pod: &BTreeSet<&str>, path: &Pa
             }
             known.insert((name, request));
         }
-        if !of_pod.contains(name) {
+        if !pod_claim_names.contains(name) {
             // Limit the list. Otherwise memory use would grow with the number of errors times the number of claims.
-            let mut shown: Vec<&str> = of_pod.iter().copied().take(MOST_SHOWN).collect();
-            shown.extend((of_pod.len() > MOST_SHOWN).then_some("…"));
+            let mut shown: Vec<&str> = pod_claim_names.iter().copied().take(MAX_LISTED_NAMES).collect();
+            shown.extend((pod_claim_names.len() > MAX_LISTED_NAMES).then_some("…"));
             let which = if shown.is_empty() { " which is empty".into() } else { format!(": {}", shown.join(", ")) };
             let rule = format!("must be one of the names in pod.spec.resourceClaims{which}");
             errors.push(ErrorKind::NotFound, &path, rule);

@@ -13,7 +13,7 @@ const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
 const MAX_PROFILE_BYTES: usize = 4095;
 const MAX_ID: i64 = i32::MAX as i64;
 
-pub(super) fn of_pod(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
+pub(super) fn pod_context(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let table =
         [(context.fs_group, "fsGroup"), (context.run_as_user, "runAsUser"), (context.run_as_group, "runAsGroup")];
     for (id, field) in table {
@@ -41,7 +41,7 @@ pub(super) fn of_pod(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, pat
     os::windows_options(context.windows_options.as_ref(), &path.child("windowsOptions"), errors);
 }
 
-pub(super) fn of_container(context: &k8s::SecurityContext, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
+pub(super) fn container_context(context: &k8s::SecurityContext, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let privileged = context.privileged == Some(true);
     // Husk never allows privileged containers, which is also upstream's default.
     errors.forbidden_if(privileged, &path.child("privileged"), "disallowed by cluster policy");
@@ -89,13 +89,13 @@ fn sysctls(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec, path: &Path, 
         known.insert(name);
         // In a host namespace, a namespaced sysctl would modify the host.
         let dotted = dotted(name);
-        let of_network = dotted.starts_with("net.");
-        let of_ipc = ["kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|start| dotted.starts_with(start))
+        let is_network = dotted.starts_with("net.");
+        let is_ipc = ["kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|start| dotted.starts_with(start))
             || dotted == "kernel.sem";
         let rule = "may not be specified when 'hostNetwork' is true";
-        errors.invalid_if(of_network && spec.host_network == Some(true), &path, rule);
+        errors.invalid_if(is_network && spec.host_network == Some(true), &path, rule);
         let rule = "may not be specified when 'hostIPC' is true";
-        errors.invalid_if(of_ipc && spec.host_ipc == Some(true), &path, rule);
+        errors.invalid_if(is_ipc && spec.host_ipc == Some(true), &path, rule);
     }
 }
 

@@ -20,14 +20,14 @@ const VOLUME_FIELDS: [&str; 5] =
 pub(super) struct Source {
     pub(super) field: &'static str,
     /// Field name under which errors inside the source are reported.
-    pub(super) checked_as: &'static str,
+    pub(super) error_field: &'static str,
     /// Field name under which a conflict with another source is reported.
-    pub(super) in_others_way: &'static str,
+    pub(super) conflict_field: &'static str,
     pub(super) check: Check,
 }
 
 /// Returns the sources that are set, in upstream's order of precedence.
-pub(super) fn of(volume: &k8s::Volume) -> impl Iterator<Item = Source> {
+pub(super) fn configured(volume: &k8s::Volume) -> impl Iterator<Item = Source> {
     let table: [(bool, &'static str, Check); 30] = [
         (volume.empty_dir.is_some(), "emptyDir", empty_dir),
         (volume.host_path.is_some(), "hostPath", host_path),
@@ -62,19 +62,19 @@ pub(super) fn of(volume: &k8s::Volume) -> impl Iterator<Item = Source> {
     ];
     table.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, field, check)| {
         // Some of upstream's error paths are misnamed. They are reproduced for compatibility.
-        let (checked_as, in_others_way) = match field {
+        let (error_field, conflict_field) = match field {
             "gcePersistentDisk" => ("persistentDisk", field),
             "cephfs" => (field, "cephFS"),
             "downwardAPI" => (field, "downwarAPI"),
             _ => (field, field),
         };
-        Source { field, checked_as, in_others_way, check }
+        Source { field, error_field, conflict_field, check }
     })
 }
 
 fn empty_dir(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
     let limit = volume.empty_dir.as_ref().and_then(|dir| dir.size_limit.as_ref());
-    let is_negative = limit.is_some_and(|limit| amount::of(limit).is_negative());
+    let is_negative = limit.is_some_and(|limit| amount::parse_or_zero(limit).is_negative());
     errors.forbidden_if(is_negative, &path.child("sizeLimit"), "SizeLimit field must be a valid resource quantity");
 }
 

@@ -7,11 +7,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::errors::{Errors, FieldError, Path};
 use super::pod::{metadata_and_spec, text, trimmed_image};
-use super::same::equal;
+use super::equality::equal;
 use super::{annotations, metadata, placement, resize};
 use crate::gates::Gates;
 
-const ONLY_THESE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
+const MUTABLE_FIELDS_MESSAGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),\
     `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
@@ -55,7 +55,7 @@ fn update(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &mut Errors) {
     added_tolerations(old, new, gates, &path.child("tolerations"), errors);
     removed_gates(old, new, &path.child("schedulingGates"), errors);
     if !equal(&masked(old, new, &path, errors), old) {
-        errors.forbidden(&path, ONLY_THESE);
+        errors.forbidden(&path, MUTABLE_FIELDS_MESSAGE);
     }
 }
 
@@ -91,8 +91,8 @@ fn selector_of_gated(old: &k8s::PodSpec, spec: &mut k8s::PodSpec, path: &Path, e
 }
 
 fn affinity_of_gated(old: &k8s::PodSpec, spec: &mut k8s::PodSpec, path: &Path, errors: &mut Errors) {
-    let of = |spec: &k8s::PodSpec| spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
-    let (old_affinity, new_affinity) = (of(old), of(spec));
+    let extract = |spec: &k8s::PodSpec| spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
+    let (old_affinity, new_affinity) = (extract(old), extract(spec));
     if old_affinity == new_affinity {
         return;
     }
@@ -221,8 +221,8 @@ fn ephemeral(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &mut Errors)
 }
 
 fn pod_annotations(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &mut Errors) {
-    let of = |pod: &k8s::Pod| pod.metadata.annotations.clone().unwrap_or_default();
-    let (old, new_annotations, path) = (of(old), of(new), Path::new("metadata").child("annotations"));
+    let extract = |pod: &k8s::Pod| pod.metadata.annotations.clone().unwrap_or_default();
+    let (old, new_annotations, path) = (extract(old), extract(new), Path::new("metadata").child("annotations"));
     annotations::changes(&old, &new_annotations, &path, errors);
     let spec = new.spec.clone().unwrap_or_default();
     annotations::validate(&new_annotations, &spec, gates, &path, errors);
@@ -285,6 +285,6 @@ pub(super) fn object_meta(old: &ObjectMeta, new: &ObjectMeta, path: &Path, error
     for (differs, field) in table {
         errors.invalid_if(differs, &path.child(field), "field is immutable");
     }
-    metadata::changeable(new, path, errors);
+    metadata::mutable_fields(new, path, errors);
     metadata::known_finalizers(new, &path.child("finalizers"), errors);
 }

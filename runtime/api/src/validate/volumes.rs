@@ -19,7 +19,7 @@ pub(super) fn validate<'a>(
     path: &Path,
     errors: &mut Errors,
 ) -> BTreeMap<&'a str, &'a k8s::Volume> {
-    let mut sound = BTreeMap::new();
+    let mut valid = BTreeMap::new();
     for (index, volume) in spec.volumes.iter().flatten().enumerate() {
         let path = path.index(index);
         let before = errors.len();
@@ -29,35 +29,35 @@ pub(super) fn validate<'a>(
         } else {
             errors.invalid_all(&path.child("name"), names::label(&volume.name));
         }
-        if sound.contains_key(volume.name.as_str()) {
+        if valid.contains_key(volume.name.as_str()) {
             errors.push(ErrorKind::Duplicate, &path.child("name"), "");
         }
         if errors.len() == before {
-            sound.insert(volume.name.as_str(), volume);
+            valid.insert(volume.name.as_str(), volume);
         }
     }
-    claims_are_apart(spec, text(&metadata.name), path, errors);
-    sound
+    claim_conflicts(spec, text(&metadata.name), path, errors);
+    valid
 }
 
 fn source(volume: &k8s::Volume, metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
     let mut first = None;
-    for source in sources::of(volume) {
+    for source in sources::configured(volume) {
         if first.is_some() {
-            errors.forbidden(&path.child(source.in_others_way), "may not specify more than 1 volume type");
+            errors.forbidden(&path.child(source.conflict_field), "may not specify more than 1 volume type");
         } else {
             first = Some(source.field);
-            (source.check)(volume, &path.child(source.checked_as), errors);
+            (source.check)(volume, &path.child(source.error_field), errors);
         }
     }
     if first.is_none() {
         errors.required(path, "must specify a volume type");
     }
-    names_with(volume, first == Some("ephemeral"), text(&metadata.name), path, errors);
+    derived_names(volume, first == Some("ephemeral"), text(&metadata.name), path, errors);
 }
 
 /// Validates the names derived from the volume's name.
-fn names_with(volume: &k8s::Volume, makes_claim: bool, pod: &str, path: &Path, errors: &mut Errors) {
+fn derived_names(volume: &k8s::Volume, makes_claim: bool, pod: &str, path: &Path, errors: &mut Errors) {
     let name = volume.name.as_str();
     if makes_claim && !pod.is_empty() && !name.is_empty() {
         let claim = format!("{pod}-{name}");
@@ -73,17 +73,17 @@ fn names_with(volume: &k8s::Volume, makes_claim: bool, pod: &str, path: &Path, e
 }
 
 /// Checks that no volume references a claim that is created for one of the pod's ephemeral volumes.
-fn claims_are_apart(spec: &k8s::PodSpec, pod: &str, path: &Path, errors: &mut Errors) {
+fn claim_conflicts(spec: &k8s::PodSpec, pod: &str, path: &Path, errors: &mut Errors) {
     if pod.is_empty() {
         return;
     }
     let volumes = || spec.volumes.iter().flatten();
-    let made: BTreeSet<String> =
+    let generated: BTreeSet<String> =
         volumes().filter(|volume| volume.ephemeral.is_some()).map(|volume| format!("{pod}-{}", volume.name)).collect();
     for (index, volume) in volumes().enumerate() {
         let Some(claim) = &volume.persistent_volume_claim else { continue };
         let path = path.index(index).child("persistentVolumeClaim").child("claimName");
         let rule = "must not reference a PVC that gets created for an ephemeral volume";
-        errors.invalid_if(made.contains(&claim.claim_name), &path, rule);
+        errors.invalid_if(generated.contains(&claim.claim_name), &path, rule);
     }
 }

@@ -3,14 +3,14 @@
 use husk_api::{Gates, Subresource, validate_pod_update};
 use serde_json::{Value, json};
 
-use super::{assert_begin, container, lines, pod, spec};
+use super::{assert_prefixes, container, lines, pod, spec};
 
 type Row<'a> = (&'a str, Value, Value, &'a [&'a str]);
 
 fn check(subresource: Subresource, rows: &[Row<'_>]) {
     for (function, old, new, expected) in rows {
         let errors = validate_pod_update(&pod(old), &pod(new), subresource, &Gates::UPSTREAM);
-        assert_begin(function, new, &lines(&errors), expected);
+        assert_prefixes(function, new, &lines(&errors), expected);
     }
 }
 

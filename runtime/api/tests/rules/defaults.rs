@@ -3,7 +3,7 @@
 use husk_api::{default_json, default_pod, pod_from_json};
 use serde_json::{Value, json};
 
-fn filled(object: &Value, pointer: &str) -> Value {
+fn defaulted(object: &Value, pointer: &str) -> Value {
     default_json(object).unwrap().pointer(pointer).cloned().unwrap_or_default()
 }
 
@@ -62,7 +62,7 @@ fn objects() {
         ),
     ];
     for (function, object, pointer, expected) in rows {
-        assert_eq!(filled(&object, pointer), expected, "{function}");
+        assert_eq!(defaulted(&object, pointer), expected, "{function}");
     }
 }
 
@@ -93,7 +93,7 @@ fn pods() {
         ),
     ];
     for (function, object, pointer, expected) in rows {
-        assert_eq!(filled(&object, pointer), expected, "{function}");
+        assert_eq!(defaulted(&object, pointer), expected, "{function}");
     }
     let mut pod = pod_from_json(&pod(json!({"containers": [], "serviceAccount": "a"}))).unwrap();
     default_pod(&mut pod);

@@ -52,12 +52,12 @@ pub fn check(rows: &[(&str, Value, &[&str])], gates: &Gates) {
     for (function, patch, expected) in rows {
         let mut pod = pod(patch);
         drop_disabled_fields(&mut pod, gates);
-        assert_begin(function, patch, &lines(&validate_pod_with(&pod, gates)), expected);
+        assert_prefixes(function, patch, &lines(&validate_pod_with(&pod, gates)), expected);
     }
 }
 
 /// Asserts that the errors correspond one to one with the expected prefixes.
-pub fn assert_begin(function: &str, patch: &Value, found: &[String], expected: &[&str]) {
+pub fn assert_prefixes(function: &str, patch: &Value, found: &[String], expected: &[&str]) {
     let mut expected: Vec<&str> = expected.to_vec();
     expected.sort_unstable();
     let fits =

@@ -10,7 +10,7 @@ use crate::resources::{BUDGETS, PODS};
 use crate::storage::{Shared, StorageError};
 
 /// Keeps the statuses of all budgets up to date until the future is dropped.
-pub(crate) async fn look_after(objects: &Objects) -> Result<(), StorageError> {
+pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError> {
     let (pods, budgets) = (PODS.scope(None), BUDGETS.scope(None));
     let mut pods = objects.watch(pods.clone(), objects.storage(&pods.resource).revision())?;
     let mut changes = objects.watch(budgets.clone(), objects.storage(&budgets.resource).revision())?;
@@ -29,7 +29,7 @@ pub(crate) async fn look_after(objects: &Objects) -> Result<(), StorageError> {
                 let change = change?;
                 let touched: Vec<&Shared> = change.before.iter().chain(&change.after).collect();
                 if let [before, after] = touched.as_slice()
-                    && counts(before) == counts(after)
+                    && relevant_state(before) == relevant_state(after)
                 {
                     continue;
                 }
@@ -47,6 +47,6 @@ pub(crate) async fn look_after(objects: &Objects) -> Result<(), StorageError> {
 }
 
 /// Returns the properties of a pod that affect a budget.
-fn counts(pod: &Value) -> (bool, bool, bool, &Value) {
+fn relevant_state(pod: &Value) -> (bool, bool, bool, &Value) {
     (has_ended(pod), is_ready(pod), pod["metadata"]["deletionTimestamp"].is_null(), &pod["metadata"]["labels"])
 }

@@ -14,8 +14,8 @@ const RESTART_DELAY: Duration = Duration::from_millis(500);
 pub async fn run(registry: Registry) {
     loop {
         let result = tokio::select! {
-            result = namespaces::look_after(&registry) => result,
-            result = budgets::look_after(registry.objects()) => result,
+            result = namespaces::run_controller(&registry) => result,
+            result = budgets::run_controller(registry.objects()) => result,
         };
         // Each controller lists its objects when it starts, so a restart misses no change.
         if let Err(error) = result {

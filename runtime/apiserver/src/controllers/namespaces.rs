@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::metadata::is_over;
+use crate::metadata::is_removable;
 use crate::registry::{DeleteOptions, ObjectRef, Registry};
 use crate::resource::Resource;
 use crate::resources::{NAMESPACES, RESOURCES};
@@ -13,63 +13,63 @@ use crate::status::{ApiError, api_error};
 use crate::storage::{Shared, StorageError};
 
 /// Delay before retrying after a failure.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Empties and removes terminating namespaces until the future is dropped.
-pub(crate) async fn look_after(registry: &Registry) -> Result<(), StorageError> {
+pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageError> {
     let scope = NAMESPACES.scope(None);
     let mut changes =
         registry.objects().watch(scope.clone(), registry.objects().storage(&scope.resource).revision())?;
-    let mut ending = JoinSet::new();
-    let begin = |ending: &mut JoinSet<()>, namespace: &Shared| {
-        if is_ending(namespace) {
-            ending.spawn(end(registry.clone(), namespace.clone()));
+    let mut tasks = JoinSet::new();
+    let begin = |tasks: &mut JoinSet<()>, namespace: &Shared| {
+        if is_terminating(namespace) {
+            tasks.spawn(terminate(registry.clone(), namespace.clone()));
         }
     };
     for namespace in registry.objects().list(&scope).await?.items {
-        begin(&mut ending, &namespace);
+        begin(&mut tasks, &namespace);
     }
     loop {
         tokio::select! {
             change = changes.next() => {
                 let change = change?;
                 // Start only one task per namespace, when its deletion begins.
-                let was_ending = change.before.as_ref().is_some_and(is_ending);
-                if let Some(namespace) = change.after.as_ref().filter(|_| !was_ending) {
-                    begin(&mut ending, namespace);
+                let was_terminating = change.before.as_ref().is_some_and(is_terminating);
+                if let Some(namespace) = change.after.as_ref().filter(|_| !was_terminating) {
+                    begin(&mut tasks, namespace);
                 }
             }
-            Some(_) = ending.join_next() => {}
+            Some(_) = tasks.join_next() => {}
         }
     }
 }
 
-fn is_ending(namespace: &Shared) -> bool {
+fn is_terminating(namespace: &Shared) -> bool {
     !namespace["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Deletes the contents of a namespace until none remain, then finalizes it. Failures are retried.
-async fn end(registry: Registry, namespace: Shared) {
+async fn terminate(registry: Registry, namespace: Shared) {
     let text = |field: &str| namespace["metadata"][field].as_str().unwrap_or_default();
     let (name, uid) = (text("name"), text("uid"));
     loop {
-        let result = match empty(&registry, name).await {
+        let result = match delete_contents(&registry, name).await {
             Ok(false) => continue,
-            Ok(true) => finish(&registry, name, uid).await,
+            Ok(true) => finalize(&registry, name, uid).await,
             Err(error) => Err(error),
         };
         let Err(error) = result else { return };
         tracing::warn!(namespace = %name, %error, "failed to delete namespace contents; retrying");
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Deletes the contents of a namespace and waits until they are gone. Returns whether it was already empty. If not,
 /// another pass is needed, because objects may have been created during the wait.
-async fn empty(registry: &Registry, namespace: &str) -> Result<bool, ApiError> {
+async fn delete_contents(registry: &Registry, namespace: &str) -> Result<bool, ApiError> {
     let mut was_empty = true;
-    let can_go = |resource: &&&Resource| resource.namespaced && resource.verbs.contains(&"delete");
-    for resource in RESOURCES.iter().filter(can_go) {
+    let is_deletable = |resource: &&&Resource| resource.namespaced && resource.verbs.contains(&"delete");
+    for resource in RESOURCES.iter().filter(is_deletable) {
         was_empty &= clear(registry, resource, namespace).await?;
     }
     Ok(was_empty)
@@ -102,7 +102,7 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
 
 /// Clears the spec finalizers of an empty namespace and removes it. If it has other finalizers, it is removed with the
 /// last of them.
-async fn finish(registry: &Registry, name: &str, uid: &str) -> Result<(), ApiError> {
+async fn finalize(registry: &Registry, name: &str, uid: &str) -> Result<(), ApiError> {
     let key = NAMESPACES.key("", name);
     let failed = |error| api_error(error, &NAMESPACES, name);
     let emptied = |namespace: &mut Value| {
@@ -113,7 +113,7 @@ async fn finish(registry: &Registry, name: &str, uid: &str) -> Result<(), ApiErr
         is_own
     };
     match registry.objects().update(&key, emptied).await.map_err(failed)? {
-        Some(namespace) if is_over(&namespace) => registry.objects().remove(&key, uid).await.map_err(failed),
+        Some(namespace) if is_removable(&namespace) => registry.objects().remove(&key, uid).await.map_err(failed),
         _ => Ok(()),
     }
 }

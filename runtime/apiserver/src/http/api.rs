@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::backend::{Backend, BoxFuture};
 use crate::objects::Objects;
 use crate::registry::Registry;
-use crate::resource::Device;
+use crate::resource::NodeInfo;
 
 /// The Kubernetes API of a node. Clones share the same state.
 #[derive(Clone)]
@@ -22,14 +22,14 @@ struct Inner {
 
 impl Api {
     /// Creates the API over an object store and the backend that runs the pods.
-    pub fn new(objects: Objects, backend: Arc<dyn Backend>, device: Device) -> Self {
-        let registry = Registry::new(objects, device);
+    pub fn new(objects: Objects, backend: Arc<dyn Backend>, node_info: NodeInfo) -> Self {
+        let registry = Registry::new(objects, node_info);
         Self(Arc::new(Inner { registry, backend, ending: watch::Sender::new(false), checks: OnceLock::new() }))
     }
 
     /// Adds checks to the health endpoints. Only the first call has an effect.
     #[must_use]
-    pub fn checked(self, checks: Vec<Check>) -> Self {
+    pub fn with_checks(self, checks: Vec<Check>) -> Self {
         // Later calls are ignored.
         let _ = self.0.checks.set(checks);
         self
@@ -45,8 +45,8 @@ impl Api {
     }
 
     /// Returns the properties of the node.
-    pub fn device(&self) -> &Device {
-        self.0.registry.device()
+    pub fn node_info(&self) -> &NodeInfo {
+        self.0.registry.node_info()
     }
 
     /// Returns the registry, which writes objects with the same defaults and validation as a request.

@@ -16,9 +16,9 @@ pub(crate) const MAX_BODY: usize = 3 << 20;
 /// Timeout for reading a request body.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for draining an unused body.
-const FINISH: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bytes to drain, so that a client with an oversized body still receives the error.
-const FINISH_SIZE: usize = 64 << 20;
+const MAX_DRAIN_BYTES: usize = 64 << 20;
 
 /// A request body and its media type.
 #[derive(Debug)]
@@ -44,10 +44,10 @@ impl Body {
 
     /// Drains the rest of an unused body. If the connection closed while the client was still sending, the client would
     /// see a connection error instead of the response.
-    pub(crate) async fn finish(body: &mut Incoming) {
-        let mut rest = Limited::new(body, FINISH_SIZE);
+    pub(crate) async fn drain(body: &mut Incoming) {
+        let mut rest = Limited::new(body, MAX_DRAIN_BYTES);
         let reading = async { while let Some(Ok(_)) = rest.frame().await {} };
-        let _ = tokio::time::timeout(FINISH, reading).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, reading).await;
     }
 
     /// Returns whether the body is empty.

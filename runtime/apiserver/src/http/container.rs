@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::http::api::Api;
-use crate::http::route::Place;
+use crate::http::route::Location;
 use crate::status::{ApiError, api_error};
 use crate::storage::Shared;
 
@@ -17,16 +17,16 @@ const LISTS: [(&str, &str); 3] = [
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
 /// Returns the pod that a request targets.
-pub(crate) async fn pod(api: &Api, place: &Place) -> Result<Shared, ApiError> {
-    let name = place.name.as_deref().unwrap_or_default();
-    let found = api.objects().get(&place.resource.key(place.namespace(), name)).await;
+pub(crate) async fn pod(api: &Api, location: &Location) -> Result<Shared, ApiError> {
+    let name = location.name.as_deref().unwrap_or_default();
+    let found = api.objects().get(&location.resource.key(location.namespace(), name)).await;
     found
-        .map_err(|error| api_error(error, place.resource, name))?
-        .ok_or_else(|| ApiError::not_found(place.resource, name))
+        .map_err(|error| api_error(error, location.resource, name))?
+        .ok_or_else(|| ApiError::not_found(location.resource, name))
 }
 
 /// Resolves the container name. Without a name, uses the annotated default or the only container.
-pub(crate) fn named(pod: &Value, name: Option<&str>) -> Result<String, ApiError> {
+pub(crate) fn resolve_name(pod: &Value, name: Option<&str>) -> Result<String, ApiError> {
     let names = |list: &str| {
         let containers = pod["spec"][list].as_array().into_iter().flatten();
         containers.filter_map(|container| container["name"].as_str()).collect::<Vec<_>>()
@@ -61,7 +61,7 @@ pub(crate) fn named(pod: &Value, name: Option<&str>) -> Result<String, ApiError>
 }
 
 /// Checks that the container has logs to return.
-pub(crate) fn has_log(pod: &Value, name: &str, previous: bool) -> Result<(), ApiError> {
+pub(crate) fn check_has_log(pod: &Value, name: &str, previous: bool) -> Result<(), ApiError> {
     let pod_name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let status = status(pod, name);
     let last_ended = status.is_some_and(|status| !status["lastState"]["terminated"].is_null());
@@ -86,7 +86,7 @@ pub(crate) fn has_log(pod: &Value, name: &str, previous: bool) -> Result<(), Api
 }
 
 /// Checks that the container is running, as exec and attach require.
-pub(crate) fn is_running(pod: &Value, name: &str) -> Result<(), ApiError> {
+pub(crate) fn check_running(pod: &Value, name: &str) -> Result<(), ApiError> {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     if matches!(phase, "Succeeded" | "Failed") {
         let message = format!("cannot exec into a container in a completed pod; current phase is {phase}");

@@ -35,20 +35,20 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns an error that names the file if one is missing or malformed.
-    pub fn read(folder: &Path) -> io::Result<Self> {
-        let wrong = |file: &str, error: &dyn fmt::Display| {
-            io::Error::other(format!("{}: {error}", folder.join(file).display()))
+    pub fn read(dir: &Path) -> io::Result<Self> {
+        let file_error = |file: &str, error: &dyn fmt::Display| {
+            io::Error::other(format!("{}: {error}", dir.join(file).display()))
         };
-        let read = |file: &str| fs::read_to_string(folder.join(file)).map_err(|error| wrong(file, &error));
+        let read = |file: &str| fs::read_to_string(dir.join(file)).map_err(|error| file_error(file, &error));
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(Self::CERTIFICATE)?.as_bytes()).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
-        let chain = chain.ok_or_else(|| wrong(Self::CERTIFICATE, &"no certificate in PEM"))?;
+        let chain = chain.ok_or_else(|| file_error(Self::CERTIFICATE, &"no certificate in PEM"))?;
         let key = PrivateKeyDer::from_pem_slice(read(Self::KEY)?.as_bytes())
-            .map_err(|_| wrong(Self::KEY, &"no key in PEM"))?;
+            .map_err(|_| file_error(Self::KEY, &"no key in PEM"))?;
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-            .map_err(|error| wrong(Self::KEY, &error))?;
+            .map_err(|error| file_error(Self::KEY, &error))?;
         let digests =
             read(Self::TOKENS)?.lines().filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect();
         Ok(Self { tls: Arc::new(config).into(), digests })

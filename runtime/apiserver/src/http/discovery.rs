@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::http::negotiate::takes_aggregated_discovery;
+use crate::http::negotiate::accepts_aggregated_discovery;
 use crate::http::respond::{self, Response};
 use crate::resource::{Resource, Subresource};
 use crate::resources::RESOURCES;
@@ -13,7 +13,7 @@ const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGrou
 
 /// Serves `/api`.
 pub(crate) fn core(accept: Option<&str>) -> Response {
-    if takes_aggregated_discovery(accept) {
+    if accepts_aggregated_discovery(accept) {
         return aggregated(&[""]);
     }
     let versions = json!({
@@ -26,7 +26,7 @@ pub(crate) fn core(accept: Option<&str>) -> Response {
 
 /// Serves `/apis`.
 pub(crate) fn groups(accept: Option<&str>) -> Response {
-    if takes_aggregated_discovery(accept) {
+    if accepts_aggregated_discovery(accept) {
         return aggregated(&group_names());
     }
     let groups: Vec<Value> = group_names().into_iter().map(api_group).collect();
@@ -93,7 +93,7 @@ fn api_resources(resource: &Resource) -> Vec<Value> {
             object[field] = json!(list);
         }
     }
-    let below = resource.subresources.iter().map(|subresource| {
+    let subresources = resource.subresources.iter().map(|subresource| {
         let (group, version, kind) = kind_of(resource, subresource);
         let mut object = json!({
             "name": format!("{}/{}", resource.plural, subresource.name),
@@ -108,7 +108,7 @@ fn api_resources(resource: &Resource) -> Vec<Value> {
         }
         object
     });
-    std::iter::once(object).chain(below).collect()
+    std::iter::once(object).chain(subresources).collect()
 }
 
 fn aggregated(groups: &[&str]) -> Response {
@@ -136,7 +136,7 @@ fn aggregated_group(group: &str) -> Value {
 
 fn aggregated_resource(resource: &Resource) -> Value {
     let kind = |(group, version, kind): (&str, &str, &str)| json!({"group": group, "version": version, "kind": kind});
-    let below = resource.subresources.iter().map(|subresource| {
+    let subresources = resource.subresources.iter().map(|subresource| {
         json!({
             "subresource": subresource.name,
             "responseKind": kind(kind_of(resource, subresource)),
@@ -151,7 +151,7 @@ fn aggregated_resource(resource: &Resource) -> Value {
         "shortNames": resource.short_names,
         "categories": resource.categories,
         "verbs": resource.verbs,
-        "subresources": below.collect::<Vec<_>>(),
+        "subresources": subresources.collect::<Vec<_>>(),
     })
 }
 

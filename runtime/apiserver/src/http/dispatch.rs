@@ -10,32 +10,32 @@ use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::negotiate::form;
 use crate::http::query::Query;
-use crate::http::request::Ask;
+use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
-use crate::http::route::{Place, Route, route};
+use crate::http::route::{Location, Route, route};
 use crate::http::{discovery, exec, health, logs, openapi, read, stream, timeline, write};
-use crate::resource::Door;
+use crate::resource::Endpoint;
 use crate::status::ApiError;
 
 impl Api {
     /// Handles a request.
     pub(crate) async fn handle(&self, request: &mut Request<Incoming>) -> Response {
-        let answer = match route(request.uri().path()) {
-            Some(Route::Objects(place)) => self.objects_request(place, request).await,
-            Some(Route::Health { question, check }) if request.method() == Method::GET => {
+        let result = match route(request.uri().path()) {
+            Some(Route::Objects(location)) => self.objects_request(location, request).await,
+            Some(Route::Health { endpoint: question, check }) if request.method() == Method::GET => {
                 let query = Query::parse(request.uri().query().unwrap_or_default());
-                let answer = health::answer(self, question, check.as_deref(), &query).await;
-                answer.ok_or_else(ApiError::no_such_path)
+                let result = health::serve(self, question, check.as_deref(), &query).await;
+                result.ok_or_else(ApiError::no_such_path)
             }
-            Some(route) if request.method() == Method::GET => Ok(self.fixed(&route, request)),
+            Some(route) if request.method() == Method::GET => Ok(self.static_route(&route, request)),
             Some(_) => Err(ApiError::method_not_allowed()),
             None => Err(ApiError::no_such_path()),
         };
-        answer.unwrap_or_else(|error| respond::error(&error))
+        result.unwrap_or_else(|error| respond::error(&error))
     }
 
     /// Serves the routes that do not depend on stored objects.
-    fn fixed(&self, route: &Route, request: &Request<Incoming>) -> Response {
+    fn static_route(&self, route: &Route, request: &Request<Incoming>) -> Response {
         let accept = header(request, &ACCEPT);
         match route {
             Route::Version => respond::json(200, &self.version()),
@@ -58,7 +58,7 @@ impl Api {
         json!({
             "major": "1",
             "minor": "33",
-            "gitVersion": format!("v1.33.0+husk-{}", self.device().agent_version),
+            "gitVersion": format!("v1.33.0+husk-{}", self.node_info().agent_version),
             "gitCommit": "",
             "gitTreeState": "",
             "buildDate": "1970-01-01T00:00:00Z",
@@ -68,41 +68,41 @@ impl Api {
         })
     }
 
-    async fn objects_request(&self, place: Place, request: &mut Request<Incoming>) -> Result<Response, ApiError> {
-        let verb = verb(request, &place)?;
+    async fn objects_request(&self, location: Location, request: &mut Request<Incoming>) -> Result<Response, ApiError> {
+        let verb = verb(request, &location)?;
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        let door = place.subresource.map_or(Door::Main, |subresource| subresource.door);
+        let endpoint = location.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
         // Streaming subresources do not use content negotiation.
-        match door {
-            Door::Timeline => return timeline::answer(self, &place, &query),
-            Door::Log => return logs::answer(self, &place, &query).await,
-            Door::Exec | Door::Attach => return exec::answer(self, &place, &query, request).await,
+        match endpoint {
+            Endpoint::Timeline => return timeline::serve(self, &location, &query),
+            Endpoint::Log => return logs::serve(self, &location, &query).await,
+            Endpoint::Exec | Endpoint::Attach => return exec::respond(self, &location, &query, request).await,
             _ => {}
         }
         let form = form(header(request, &ACCEPT))?;
-        let ask = Ask { place, query, form };
+        let req = ObjectRequest { location, query, form };
         let content_type = header(request, &CONTENT_TYPE).map(str::to_owned);
         let body =
             async |request: &mut Request<Incoming>| Body::read(content_type.as_deref(), request.body_mut()).await;
         match verb {
-            "get" => read::get(self, &ask).await,
-            "list" => read::list(self, &ask).await,
-            "watch" => stream::watch(self, &ask).await,
-            "create" if door == Door::Eviction => write::evict(self, &ask, body(request).await?).await,
-            "create" => write::create(self, &ask, body(request).await?).await,
-            "update" => write::replace(self, &ask, body(request).await?).await,
-            "patch" => write::patch(self, &ask, body(request).await?).await,
-            "delete" => write::delete(self, &ask, body(request).await?).await,
-            "deletecollection" => write::delete_collection(self, &ask, body(request).await?).await,
+            "get" => read::get(self, &req).await,
+            "list" => read::list(self, &req).await,
+            "watch" => stream::watch(self, &req).await,
+            "create" if endpoint == Endpoint::Eviction => write::evict(self, &req, body(request).await?).await,
+            "create" => write::create(self, &req, body(request).await?).await,
+            "update" => write::replace(self, &req, body(request).await?).await,
+            "patch" => write::patch(self, &req, body(request).await?).await,
+            "delete" => write::delete(self, &req, body(request).await?).await,
+            "deletecollection" => write::delete_collection(self, &req, body(request).await?).await,
             _ => Err(ApiError::method_not_allowed()),
         }
     }
 }
 
 /// Returns the Kubernetes verb of a request, or 405 if the resource does not support it.
-fn verb(request: &Request<Incoming>, place: &Place) -> Result<&'static str, ApiError> {
+fn verb(request: &Request<Incoming>, location: &Location) -> Result<&'static str, ApiError> {
     let watches = || Query::parse(request.uri().query().unwrap_or_default()).flag("watch");
-    let verb = match (request.method().as_str(), &place.name) {
+    let verb = match (request.method().as_str(), &location.name) {
         ("GET", Some(_)) => "get",
         ("GET", None) if watches() => "watch",
         ("GET", None) => "list",
@@ -113,11 +113,11 @@ fn verb(request: &Request<Incoming>, place: &Place) -> Result<&'static str, ApiE
         ("DELETE", None) => "deletecollection",
         _ => return Err(ApiError::method_not_allowed()),
     };
-    let verbs = place.subresource.map_or(place.resource.verbs, |subresource| subresource.verbs);
+    let verbs = location.subresource.map_or(location.resource.verbs, |subresource| subresource.verbs);
     // `create` must target a collection, and for a namespaced resource a specific namespace.
     let misplaced = verb == "create"
-        && place.subresource.is_none()
-        && (place.name.is_some() || place.resource.namespaced && place.namespace.is_none());
+        && location.subresource.is_none()
+        && (location.name.is_some() || location.resource.namespaced && location.namespace.is_none());
     if !verbs.contains(&verb) || misplaced { Err(ApiError::method_not_allowed()) } else { Ok(verb) }
 }
 

@@ -19,8 +19,8 @@ use crate::http::api::Api;
 use crate::http::container;
 use crate::http::query::Query;
 use crate::http::respond::{Payload, Response};
-use crate::http::route::Place;
-use crate::resource::Door;
+use crate::http::route::Location;
+use crate::resource::Endpoint;
 use crate::status::ApiError;
 use crate::websocket::{self, Message, Reader, Role, Writer, accept};
 
@@ -41,32 +41,32 @@ const CLOSE: u8 = 255;
 const NORMAL: u16 = 1000;
 
 /// Number of chunks buffered in each direction.
-const PIECES: usize = 16;
+const QUEUE_LENGTH: usize = 16;
 /// Idle timeout for output after the process has exited.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles an exec or attach request by upgrading the connection.
-pub(crate) async fn answer(
+pub(crate) async fn respond(
     api: &Api,
-    place: &Place,
+    location: &Location,
     query: &Query,
     request: &mut Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let pod = container::pod(api, place).await?;
-    let name = container::named(&pod, query.get("container"))?;
-    let wanted = ["stdin", "stdout", "stderr"].map(|stream| query.flag(stream));
-    if wanted == [false; 3] {
+    let pod = container::pod(api, location).await?;
+    let name = container::resolve_name(&pod, query.get("container"))?;
+    let requested = ["stdin", "stdout", "stderr"].map(|stream| query.flag(stream));
+    if requested == [false; 3] {
         return Err(ApiError::bad_request("you must specify at least one of stdin, stdout, stderr"));
     }
     let command: Vec<String> = query.all("command").map(str::to_owned).collect();
-    let is_exec = place.subresource.is_some_and(|subresource| subresource.door == Door::Exec);
+    let is_exec = location.subresource.is_some_and(|subresource| subresource.door == Endpoint::Exec);
     if is_exec && command.is_empty() {
         return Err(ApiError::bad_request("you must specify at least 1 command for the container"));
     }
-    container::is_running(&pod, &name)?;
-    let handshake = Handshake::of(request)?;
+    container::check_running(&pod, &name)?;
+    let handshake = Handshake::from_request(request)?;
     let tty = query.flag("tty");
-    let (streams, ends) = pipes(wanted, tty);
+    let (streams, ends) = pipes(requested, tty);
     let target = Target { pod: &pod, container: &name };
     let (container_id, exit) = if is_exec {
         (None, api.backend().exec(target, command, tty, streams).await?)
@@ -88,7 +88,7 @@ pub(crate) async fn answer(
             () = api.ended() => {}
         }
     });
-    Ok(handshake.answer(container_id.as_deref()))
+    Ok(handshake.respond(container_id.as_deref()))
 }
 
 /// A validated WebSocket upgrade request.
@@ -98,7 +98,7 @@ struct Handshake {
 }
 
 impl Handshake {
-    fn of(request: &Request<Incoming>) -> Result<Self, ApiError> {
+    fn from_request(request: &Request<Incoming>) -> Result<Self, ApiError> {
         let header =
             |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let has =
@@ -120,7 +120,7 @@ impl Handshake {
         Ok(Self { accept: accept(key), protocol })
     }
 
-    fn answer(&self, container_id: Option<&str>) -> Response {
+    fn respond(&self, container_id: Option<&str>) -> Response {
         let mut response = Response::new(Payload::Whole(None));
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let headers = response.headers_mut();
@@ -150,9 +150,9 @@ struct Input {
 }
 
 fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, Ends) {
-    fn pipe<T>(wanted: bool) -> (Option<mpsc::Sender<T>>, Option<mpsc::Receiver<T>>) {
-        let (sender, receiver) = mpsc::channel(PIECES);
-        if wanted { (Some(sender), Some(receiver)) } else { (None, None) }
+    fn pipe<T>(requested: bool) -> (Option<mpsc::Sender<T>>, Option<mpsc::Receiver<T>>) {
+        let (sender, receiver) = mpsc::channel(QUEUE_LENGTH);
+        if requested { (Some(sender), Some(receiver)) } else { (None, None) }
     }
     let (stdin, stdin_end) = pipe(stdin);
     let (stdout_end, stdout) = pipe(stdout);
@@ -167,7 +167,7 @@ fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, Ends) {
 async fn serve<C: AsyncRead + AsyncWrite + Send>(connection: C, ends: Ends, exit: BoxFuture<Exit>) {
     let (reader, writer) = tokio::io::split(connection);
     let (reader, writer) = (Reader::new(reader, Role::Server).await, Writer::new(writer, Role::Server).await);
-    let (pings, pongs) = mpsc::channel(PIECES);
+    let (pings, pongs) = mpsc::channel(QUEUE_LENGTH);
     let Ends { input, stdout, stderr } = ends;
     tokio::select! {
         // Reading ends when the client disconnects, which drops the process's future.
@@ -219,8 +219,8 @@ async fn send(
     mut exit: BoxFuture<Exit>,
 ) -> Result<(), websocket::Error> {
     let mut outcome = None;
-    let too_late = tokio::time::sleep(DRAIN);
-    tokio::pin!(too_late);
+    let drain_timeout = tokio::time::sleep(DRAIN_TIMEOUT);
+    tokio::pin!(drain_timeout);
     loop {
         if outcome.is_some() && stdout.is_none() && stderr.is_none() {
             break;
@@ -242,7 +242,7 @@ async fn send(
             ended = &mut exit, if outcome.is_none() => outcome = Some(ended),
             () = &mut too_late, if outcome.is_some() => break,
         }
-        too_late.as_mut().reset(tokio::time::Instant::now() + DRAIN);
+        too_late.as_mut().reset(tokio::time::Instant::now() + DRAIN_TIMEOUT);
     }
     let outcome = outcome.unwrap_or(Exit::Code(0));
     let mut status = BytesMut::new().writer();
@@ -292,7 +292,7 @@ mod tests {
         let (_pings, pongs) = mpsc::channel(1);
         tokio::spawn(async move {
             for _ in 0..4 {
-                tokio::time::sleep(DRAIN / 2).await;
+                tokio::time::sleep(DRAIN_TIMEOUT / 2).await;
                 stdout.send(Bytes::from_static(b"x")).await.expect("the receiver is open");
             }
             // Keep the stream open, as a leftover process would. The server must not wait for it.
@@ -300,8 +300,8 @@ mod tests {
         });
         let exit: BoxFuture<Exit> = Box::pin(std::future::ready(Exit::Code(0)));
         send(Writer::new(connection, Role::Server).await, Some(pieces), None, pongs, exit).await.expect("a client");
-        let mut told = Vec::new();
-        tokio::io::AsyncReadExt::read_to_end(&mut client, &mut told).await.expect("an end");
-        assert_eq!(told.windows(4).filter(|frame| *frame == [0x82, 2, STDOUT, b'x']).count(), 4);
+        let mut received = Vec::new();
+        tokio::io::AsyncReadExt::read_to_end(&mut client, &mut received).await.expect("an end");
+        assert_eq!(received.windows(4).filter(|frame| *frame == [0x82, 2, STDOUT, b'x']).count(), 4);
     }
 }

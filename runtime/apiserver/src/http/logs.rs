@@ -9,25 +9,25 @@ use crate::http::api::Api;
 use crate::http::container;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
-use crate::http::route::Place;
+use crate::http::route::Location;
 use crate::status::ApiError;
 
 /// Number of chunks buffered for a client. The container's log does not wait for a slower client.
-const PIECES: usize = 16;
+const QUEUE_LENGTH: usize = 16;
 /// Approximate size in bytes of the chunks in which existing lines are sent.
-const PIECE: usize = 16 << 10;
+const CHUNK_SIZE: usize = 16 << 10;
 
 /// Options that select and format log lines.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Excerpt {
+struct LogOptions {
     tail: Option<u64>,
     since: Option<Timestamp>,
     timestamps: bool,
     limit: Option<u64>,
 }
 
-impl Excerpt {
-    fn of(query: &Query) -> Result<Self, ApiError> {
+impl LogOptions {
+    fn from_query(query: &Query) -> Result<Self, ApiError> {
         let invalid = |field: &str, why: &str| {
             ApiError::new(422, "Invalid", format!("PodLogOptions \"\" is invalid: {field}: Invalid value: {why}"))
         };
@@ -70,20 +70,20 @@ impl Excerpt {
 }
 
 /// Handles a log request.
-pub(crate) async fn answer(api: &Api, place: &Place, query: &Query) -> Result<Response, ApiError> {
-    let pod = container::pod(api, place).await?;
-    let name = container::named(&pod, query.get("container"))?;
-    let excerpt = Excerpt::of(query)?;
+pub(crate) async fn serve(api: &Api, location: &Location, query: &Query) -> Result<Response, ApiError> {
+    let pod = container::pod(api, location).await?;
+    let name = container::resolve_name(&pod, query.get("container"))?;
+    let options = LogOptions::from_query(query)?;
     let previous = query.flag("previous");
-    container::has_log(&pod, &name, previous)?;
+    container::check_has_log(&pod, &name, previous)?;
     let target = Target { pod: &pod, container: &name };
     let source = api.backend().logs(target, previous, query.flag("follow")).await?;
-    let (pieces, receiver) = mpsc::channel(PIECES);
+    let (chunks, receiver) = mpsc::channel(QUEUE_LENGTH);
     let api = api.clone();
     tokio::spawn(async move {
         tokio::select! {
             // An error means only that the client disconnected or the byte limit was reached.
-            _ = send(source, &excerpt, Sink { pieces, left: excerpt.limit }) => {}
+            _ = send(source, &options, Sink { chunks, left: options.limit }) => {}
             () = api.ended() => {}
         }
     });
@@ -91,49 +91,49 @@ pub(crate) async fn answer(api: &Api, place: &Place, query: &Query) -> Result<Re
 }
 
 /// Signals that the client disconnected or the byte limit was reached.
-struct Enough;
+struct Done;
 
 struct Sink {
-    pieces: mpsc::Sender<Bytes>,
+    chunks: mpsc::Sender<Bytes>,
     left: Option<u64>,
 }
 
 impl Sink {
-    async fn send(&mut self, piece: Bytes) -> Result<(), Enough> {
-        let length = self.left.map_or(piece.len(), |left| piece.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
+    async fn send(&mut self, chunk: Bytes) -> Result<(), Done> {
+        let length = self.left.map_or(chunk.len(), |left| chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
         self.left = self.left.map(|left| left - length as u64);
-        self.pieces.send(piece.slice(..length)).await.map_err(|_| Enough)?;
-        if self.left == Some(0) { Err(Enough) } else { Ok(()) }
+        self.chunks.send(chunk.slice(..length)).await.map_err(|_| Done)?;
+        if self.left == Some(0) { Err(Done) } else { Ok(()) }
     }
 }
 
-async fn send(source: LogSource, excerpt: &Excerpt, mut sink: Sink) -> Result<(), Enough> {
-    let lines: Vec<&LogLine> = source.lines.iter().filter(|line| excerpt.has(line)).collect();
-    let first = excerpt.tail.map_or(0, |tail| first_of_tail(&lines, tail));
-    let mut piece = BytesMut::new();
-    let mut goes_on = false;
+async fn send(source: LogSource, options: &LogOptions, mut sink: Sink) -> Result<(), Done> {
+    let lines: Vec<&LogLine> = source.lines.iter().filter(|line| options.has(line)).collect();
+    let first = options.tail.map_or(0, |tail| first_of_tail(&lines, tail));
+    let mut chunk = BytesMut::new();
+    let mut is_continuation = false;
     for line in &lines[first..] {
-        write(line, excerpt.timestamps && !goes_on, &mut piece);
-        goes_on = line.partial;
-        if piece.len() >= PIECE {
-            sink.send(piece.split().freeze()).await?;
+        write(line, options.timestamps && !is_continuation, &mut chunk);
+        is_continuation = line.partial;
+        if chunk.len() >= CHUNK_SIZE {
+            sink.send(chunk.split().freeze()).await?;
         }
     }
-    if !piece.is_empty() {
-        sink.send(piece.split().freeze()).await?;
+    if !chunk.is_empty() {
+        sink.send(chunk.split().freeze()).await?;
     }
     drop(lines);
     let Some(mut more) = source.more else { return Ok(()) };
     loop {
         let line = tokio::select! {
             line = more.recv() => line,
-            () = sink.pieces.closed() => return Err(Enough),
+            () = sink.chunks.closed() => return Err(Done),
         };
         let Some(line) = line else { return Ok(()) };
-        if excerpt.has(&line) {
-            write(&line, excerpt.timestamps && !goes_on, &mut piece);
-            goes_on = line.partial;
-            sink.send(piece.split().freeze()).await?;
+        if options.has(&line) {
+            write(&line, options.timestamps && !is_continuation, &mut chunk);
+            is_continuation = line.partial;
+            sink.send(chunk.split().freeze()).await?;
         }
     }
 }
@@ -149,13 +149,13 @@ fn first_of_tail(lines: &[&LogLine], tail: u64) -> usize {
     }
 }
 
-fn write(line: &LogLine, timestamp: bool, piece: &mut BytesMut) {
+fn write(line: &LogLine, timestamp: bool, chunk: &mut BytesMut) {
     if timestamp {
-        piece.put_slice(format!("{:.9} ", line.time).as_bytes());
+        chunk.put_slice(format!("{:.9} ", line.time).as_bytes());
     }
-    piece.put_slice(&line.text);
+    chunk.put_slice(&line.text);
     if !line.partial {
-        piece.put_u8(b'\n');
+        chunk.put_u8(b'\n');
     }
 }
 
@@ -168,20 +168,20 @@ mod tests {
     }
 
     async fn sent(query: &str, lines: Vec<LogLine>) -> String {
-        let excerpt = Excerpt::of(&Query::parse(query)).expect("a query");
-        let (pieces, mut receiver) = mpsc::channel(PIECES);
-        let _ = send(LogSource { lines, more: None }, &excerpt, Sink { pieces, left: excerpt.limit }).await;
+        let options = LogOptions::from_query(&Query::parse(query)).expect("a query");
+        let (chunks, mut receiver) = mpsc::channel(QUEUE_LENGTH);
+        let _ = send(LogSource { lines, more: None }, &options, Sink { chunks, left: options.limit }).await;
         let mut text = Vec::new();
-        while let Some(piece) = receiver.recv().await {
-            text.extend_from_slice(&piece);
+        while let Some(chunk) = receiver.recv().await {
+            text.extend_from_slice(&chunk);
         }
         String::from_utf8(text).expect("text")
     }
 
     #[tokio::test]
     async fn partial_entries_form_one_line() {
-        let piece = |second, text| LogLine { partial: true, ..line(second, text) };
-        let lines = || vec![line(1, "one"), piece(2, "t"), piece(3, "w"), line(4, "o"), piece(5, "three")];
+        let chunk = |second, text| LogLine { partial: true, ..line(second, text) };
+        let lines = || vec![line(1, "one"), chunk(2, "t"), chunk(3, "w"), line(4, "o"), chunk(5, "three")];
         assert_eq!(sent("", lines()).await, "one\ntwo\nthree");
         assert_eq!(sent("tailLines=2", lines()).await, "two\nthree");
         let time = |second| format!("1970-01-01T00:00:0{second}.000000000Z");
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(sent("limitBytes=6", lines()).await, "one\ntw");
         assert_eq!(sent("sinceTime=1970-01-01T00:00:03Z", lines()).await, "three\n");
         assert_eq!(sent("timestamps=true&tailLines=1", lines()).await, "1970-01-01T00:00:03.000000000Z three\n");
-        assert!(Excerpt::of(&Query::parse("tailLines=-1")).is_err());
-        assert!(Excerpt::of(&Query::parse("sinceSeconds=1&sinceTime=1970-01-01T00:00:03Z")).is_err());
+        assert!(LogOptions::from_query(&Query::parse("tailLines=-1")).is_err());
+        assert!(LogOptions::from_query(&Query::parse("sinceSeconds=1&sinceTime=1970-01-01T00:00:03Z")).is_err());
     }
 }

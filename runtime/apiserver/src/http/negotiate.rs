@@ -44,7 +44,7 @@ fn offered(clause: &str) -> Option<Form> {
 
 /// Returns whether the client accepts aggregated discovery. A client that receives a format it did not request silently
 /// finds no resources.
-pub(crate) fn takes_aggregated_discovery(accept: Option<&str>) -> bool {
+pub(crate) fn accepts_aggregated_discovery(accept: Option<&str>) -> bool {
     accept.into_iter().flat_map(|accept| accept.split(',')).any(|clause| {
         let has = |wanted: &str| clause.split(';').any(|part| part.trim() == wanted);
         has("application/json") && has("g=apidiscovery.k8s.io") && has("v=v2") && has("as=APIGroupDiscoveryList")
@@ -72,8 +72,8 @@ mod tests {
         let accept = |version: &str| {
             format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList,application/json")
         };
-        assert!(takes_aggregated_discovery(Some(&accept("v2"))));
-        assert!(!takes_aggregated_discovery(Some(&accept("v2beta1"))));
-        assert!(!takes_aggregated_discovery(None));
+        assert!(accepts_aggregated_discovery(Some(&accept("v2"))));
+        assert!(!accepts_aggregated_discovery(Some(&accept("v2beta1"))));
+        assert!(!accepts_aggregated_discovery(None));
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 const MAGIC: &[u8] = b"k8s\0";
 
 /// Maximum nesting depth of messages.
-const MOST_NESTED: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// An error in decoding a body.
 #[derive(Debug, PartialEq, Eq)]
@@ -140,7 +140,7 @@ pub(crate) fn object(bytes: &[u8]) -> Result<Value, Error> {
 }
 
 fn message(mut bytes: &[u8], fields: &[Field], depth: usize) -> Option<Value> {
-    if depth > MOST_NESTED {
+    if depth > MAX_DEPTH {
         return None;
     }
     let mut object = Map::new();

@@ -3,7 +3,7 @@
 use crate::status::ApiError;
 
 /// Maximum number of parameters parsed. Real requests have far fewer, and the limit keeps decoding cheap.
-const MOST_PARAMETERS: usize = 1024;
+const MAX_PARAMETERS: usize = 1024;
 
 /// Query parameters in order. A name may repeat, as `command` does for exec.
 #[derive(Clone, Debug, Default)]
@@ -13,8 +13,8 @@ impl Query {
     /// Parses the part of a URL after the `?`.
     pub(crate) fn parse(text: &str) -> Self {
         // Some clients begin with `?&`.
-        let pairs = text.split('&').filter(|pair| !pair.is_empty()).take(MOST_PARAMETERS);
-        Self(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(k, v)| (plain(k), plain(v))).collect())
+        let pairs = text.split('&').filter(|pair| !pair.is_empty()).take(MAX_PARAMETERS);
+        Self(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(k, v)| (url_decode(k), url_decode(v))).collect())
     }
 
     /// Returns the first value of a parameter, or `None` if it is absent or empty.
@@ -37,8 +37,8 @@ impl Query {
     /// Reads an integer parameter.
     pub(crate) fn number(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.get(name) else { return Ok(None) };
-        let wrong = || ApiError::bad_request(format!("query parameter {name}: {text:?} is not a whole number"));
-        text.parse().map(Some).map_err(|_| wrong())
+        let invalid = || ApiError::bad_request(format!("query parameter {name}: {text:?} is not a whole number"));
+        text.parse().map(Some).map_err(|_| invalid())
     }
 
     /// Reads a non-negative integer parameter.
@@ -62,7 +62,7 @@ impl Query {
 }
 
 /// Decodes percent escapes and `+`. Malformed escapes are left unchanged.
-pub(crate) fn plain(text: &str) -> String {
+pub(crate) fn url_decode(text: &str) -> String {
     let bytes = text.as_bytes();
     let (mut decoded, mut at) = (Vec::with_capacity(bytes.len()), 0);
     while let Some(&byte) = bytes.get(at) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::http::api::Api;
 use crate::http::negotiate::Form;
-use crate::http::request::Ask;
+use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::http::table::{Include, metadata_only, table};
@@ -15,20 +15,20 @@ use crate::status::{ApiError, api_error};
 use crate::storage::{Shared, StorageError};
 
 /// Handles `get`.
-pub(crate) async fn get(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
-    let resource = ask.place.resource;
-    let found = api.objects().get(&ask.key()).await.map_err(|error| api_error(error, resource, ask.name()))?;
-    let object = found.ok_or_else(|| ApiError::not_found(resource, ask.name()))?;
-    one(ask, 200, &object)
+pub(crate) async fn get(api: &Api, req: &ObjectRequest) -> Result<Response, ApiError> {
+    let resource = req.location.resource;
+    let found = api.objects().get(&req.key()).await.map_err(|error| api_error(error, resource, req.name()))?;
+    let object = found.ok_or_else(|| ApiError::not_found(resource, req.name()))?;
+    object_response(req, 200, &object)
 }
 
 /// Builds a response with one object in the negotiated format.
-pub(crate) fn one(ask: &Ask, code: u16, object: &Value) -> Result<Response, ApiError> {
-    Ok(match ask.form {
+pub(crate) fn object_response(req: &ObjectRequest, code: u16, object: &Value) -> Result<Response, ApiError> {
+    Ok(match req.form {
         Form::Table => {
             let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
             let rows = std::iter::once(object);
-            respond::json(code, &table(ask.place.resource, metadata, rows, Include::of(&ask.query)?, true))
+            respond::json(code, &table(req.location.resource, metadata, rows, Include::from_query(&req.query)?, true))
         }
         Form::Metadata => respond::json(code, &metadata_only(object)),
         form => respond::in_form(code, object, form),
@@ -36,17 +36,17 @@ pub(crate) fn one(ask: &Ask, code: u16, object: &Value) -> Result<Response, ApiE
 }
 
 /// Handles `list`.
-pub(crate) async fn list(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
-    let resource = ask.place.resource;
-    let selection = Selection::of(resource, &ask.query)?;
-    let limit = ask.query.count("limit")?.unwrap_or(0);
-    let start = ask.query.get("continue").map(Continue::read).transpose()?;
-    let scope = resource.scope(ask.place.namespace.as_deref());
+pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, ApiError> {
+    let resource = req.location.resource;
+    let selection = Selection::from_query(resource, &req.query)?;
+    let limit = req.query.count("limit")?.unwrap_or(0);
+    let start = req.query.get("continue").map(Continue::read).transpose()?;
+    let scope = resource.scope(req.location.namespace.as_deref());
     let storage = api.objects().storage(&scope.resource);
-    revision_asked(ask, start.is_some(), storage.revision())?;
+    check_requested_revision(req, start.is_some(), storage.revision())?;
     let after = start.as_ref().map(|start| resource.key(&start.namespace, &start.name));
     let page = storage.list(&scope, after.as_ref()).await.map_err(|error| api_error(error, resource, ""))?;
-    let mut items: Vec<Shared> = page.items.into_iter().filter(|object| selection.has(object)).collect();
+    let mut items: Vec<Shared> = page.items.into_iter().filter(|object| selection.matches(object)).collect();
     // Later pages show the current state but report the first page's revision, so that a watch from it replays all
     // changes since then.
     let revision = start.map_or(page.revision, |start| start.revision);
@@ -58,23 +58,23 @@ pub(crate) async fn list(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
         let last = &items[limit - 1]["metadata"];
         let text = |field: &str| last[field].as_str().unwrap_or_default().to_owned();
         let next = Continue { revision, namespace: text("namespace"), name: text("name") };
-        metadata["continue"] = next.written().into();
+        metadata["continue"] = next.encode().into();
         if selection.is_everything() {
             metadata["remainingItemCount"] = remaining.into();
         }
     }
     let objects = items.iter().map(|item| &**item);
-    Ok(match ask.form {
-        Form::Table => respond::json(200, &table(resource, metadata, objects, Include::of(&ask.query)?, true)),
+    Ok(match req.form {
+        Form::Table => respond::json(200, &table(resource, metadata, objects, Include::from_query(&req.query)?, true)),
         Form::Metadata => {
             let items: Vec<Value> = objects.map(metadata_only).collect();
             let kind = "PartialObjectMetadataList";
             let list = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "items": items});
             respond::json(200, &list)
         }
-        Form::Json => whole_list(&list_head(ask, &metadata), &items),
+        Form::Json => list_response(&list_head(req, &metadata), &items),
         form => {
-            let mut list = list_head(ask, &metadata);
+            let mut list = list_head(req, &metadata);
             list["items"] = objects.cloned().collect();
             respond::in_form(200, &list, form)
         }
@@ -82,13 +82,13 @@ pub(crate) async fn list(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
 }
 
 /// Returns a list object without `items`.
-pub(crate) fn list_head(ask: &Ask, metadata: &Value) -> Value {
-    let resource = ask.place.resource;
+pub(crate) fn list_head(req: &ObjectRequest, metadata: &Value) -> Value {
+    let resource = req.location.resource;
     json!({"kind": format!("{}List", resource.kind), "apiVersion": resource.api_version(), "metadata": metadata})
 }
 
 /// Builds a list response by serializing the shared objects without cloning them.
-pub(crate) fn whole_list(head: &Value, items: &[Shared]) -> Response {
+pub(crate) fn list_response(head: &Value, items: &[Shared]) -> Response {
     let mut bytes = serde_json::to_vec(head).unwrap_or_default();
     // Replace the closing brace with the items.
     bytes.pop();
@@ -105,10 +105,10 @@ pub(crate) fn whole_list(head: &Value, items: &[Shared]) -> Response {
 }
 
 /// Checks the requested `resourceVersion`. An `Exact` match can be served only for the current revision.
-fn revision_asked(ask: &Ask, continues: bool, current: u64) -> Result<(), ApiError> {
-    let resource = ask.place.resource;
-    let matching = ask.query.get("resourceVersionMatch");
-    let Some(asked) = ask.query.get("resourceVersion").filter(|version| *version != "0") else {
+fn check_requested_revision(req: &ObjectRequest, continues: bool, current: u64) -> Result<(), ApiError> {
+    let resource = req.location.resource;
+    let matching = req.query.get("resourceVersionMatch");
+    let Some(asked) = req.query.get("resourceVersion").filter(|version| *version != "0") else {
         return match matching {
             Some("Exact") => {
                 Err(ApiError::bad_request("resourceVersionMatch Exact requires a resourceVersion other than 0"))
@@ -147,7 +147,7 @@ impl Continue {
         start.ok_or_else(|| ApiError::bad_request("continue key is not valid: it is not from this server"))
     }
 
-    fn written(&self) -> String {
+    fn encode(&self) -> String {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn continue_token_round_trips() {
         let start = Continue { revision: 7, namespace: "a".into(), name: "b".into() };
-        assert_eq!(Continue::read(&start.written()), Ok(start));
+        assert_eq!(Continue::read(&start.encode()), Ok(start));
         assert!(Continue::read("nonsense").is_err());
     }
 }

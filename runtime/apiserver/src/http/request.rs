@@ -2,30 +2,30 @@
 
 use crate::http::negotiate::Form;
 use crate::http::query::Query;
-use crate::http::route::Place;
+use crate::http::route::Location;
 use crate::registry::ObjectRef;
 
 /// A parsed request for a resource.
 #[derive(Debug)]
-pub(crate) struct Ask {
-    pub(crate) place: Place,
+pub(crate) struct ObjectRequest {
+    pub(crate) location: Location,
     pub(crate) query: Query,
     pub(crate) form: Form,
 }
 
-impl Ask {
+impl ObjectRequest {
     /// Returns the name of the target object, or `""` for a collection.
     pub(crate) fn name(&self) -> &str {
-        self.place.name.as_deref().unwrap_or_default()
+        self.location.name.as_deref().unwrap_or_default()
     }
 
     /// Returns the object and the subresource that the request addresses.
     pub(crate) fn target(&self) -> ObjectRef<'_> {
-        let Place { resource, subresource, .. } = self.place;
-        ObjectRef { resource, namespace: self.place.namespace(), name: self.name(), subresource }
+        let Location { resource, subresource, .. } = self.location;
+        ObjectRef { resource, namespace: self.location.namespace(), name: self.name(), subresource }
     }
 
     pub(crate) fn key(&self) -> crate::storage::Key {
-        self.place.resource.key(self.place.namespace(), self.name())
+        self.location.resource.key(self.location.namespace(), self.name())
     }
 }

@@ -17,9 +17,9 @@ use crate::status::ApiError;
 pub type Response = hyper::Response<Payload>;
 
 /// Maximum number of `Warning` headers in a response.
-const MOST_WARNINGS: usize = 32;
+const MAX_WARNINGS: usize = 32;
 /// Maximum length of a warning in characters. Longer ones are truncated.
-const LONGEST_WARNING: usize = 512;
+const MAX_WARNING_LENGTH: usize = 512;
 
 /// The body of a response.
 #[derive(Debug)]
@@ -93,8 +93,8 @@ pub(crate) fn error(error: &ApiError) -> Response {
 
 /// Adds warnings, which `kubectl` prints.
 pub(crate) fn with_warnings(mut response: Response, warnings: &[String]) -> Response {
-    for warning in warnings.iter().take(MOST_WARNINGS) {
-        let text: String = warning.chars().filter(|c| !c.is_control()).take(LONGEST_WARNING).collect();
+    for warning in warnings.iter().take(MAX_WARNINGS) {
+        let text: String = warning.chars().filter(|c| !c.is_control()).take(MAX_WARNING_LENGTH).collect();
         let quoted = format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
         if let Ok(value) = HeaderValue::from_bytes(quoted.as_bytes()) {
             response.headers_mut().append(HeaderName::from_static("warning"), value);

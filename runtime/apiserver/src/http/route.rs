@@ -1,7 +1,7 @@
 //! Routing of request paths.
 
-use crate::http::health::Question;
-use crate::http::query::plain;
+use crate::http::health::HealthEndpoint;
+use crate::http::query::url_decode;
 use crate::resource::{Resource, Subresource};
 use crate::resources;
 
@@ -13,7 +13,7 @@ pub(crate) enum Route {
     /// `/healthz`, `/livez` or `/readyz`, optionally followed by the name of a check.
     Health {
         /// The endpoint.
-        question: Question,
+        endpoint: HealthEndpoint,
         /// Name of a single check to run.
         check: Option<String>,
     },
@@ -44,12 +44,12 @@ pub(crate) enum Route {
     /// `/openapi/v2`
     OpenApiV2,
     /// A collection, an object or a subresource.
-    Objects(Place),
+    Objects(Location),
 }
 
 /// The collection, object or subresource that a path refers to.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     /// The resource.
     pub(crate) resource: &'static Resource,
     /// The namespace, or `None` for all namespaces and for cluster-scoped resources.
@@ -60,7 +60,7 @@ pub(crate) struct Place {
     pub(crate) subresource: Option<&'static Subresource>,
 }
 
-impl Place {
+impl Location {
     /// Returns the namespace, or `""` if there is none.
     pub(crate) fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or_default()
@@ -71,9 +71,9 @@ impl Place {
 pub(crate) fn route(path: &str) -> Option<Route> {
     let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
-    if let Some((question, check)) = parts.split_first().and_then(|(first, rest)| Some((Question::of(first)?, rest))) {
+    if let Some((endpoint, check)) = parts.split_first().and_then(|(first, rest)| Some((HealthEndpoint::parse(first)?, rest))) {
         let check = (!check.is_empty()).then(|| check.join("/"));
-        return Some(Route::Health { question, check });
+        return Some(Route::Health { endpoint, check });
     }
     Some(match parts.as_slice() {
         ["version"] => Route::Version,
@@ -89,57 +89,57 @@ pub(crate) fn route(path: &str) -> Option<Route> {
             Route::OpenApi { group: (*group).into(), version: (*version).into() }
         }
         ["openapi", "v2"] => Route::OpenApiV2,
-        ["api", version, rest @ ..] => Route::Objects(place("", version, rest)?),
-        ["apis", group, version, rest @ ..] => Route::Objects(place(group, version, rest)?),
+        ["api", version, rest @ ..] => Route::Objects(location("", version, rest)?),
+        ["apis", group, version, rest @ ..] => Route::Objects(location(group, version, rest)?),
         _ => return None,
     })
 }
 
-fn place(group: &str, version: &str, parts: &[&str]) -> Option<Place> {
+fn location(group: &str, version: &str, parts: &[&str]) -> Option<Location> {
     let in_namespace = |namespace: &str, plural: &str, rest: &[&str]| {
         let resource = resources::find(group, version, plural).filter(|resource| resource.namespaced)?;
-        below(resource, Some(namespace.to_owned()), rest)
+        within_resource(resource, Some(namespace.to_owned()), rest)
     };
     match parts {
         ["namespaces", namespace, plural, rest @ ..] => in_namespace(namespace, plural, rest).or_else(|| {
             let namespaces = resources::find(group, version, "namespaces")?;
-            below(namespaces, None, &parts[1..])
+            within_resource(namespaces, None, &parts[1..])
         }),
         [plural, rest @ ..] => {
             let resource = resources::find(group, version, plural)?;
             // A namespaced object cannot be addressed without its namespace.
-            if resource.namespaced && !rest.is_empty() { None } else { below(resource, None, rest) }
+            if resource.namespaced && !rest.is_empty() { None } else { within_resource(resource, None, rest) }
         }
         [] => None,
     }
 }
 
-fn below(resource: &'static Resource, namespace: Option<String>, parts: &[&str]) -> Option<Place> {
+fn within_resource(resource: &'static Resource, namespace: Option<String>, parts: &[&str]) -> Option<Location> {
     let (name, subresource) = match parts {
         [] => (None, None),
         [name] => (Some(*name), None),
         [name, subresource] => (Some(*name), Some(resource.subresource(subresource)?)),
         _ => return None,
     };
-    Some(Place { resource, namespace, name: name.map(str::to_owned), subresource })
+    Some(Location { resource, namespace, name: name.map(str::to_owned), subresource })
 }
 
 /// Percent-decodes a path segment. Unlike in a query, `+` is literal.
 fn decoded(part: &str) -> String {
-    plain(&part.replace('+', "%2B"))
+    url_decode(&part.replace('+', "%2B"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::Door;
+    use crate::resource::Endpoint;
 
     /// Resource, namespace, name and endpoint.
-    type Parts = (String, Option<String>, Option<String>, Option<Door>);
+    type Parts = (String, Option<String>, Option<String>, Option<Endpoint>);
 
-    fn place(path: &str) -> Option<Parts> {
+    fn location(path: &str) -> Option<Parts> {
         match route(path)? {
-            Route::Objects(Place { resource, namespace, name, subresource }) => {
+            Route::Objects(Location { resource, namespace, name, subresource }) => {
                 Some((resource.qualified(), namespace, name, subresource.map(|s| s.door)))
             }
             _ => None,
@@ -149,15 +149,15 @@ mod tests {
     #[test]
     fn object_paths_are_parsed() {
         let some = |text: &str| Some(text.to_owned());
-        assert_eq!(place("/api/v1/pods"), Some(("pods".into(), None, None, None)));
-        assert_eq!(place("/api/v1/namespaces/a/pods/b"), Some(("pods".into(), some("a"), some("b"), None)));
-        let log = Some(("pods".into(), some("a"), some("b"), Some(Door::Log)));
-        assert_eq!(place("/api/v1/namespaces/a/pods/b/log"), log);
-        assert_eq!(place("/api/v1/namespaces/a"), Some(("namespaces".into(), None, some("a"), None)));
-        let status = Some(("namespaces".into(), None, some("a"), Some(Door::Status)));
-        assert_eq!(place("/api/v1/namespaces/a/status"), status);
+        assert_eq!(location("/api/v1/pods"), Some(("pods".into(), None, None, None)));
+        assert_eq!(location("/api/v1/namespaces/a/pods/b"), Some(("pods".into(), some("a"), some("b"), None)));
+        let log = Some(("pods".into(), some("a"), some("b"), Some(Endpoint::Log)));
+        assert_eq!(location("/api/v1/namespaces/a/pods/b/log"), log);
+        assert_eq!(location("/api/v1/namespaces/a"), Some(("namespaces".into(), None, some("a"), None)));
+        let status = Some(("namespaces".into(), None, some("a"), Some(Endpoint::Status)));
+        assert_eq!(location("/api/v1/namespaces/a/status"), status);
         let budgets = Some(("poddisruptionbudgets.policy".into(), some("a"), None, None));
-        assert_eq!(place("/apis/policy/v1/namespaces/a/poddisruptionbudgets"), budgets);
+        assert_eq!(location("/apis/policy/v1/namespaces/a/poddisruptionbudgets"), budgets);
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(crate) struct Selection {
 
 impl Selection {
     /// Parses the `labelSelector` and `fieldSelector` query parameters.
-    pub(crate) fn of(resource: &'static Resource, query: &Query) -> Result<Self, ApiError> {
+    pub(crate) fn from_query(resource: &'static Resource, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").map(Selector::parse).transpose();
         let labels = labels.map_err(|error| ApiError::bad_request(format!("unable to parse requirement: {error}")))?;
         let fields = query.get("fieldSelector").map(FieldSelector::parse).transpose();
@@ -37,7 +37,7 @@ impl Selection {
     }
 
     /// Returns whether an object matches the selectors.
-    pub(crate) fn has(&self, object: &Value) -> bool {
+    pub(crate) fn matches(&self, object: &Value) -> bool {
         let by_field = |name: &str| self.resource.field(object, name).unwrap_or_default();
         self.fields.as_ref().is_none_or(|selector| selector.matches(by_field))
             && self.labels.as_ref().is_none_or(|selector| selector.matches(&labels(object)))

@@ -29,22 +29,22 @@ use crate::http::respond::{self, Payload};
 use crate::status::ApiError;
 
 /// Maximum number of local connections. Further ones wait.
-const CONNECTIONS: usize = 1024;
+const MAX_LOCAL_CONNECTIONS: usize = 1024;
 /// Maximum number of TLS connections. They have a separate limit, so that unauthenticated peers can neither exhaust a
 /// small node's memory nor lock out local clients.
-const REMOTE_CONNECTIONS: usize = 64;
+const MAX_REMOTE_CONNECTIONS: usize = 64;
 /// Maximum number of TLS connections per IP address, so that one peer cannot lock out the others.
-const PER_ADDRESS: usize = 16;
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
 /// Timeout for the TLS handshake. It allows for a poor network and a slow CPU.
-const HANDSHAKE: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle timeout of a connection.
-const IDLE: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of the request line and headers.
 const MAX_HEAD: usize = 64 << 10;
 /// Time that running requests get to finish on shutdown.
-const FAREWELL: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before retrying after a failure.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A socket on which the server listens.
 #[derive(Debug)]
@@ -108,11 +108,11 @@ impl Listener {
 /// [`controllers::run`](crate::controllers::run).
 pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
     let mut tasks = JoinSet::new();
-    let permits = Arc::new(Semaphore::new(CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_LOCAL_CONNECTIONS));
     for listener in listeners {
         let permits = match listener {
             Listener::Unix(_) | Listener::Tcp(_) => permits.clone(),
-            Listener::Tls(..) => Arc::new(Semaphore::new(REMOTE_CONNECTIONS)),
+            Listener::Tls(..) => Arc::new(Semaphore::new(MAX_REMOTE_CONNECTIONS)),
         };
         tasks.spawn(accept(api.clone(), listener, permits));
     }
@@ -145,10 +145,10 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
             Ok((stream, peer)) => {
                 addresses.retain(|_, held| Arc::strong_count(held) > 1);
                 let held = match &peer {
-                    Peer::Anybody(address, _) => addresses.entry(*address).or_default().clone(),
+                    Peer::Remote(address, _) => addresses.entry(*address).or_default().clone(),
                     Peer::ThisUser | Peer::ThisMachine => Arc::default(),
                 };
-                if Arc::strong_count(&held) - 1 > PER_ADDRESS {
+                if Arc::strong_count(&held) - 1 > MAX_CONNECTIONS_PER_ADDRESS {
                     continue;
                 }
                 connections.spawn(async move {
@@ -159,12 +159,12 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
             Err(error) => {
                 // The most likely cause is running out of file descriptors.
                 tracing::warn!(%error, "failed to accept a connection");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
     let all_ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(FAREWELL, all_ended).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, all_ended).await.is_err() {
         connections.abort_all();
     }
 }
@@ -178,7 +178,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 enum Peer {
     ThisUser,
     ThisMachine,
-    Anybody(IpAddr, Arc<Credentials>),
+    Remote(IpAddr, Arc<Credentials>),
 }
 
 async fn next(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
@@ -189,9 +189,9 @@ async fn next(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
     };
     let (stream, from) = listener.accept().await?;
     // Enable keepalive, because a client that follows a quiet log may disappear without closing the connection.
-    sockopt::set_socket_keepalive(&stream, true).and_then(|()| sockopt::set_tcp_keepidle(&stream, IDLE))?;
+    sockopt::set_socket_keepalive(&stream, true).and_then(|()| sockopt::set_tcp_keepidle(&stream, IDLE_TIMEOUT))?;
     stream.set_nodelay(true)?;
-    Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Anybody(from.ip(), credentials))))
+    Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Remote(from.ip(), credentials))))
 }
 
 /// Returns the 401 response, which also closes the connection.
@@ -202,29 +202,29 @@ fn unauthorized() -> Response<Payload> {
 }
 
 async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
-    if let Peer::Anybody(_, credentials) = &peer {
-        let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE, credentials.tls.accept(stream)).await else { return };
+    if let Peer::Remote(_, credentials) = &peer {
+        let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else { return };
         stream = Box::new(secured);
     }
     let service = service_fn(|mut request: Request<Incoming>| {
         let api = api.clone();
         let refused = match &peer {
             Peer::ThisUser => None,
-            Peer::ThisMachine => from_elsewhere(&request).as_ref().map(respond::error),
-            Peer::Anybody(_, credentials) => (!credentials.admit(request.headers())).then(unauthorized),
+            Peer::ThisMachine => reject_foreign_origin(&request).as_ref().map(respond::error),
+            Peer::Remote(_, credentials) => (!credentials.admit(request.headers())).then(unauthorized),
         };
         async move {
             let response: Response<Payload> = match refused {
                 Some(refusal) => refusal,
                 None => api.handle(&mut request).await,
             };
-            Body::finish(request.body_mut()).await;
+            Body::drain(request.body_mut()).await;
             Ok::<_, std::convert::Infallible>(response)
         }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(IDLE)
+        .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(MAX_HEAD)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
@@ -243,15 +243,15 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
 
 /// Rejects requests from web pages, which could reach a loopback address by DNS rebinding or with a cross-origin
 /// request.
-fn from_elsewhere(request: &Request<Incoming>) -> Option<ApiError> {
+fn reject_foreign_origin(request: &Request<Incoming>) -> Option<ApiError> {
     let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = header(HOST).unwrap_or_default();
     let name = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(host, |(name, _)| name);
     let bare = name.trim_start_matches('[').trim_end_matches(']');
-    let is_here = bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let is_own = header(ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, rest)| rest == host));
+    let is_local = bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    let is_same_origin = header(ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, rest)| rest == host));
     let message = "requests must be for a loopback address, and not from pages of other origins";
-    (!is_here || !is_own).then(|| ApiError::new(403, "Forbidden", message))
+    (!is_local || !is_same_origin).then(|| ApiError::new(403, "Forbidden", message))
 }
 
 #[cfg(test)]
@@ -259,12 +259,12 @@ mod tests {
     use super::*;
     use crate::backend::tests::Empty;
     use crate::objects::Objects;
-    use crate::resource::Device;
+    use crate::resource::NodeInfo;
     use crate::storage::memory::Memory;
 
     #[tokio::test]
     async fn shuts_down_at_connection_limit() {
-        let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(Empty), Device::default());
+        let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(Empty), NodeInfo::default());
         let listener = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let accepting = tokio::spawn(accept(api.clone(), listener, Arc::new(Semaphore::new(0))));
         tokio::task::yield_now().await;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::http::api::Api;
 use crate::http::negotiate::Form;
-use crate::http::request::Ask;
+use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::http::table::{Include, metadata_only, table};
@@ -19,29 +19,29 @@ use crate::storage::{Shared, StorageError, set_revision};
 
 /// Number of frames buffered for a client, each as large as an object. A slower client falls behind and gets an
 /// `Expired` error once its changes are no longer retained.
-const FRAMES: usize = 1;
+const QUEUE_LENGTH: usize = 1;
 /// Duration of a watch if the client sets no timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(45 * 60);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Interval between bookmarks.
 const BOOKMARK_PERIOD: Duration = Duration::from_secs(60);
 /// Annotation on the bookmark that follows the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// Handles `watch`.
-pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
-    let resource = ask.place.resource;
-    let selection = Selection::of(resource, &ask.query)?;
-    let include = Include::of(&ask.query)?;
-    let scope = resource.scope(ask.place.namespace.as_deref());
+pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, ApiError> {
+    let resource = req.location.resource;
+    let selection = Selection::from_query(resource, &req.query)?;
+    let include = Include::from_query(&req.query)?;
+    let scope = resource.scope(req.location.namespace.as_deref());
     let storage = api.objects().storage(&scope.resource);
-    let asked = ask.query.get("resourceVersion").unwrap_or("0");
+    let asked = req.query.get("resourceVersion").unwrap_or("0");
     let since: u64 = asked
         .parse()
         .map_err(|_| ApiError::bad_request(format!("Invalid value: {asked:?}: resourceVersion is not a number")))?;
-    let bookmarks = ask.query.flag("allowWatchBookmarks");
-    let initial = ask.query.get("sendInitialEvents").map(|_| ask.query.flag("sendInitialEvents"));
-    if initial == Some(true) && ask.query.get("resourceVersionMatch") != Some("NotOlderThan") {
+    let bookmarks = req.query.flag("allowWatchBookmarks");
+    let initial = req.query.get("sendInitialEvents").map(|_| req.query.flag("sendInitialEvents"));
+    if initial == Some(true) && req.query.get("resourceVersionMatch") != Some("NotOlderThan") {
         let message = "sendInitialEvents is forbidden unless resourceVersionMatch is set to NotOlderThan";
         return Err(ApiError::new(422, "Invalid", message));
     }
@@ -59,10 +59,10 @@ pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
         (Vec::new(), since)
     };
     let watch = storage.watch(scope, since);
-    let (frames, receiver) = mpsc::channel(FRAMES);
-    let writer = Writer { frames, form: ask.form, include, resource, selection, columns_sent: false };
-    let timeout = ask.query.count("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
-    let end = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(LONGEST_TIMEOUT);
+    let (frames, receiver) = mpsc::channel(QUEUE_LENGTH);
+    let writer = Writer { frames, form: req.form, include, resource, selection, columns_sent: false };
+    let timeout = req.query.count("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
+    let end = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT);
     let feed = Feed { writer, first, since, end, bookmarks, marks_initial: initial == Some(true) && bookmarks };
     let api = api.clone();
     tokio::spawn(async move {
@@ -76,7 +76,7 @@ pub(crate) async fn watch(api: &Api, ask: &Ask) -> Result<Response, ApiError> {
 }
 
 /// Signals that the client disconnected.
-struct Gone;
+struct Disconnected;
 
 struct Feed {
     writer: Writer,
@@ -88,9 +88,9 @@ struct Feed {
 }
 
 impl Feed {
-    async fn run(mut self, watch: Result<Watch, StorageError>) -> Result<(), Gone> {
+    async fn run(mut self, watch: Result<Watch, StorageError>) -> Result<(), Disconnected> {
         for object in std::mem::take(&mut self.first) {
-            if self.writer.selection.has(&object) {
+            if self.writer.selection.matches(&object) {
                 self.writer.object("ADDED", &object).await?;
             }
         }
@@ -119,7 +119,7 @@ impl Feed {
                     }
                     next_bookmark = Instant::now() + BOOKMARK_PERIOD;
                 }
-                () = frames.closed() => return Err(Gone),
+                () = frames.closed() => return Err(Disconnected),
             }
         }
     }
@@ -135,8 +135,8 @@ struct Writer {
 }
 
 impl Writer {
-    async fn change(&mut self, change: &Change) -> Result<(), Gone> {
-        let fits = |object: Option<&Shared>| object.is_some_and(|object| self.selection.has(object));
+    async fn change(&mut self, change: &Change) -> Result<(), Disconnected> {
+        let fits = |object: Option<&Shared>| object.is_some_and(|object| self.selection.matches(object));
         match (fits(change.before.as_ref()), &change.after, fits(change.after.as_ref())) {
             (false, Some(after), true) => self.object("ADDED", &after.clone()).await,
             (true, Some(after), true) => self.object("MODIFIED", &after.clone()).await,
@@ -159,7 +159,7 @@ impl Writer {
         }
     }
 
-    async fn object(&mut self, kind: &str, object: &Value) -> Result<(), Gone> {
+    async fn object(&mut self, kind: &str, object: &Value) -> Result<(), Disconnected> {
         match self.form {
             Form::Table => {
                 let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
@@ -173,7 +173,7 @@ impl Writer {
         }
     }
 
-    async fn bookmark(&mut self, revision: u64, ends_initial: bool) -> Result<(), Gone> {
+    async fn bookmark(&mut self, revision: u64, ends_initial: bool) -> Result<(), Disconnected> {
         let mut metadata = json!({"resourceVersion": revision.to_string()});
         if ends_initial {
             metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
@@ -195,16 +195,16 @@ impl Writer {
         }
     }
 
-    async fn error(&mut self, error: StorageError) -> Result<(), Gone> {
+    async fn error(&mut self, error: StorageError) -> Result<(), Disconnected> {
         let status = api_error(error, self.resource, "").status();
         self.frame("ERROR", &status).await
     }
 
-    async fn frame(&mut self, kind: &str, object: &Value) -> Result<(), Gone> {
+    async fn frame(&mut self, kind: &str, object: &Value) -> Result<(), Disconnected> {
         let mut bytes = format!("{{\"type\":\"{kind}\",\"object\":").into_bytes();
         // Writing to a vector can't fail.
         let _ = serde_json::to_writer(&mut bytes, object);
         bytes.extend_from_slice(b"}\n");
-        self.frames.send(bytes.into()).await.map_err(|_| Gone)
+        self.frames.send(bytes.into()).await.map_err(|_| Disconnected)
     }
 }

@@ -20,7 +20,7 @@ pub(crate) enum Include {
 
 impl Include {
     /// Reads the `includeObject` query parameter.
-    pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
+    pub(crate) fn from_query(query: &Query) -> Result<Self, ApiError> {
         match query.get("includeObject") {
             None | Some("Metadata") => Ok(Self::Metadata),
             Some("None") => Ok(Self::None),

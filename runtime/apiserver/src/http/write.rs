@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::query::Query;
-use crate::http::read::{list_head, one, whole_list};
-use crate::http::request::Ask;
+use crate::http::read::{list_head, object_response, list_response};
+use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::registry::{DeleteOptions, FieldValidation, ObjectRef, Patch, WriteOptions, Written};
@@ -17,31 +17,31 @@ const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+
     application/strategic-merge-patch+json, application/apply-patch+yaml";
 
 /// Handles `POST` on a collection.
-pub(crate) async fn create(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().create(ask.target(), body.object()?, &write_options(&ask.query)?).await?;
-    response(ask, &written)
+pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
+    let written = api.registry().create(req.target(), body.object()?, &write_options(&req.query)?).await?;
+    response(req, &written)
 }
 
 /// Handles `PUT`.
-pub(crate) async fn replace(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().update(ask.target(), body.object()?, &write_options(&ask.query)?).await?;
-    response(ask, &written)
+pub(crate) async fn replace(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
+    let written = api.registry().update(req.target(), body.object()?, &write_options(&req.query)?).await?;
+    response(req, &written)
 }
 
 /// Handles `PATCH`.
-pub(crate) async fn patch(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().patch(ask.target(), &read_patch(&body)?, &write_options(&ask.query)?).await?;
-    response(ask, &written)
+pub(crate) async fn patch(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
+    let written = api.registry().patch(req.target(), &read_patch(&body)?, &write_options(&req.query)?).await?;
+    response(req, &written)
 }
 
 /// Deletes an object.
-pub(crate) async fn delete(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
-    let options = delete_options(ask, &body)?;
-    let resource = ask.place.resource;
-    let outcome = api.registry().delete(ask.target(), &options).await?;
+pub(crate) async fn delete(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
+    let options = delete_options(req, &body)?;
+    let resource = req.location.resource;
+    let outcome = api.registry().delete(req.target(), &options).await?;
     if outcome.is_gone && resource.strategy.removal == Removal::AtOnce {
         let mut details =
-            json!({"name": ask.name(), "kind": resource.plural, "uid": outcome.object["metadata"]["uid"]});
+            json!({"name": req.name(), "kind": resource.plural, "uid": outcome.object["metadata"]["uid"]});
         if !resource.group.is_empty() {
             details["group"] = resource.group.into();
         }
@@ -50,18 +50,18 @@ pub(crate) async fn delete(api: &Api, ask: &Ask, body: Body) -> Result<Response,
         });
         return Ok(respond::json(200, &status));
     }
-    one(ask, 200, &outcome.object)
+    object_response(req, 200, &outcome.object)
 }
 
 /// Deletes all objects that match the selectors.
-pub(crate) async fn delete_collection(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
-    let options = delete_options(ask, &body)?;
-    let resource = ask.place.resource;
-    let selection = Selection::of(resource, &ask.query)?;
-    let scope = resource.scope(ask.place.namespace.as_deref());
+pub(crate) async fn delete_collection(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
+    let options = delete_options(req, &body)?;
+    let resource = req.location.resource;
+    let selection = Selection::from_query(resource, &req.query)?;
+    let scope = resource.scope(req.location.namespace.as_deref());
     let page = api.objects().list(&scope).await.map_err(|error| api_error(error, resource, ""))?;
     let mut deleted = Vec::new();
-    for object in page.items.into_iter().filter(|object| selection.has(object)) {
+    for object in page.items.into_iter().filter(|object| selection.matches(object)) {
         let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
         match api.registry().delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {
             Ok(outcome) => deleted.push(outcome.object),
@@ -70,15 +70,15 @@ pub(crate) async fn delete_collection(api: &Api, ask: &Ask, body: Body) -> Resul
             Err(error) => return Err(error),
         }
     }
-    Ok(whole_list(&list_head(ask, &json!({"resourceVersion": page.revision.to_string()})), &deleted))
+    Ok(list_response(&list_head(req, &json!({"resourceVersion": page.revision.to_string()})), &deleted))
 }
 
 /// Evicts a pod if its disruption budget allows it.
-pub(crate) async fn evict(api: &Api, ask: &Ask, body: Body) -> Result<Response, ApiError> {
+pub(crate) async fn evict(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let eviction = body.object()?.value;
     let named = eviction["metadata"]["name"].as_str().unwrap_or_default();
-    if !named.is_empty() && named != ask.name() {
-        let message = format!("name in URL does not match name in Eviction object: {} != {named}", ask.name());
+    if !named.is_empty() && named != req.name() {
+        let message = format!("name in URL does not match name in Eviction object: {} != {named}", req.name());
         return Err(ApiError::bad_request(message));
     }
     let mut options: DeleteOptions = match &eviction["deleteOptions"] {
@@ -87,19 +87,19 @@ pub(crate) async fn evict(api: &Api, ask: &Ask, body: Body) -> Result<Response, 
             .map_err(|error| ApiError::bad_request(format!("deleteOptions: {error}")))?,
     };
     options.check()?;
-    if ask.query.dry_run()? {
+    if req.query.dry_run()? {
         options.dry_run = Some(vec!["All".into()]);
     }
-    api.registry().evict(ask.place.namespace(), ask.name(), options).await?;
+    api.registry().evict(req.location.namespace(), req.name(), options).await?;
     let status = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201,
     });
     Ok(respond::json(201, &status))
 }
 
-fn response(ask: &Ask, written: &Written) -> Result<Response, ApiError> {
+fn response(req: &ObjectRequest, written: &Written) -> Result<Response, ApiError> {
     let code = if written.is_created { 201 } else { 200 };
-    Ok(respond::with_warnings(one(ask, code, &written.object)?, &written.warnings))
+    Ok(respond::with_warnings(object_response(req, code, &written.object)?, &written.warnings))
 }
 
 fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
@@ -119,18 +119,18 @@ fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
 }
 
 /// Reads the options from the body if there is one, and otherwise from the query.
-fn delete_options(ask: &Ask, body: &Body) -> Result<DeleteOptions, ApiError> {
+fn delete_options(req: &ObjectRequest, body: &Body) -> Result<DeleteOptions, ApiError> {
     let mut options = if body.is_empty() {
         DeleteOptions {
-            grace_period_seconds: ask.query.number("gracePeriodSeconds")?,
-            propagation_policy: ask.query.get("propagationPolicy").map(str::to_owned),
+            grace_period_seconds: req.query.number("gracePeriodSeconds")?,
+            propagation_policy: req.query.get("propagationPolicy").map(str::to_owned),
             ..DeleteOptions::default()
         }
     } else {
         husk_api::from_json::<DeleteOptions>(&body.object()?.value)
             .map_err(|error| ApiError::bad_request(format!("DeleteOptions: {error}")))?
     };
-    if ask.query.dry_run()? {
+    if req.query.dry_run()? {
         options.dry_run = Some(vec!["All".into()]);
     }
     options.check()?;

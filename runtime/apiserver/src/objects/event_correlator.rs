@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 
 use fnv::FnvHasher;
 
-/// Number of events that differ only in their messages at which aggregation starts. A gap longer than [`PAUSE`] resets
+/// Number of events that differ only in their messages at which aggregation starts. A gap longer than [`AGGREGATION_INTERVAL`] resets
 /// the count.
-const SIMILAR: usize = 10;
-const PAUSE: Duration = Duration::from_mins(10);
+const AGGREGATION_THRESHOLD: usize = 10;
+const AGGREGATION_INTERVAL: Duration = Duration::from_mins(10);
 /// Number of events per object that are accepted in a burst.
 const BURST: u32 = 25;
 /// Interval after which an object may emit one more event.
 const REFILL: Duration = Duration::from_mins(5);
 /// Capacity of each LRU cache: one for objects and one for groups of similar events.
-const MOST_REMEMBERED: usize = 4096;
+const CACHE_CAPACITY: usize = 4096;
 
 /// The correlator's decision for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +33,11 @@ pub(crate) enum Verdict {
 
 /// The event fields that the correlator compares.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Compared<'a> {
+pub(crate) struct EventFields<'a> {
     /// Source component and identity of the involved object.
     pub(crate) object: &'a [&'a str],
     /// Type and reason.
-    pub(crate) what: [&'a str; 2],
+    pub(crate) type_and_reason: [&'a str; 2],
     /// Message of the event.
     pub(crate) message: &'a str,
 }
@@ -46,50 +46,50 @@ pub(crate) struct Compared<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Correlator {
     /// Message hashes per group of similar events.
-    similar: Latest<Vec<u64>>,
+    similar: LruCache<Vec<u64>>,
     /// Per object, the time at which its token bucket is full again.
-    refilled: Latest<Option<Instant>>,
+    refilled: LruCache<Option<Instant>>,
 }
 
 impl Correlator {
     /// Registers an event and returns how to record it.
-    pub(crate) fn take(&mut self, now: Instant, event: Compared<'_>) -> Verdict {
-        let group = hash(event.object.iter().chain(&event.what).copied());
+    pub(crate) fn correlate(&mut self, now: Instant, event: EventFields<'_>) -> Verdict {
+        let group = hash(event.object.iter().chain(&event.type_and_reason).copied());
         let verdict = self.compare(now, group, hash([event.message]));
-        if self.may_say(now, hash(event.object.iter().copied())) { verdict } else { Verdict::Dropped }
+        if self.try_acquire(now, hash(event.object.iter().copied())) { verdict } else { Verdict::Dropped }
     }
 
     fn compare(&mut self, now: Instant, group: u64, message: u64) -> Verdict {
-        let (before, messages) = self.similar.of(now, group);
-        if now.saturating_duration_since(before) > PAUSE {
+        let (before, messages) = self.similar.touch(now, group);
+        if now.saturating_duration_since(before) > AGGREGATION_INTERVAL {
             messages.clear();
         }
         if messages.contains(&message) {
             return Verdict::Own;
         }
-        if messages.len() + 1 == SIMILAR {
+        if messages.len() + 1 == AGGREGATION_THRESHOLD {
             return Verdict::Combined;
         }
         messages.push(message);
         Verdict::Own
     }
 
-    fn may_say(&mut self, now: Instant, object: u64) -> bool {
-        let (_, refilled) = self.refilled.of(now, object);
+    fn try_acquire(&mut self, now: Instant, object: u64) -> bool {
+        let (_, refilled) = self.refilled.touch(now, object);
         let then = refilled.unwrap_or(now).max(now) + REFILL;
-        let may = then.saturating_duration_since(now) <= REFILL * BURST;
-        if may {
+        let is_allowed = then.saturating_duration_since(now) <= REFILL * BURST;
+        if is_allowed {
             *refilled = Some(then);
         }
-        may
+        is_allowed
     }
 }
 
 /// Hashes a sequence of strings deterministically (FNV-1a).
-pub(crate) fn hash<'a>(words: impl IntoIterator<Item = &'a str>) -> u64 {
+pub(crate) fn hash<'a>(parts: impl IntoIterator<Item = &'a str>) -> u64 {
     let mut hasher = FnvHasher::default();
-    for word in words {
-        hasher.write(word.as_bytes());
+    for part in parts {
+        hasher.write(part.as_bytes());
         hasher.write_u8(0);
     }
     hasher.finish()
@@ -97,19 +97,19 @@ pub(crate) fn hash<'a>(words: impl IntoIterator<Item = &'a str>) -> u64 {
 
 /// A cache that evicts the least recently used entry.
 #[derive(Debug, Default)]
-struct Latest<T>(HashMap<u64, (Instant, T)>);
+struct LruCache<T>(HashMap<u64, (Instant, T)>);
 
-impl<T: Default> Latest<T> {
+impl<T: Default> LruCache<T> {
     /// Returns the time of the previous access (`now` for a new key) and the entry.
-    fn of(&mut self, now: Instant, key: u64) -> (Instant, &mut T) {
-        if self.0.len() >= MOST_REMEMBERED
+    fn touch(&mut self, now: Instant, key: u64) -> (Instant, &mut T) {
+        if self.0.len() >= CACHE_CAPACITY
             && !self.0.contains_key(&key)
-            && let Some(oldest) = self.0.iter().min_by_key(|(_, (asked, _))| *asked).map(|(key, _)| *key)
+            && let Some(oldest) = self.0.iter().min_by_key(|(_, (last_used, _))| *last_used).map(|(key, _)| *key)
         {
             self.0.remove(&oldest);
         }
-        let (asked, known) = self.0.entry(key).or_insert_with(|| (now, T::default()));
-        (std::mem::replace(asked, now), known)
+        let (last_used, known) = self.0.entry(key).or_insert_with(|| (now, T::default()));
+        (std::mem::replace(last_used, now), known)
     }
 }
 
@@ -117,51 +117,51 @@ impl<T: Default> Latest<T> {
 mod tests {
     use super::*;
 
-    fn take(correlator: &mut Correlator, now: Instant, pod: &str, reason: &str, message: &str) -> Verdict {
-        correlator.take(now, Compared { object: &["kubelet", pod], what: ["Warning", reason], message })
+    fn correlate(correlator: &mut Correlator, now: Instant, pod: &str, reason: &str, message: &str) -> Verdict {
+        correlator.correlate(now, EventFields { object: &["kubelet", pod], type_and_reason: ["Warning", reason], message })
     }
 
     #[test]
     fn tenth_similar_event_is_combined_until_pause() {
         let (mut correlator, mut now) = (Correlator::default(), Instant::now());
-        let mut say = |correlator: &mut Correlator, after: Duration, reason: &str, message: &str| {
+        let mut emit = |correlator: &mut Correlator, after: Duration, reason: &str, message: &str| {
             now += after;
-            take(correlator, now, "pod", reason, message)
+            correlate(correlator, now, "pod", reason, message)
         };
         for n in 0..9 {
-            assert_eq!(say(&mut correlator, REFILL, "Unhealthy", &n.to_string()), Verdict::Own, "{n}");
+            assert_eq!(emit(&mut correlator, REFILL, "Unhealthy", &n.to_string()), Verdict::Own, "{n}");
         }
         for n in 9..100 {
-            assert_eq!(say(&mut correlator, REFILL, "Unhealthy", &n.to_string()), Verdict::Combined, "{n}");
+            assert_eq!(emit(&mut correlator, REFILL, "Unhealthy", &n.to_string()), Verdict::Combined, "{n}");
         }
         assert_eq!(
-            say(&mut correlator, REFILL, "Unhealthy", "0"),
+            emit(&mut correlator, REFILL, "Unhealthy", "0"),
             Verdict::Own,
             "a known message keeps its own series"
         );
-        assert_eq!(say(&mut correlator, REFILL, "BackOff", "x"), Verdict::Own, "a different reason is not combined");
-        assert_eq!(say(&mut correlator, PAUSE + REFILL, "Unhealthy", "x"), Verdict::Own);
+        assert_eq!(emit(&mut correlator, REFILL, "BackOff", "x"), Verdict::Own, "a different reason is not combined");
+        assert_eq!(emit(&mut correlator, AGGREGATION_INTERVAL + REFILL, "Unhealthy", "x"), Verdict::Own);
     }
 
     #[test]
     fn rate_limit_applies_per_object() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
-        let said = |correlator: &mut Correlator, now, pod: &str, times: u32| {
-            (0..times).filter(|_| take(correlator, now, pod, "Pulled", "x") != Verdict::Dropped).count()
+        let count_accepted = |correlator: &mut Correlator, now, pod: &str, times: u32| {
+            (0..times).filter(|_| correlate(correlator, now, pod, "Pulled", "x") != Verdict::Dropped).count()
         };
-        assert_eq!(said(&mut correlator, now, "noisy", 1000), 25);
-        assert_eq!(said(&mut correlator, now, "quiet", 1), 1);
-        assert_eq!(said(&mut correlator, now + REFILL * 3, "noisy", 1000), 3);
-        assert_eq!(said(&mut correlator, now + REFILL * 1000, "noisy", 1000), 25);
+        assert_eq!(count_accepted(&mut correlator, now, "noisy", 1000), 25);
+        assert_eq!(count_accepted(&mut correlator, now, "quiet", 1), 1);
+        assert_eq!(count_accepted(&mut correlator, now + REFILL * 3, "noisy", 1000), 3);
+        assert_eq!(count_accepted(&mut correlator, now + REFILL * 1000, "noisy", 1000), 25);
     }
 
     #[test]
     fn caches_are_bounded() {
         let (mut correlator, now) = (Correlator::default(), Instant::now());
-        for n in 0..2 * MOST_REMEMBERED {
+        for n in 0..2 * CACHE_CAPACITY {
             let now = now + Duration::from_nanos(u64::try_from(n).expect("small"));
-            assert_eq!(take(&mut correlator, now, &n.to_string(), "Pulled", "x"), Verdict::Own);
+            assert_eq!(correlate(&mut correlator, now, &n.to_string(), "Pulled", "x"), Verdict::Own);
         }
-        assert_eq!((correlator.similar.0.len(), correlator.refilled.0.len()), (MOST_REMEMBERED, MOST_REMEMBERED));
+        assert_eq!((correlator.similar.0.len(), correlator.refilled.0.len()), (CACHE_CAPACITY, CACHE_CAPACITY));
     }
 }

@@ -11,16 +11,16 @@ use serde_json::{Value, json};
 
 use crate::metadata::now;
 use crate::objects::Objects;
-use crate::objects::event_correlator::{Compared, Verdict, hash};
+use crate::objects::event_correlator::{EventFields, Verdict, hash};
 use crate::resources::{EVENTS, NAMESPACES};
 use crate::storage::{Key, Shared, StorageError};
 
 /// Time to live of an event, as upstream.
-const KEPT_FOR: SignedDuration = SignedDuration::from_hours(1);
+const EVENT_TTL: SignedDuration = SignedDuration::from_hours(1);
 /// Maximum number of stored events. The oldest are deleted first.
-const MOST_EVENTS: usize = 1000;
+const MAX_EVENTS: usize = 1000;
 /// Number of new events between two garbage collections.
-const ROOM: usize = 100;
+const GC_INTERVAL_EVENTS: usize = 100;
 
 /// Wall-clock times of an event series.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ pub enum Involved<'a> {
 
 impl Involved<'_> {
     /// Returns the kind and an object with the identifying metadata.
-    fn named(self, node: &str) -> (&'static str, Value) {
+    fn reference(self, node: &str) -> (&'static str, Value) {
         match self {
             Self::Pod(pod) => ("Pod", pod.clone()),
             Self::Node => ("Node", json!({"metadata": {"name": node, "uid": node}})),
@@ -63,7 +63,7 @@ impl Objects {
     }
 
     /// Records one occurrence of an event. Creates its series or increments the count.
-    pub async fn record_remark(
+    pub async fn record_occurrence(
         &self,
         about: Involved<'_>,
         node: &str,
@@ -95,12 +95,12 @@ impl Objects {
         node: &str,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let (kind, involved) = about.named(node);
+        let (kind, involved) = about.reference(node);
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
         let (uid, what) = (text("uid"), [event.kind.as_str(), &*event.reason]);
-        let compared = Compared { object: &[component(event), kind, uid], what, message: &event.message };
+        let compared = EventFields { object: &[component(event), kind, uid], type_and_reason: what, message: &event.message };
         let verdict =
-            self.correlator.lock().unwrap_or_else(PoisonError::into_inner).take(time::Instant::now(), compared);
+            self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
         let (series, event, count) = match verdict {
             Verdict::Dropped => return Ok(()),
             Verdict::Own => {
@@ -135,7 +135,7 @@ impl Objects {
         times: EventTimes,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let (kind, involved) = about.named(node);
+        let (kind, involved) = about.reference(node);
         let name = format!("{}.{series:016x}", involved["metadata"]["name"].as_str().unwrap_or_default());
         let namespace = involved["metadata"]["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
         let key = EVENTS.key(namespace, &name);
@@ -155,10 +155,10 @@ impl Objects {
                 return Ok(());
             }
         }
-        self.begin_series(&key, object(kind, &involved, event, times, node, &name)).await
+        self.create_series(&key, object(kind, &involved, event, times, node, &name)).await
     }
 
-    async fn begin_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {
+    async fn create_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {
         match self.create(key, event).await {
             // A conflict means that the same series was created concurrently.
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
@@ -166,10 +166,10 @@ impl Objects {
         }
     }
 
-    /// Deletes expired and surplus events once per [`ROOM`] new ones, because listing all events costs much more than
+    /// Deletes expired and surplus events once per [`GC_INTERVAL_EVENTS`] new ones, because listing all events costs much more than
     /// storing one.
-    pub(crate) async fn make_room_for_events(&self) -> Result<(), StorageError> {
-        if !self.events.fetch_add(1, Ordering::Relaxed).is_multiple_of(ROOM) {
+    pub(crate) async fn collect_old_events(&self) -> Result<(), StorageError> {
+        if !self.events.fetch_add(1, Ordering::Relaxed).is_multiple_of(GC_INTERVAL_EVENTS) {
             return Ok(());
         }
         let mut events = self.list(&EVENTS.scope(None)).await?.items;
@@ -178,9 +178,9 @@ impl Objects {
             time.and_then(|time| time.parse::<Timestamp>().ok()).unwrap_or(Timestamp::MIN)
         };
         events.sort_by_cached_key(last);
-        let limit = Timestamp::now().checked_sub(KEPT_FOR).unwrap_or(Timestamp::MIN);
+        let limit = Timestamp::now().checked_sub(EVENT_TTL).unwrap_or(Timestamp::MIN);
         let old = events.partition_point(|event| last(event) < limit);
-        let surplus = events.len().saturating_sub(MOST_EVENTS - ROOM);
+        let surplus = events.len().saturating_sub(MAX_EVENTS - GC_INTERVAL_EVENTS);
         for event in events.iter().take(old.max(surplus)) {
             let text = |field: &str| event["metadata"][field].as_str().unwrap_or_default();
             let key = EVENTS.key(text("namespace"), text("name"));

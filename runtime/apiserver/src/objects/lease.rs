@@ -9,7 +9,7 @@ use crate::resources::{LEASES, NODES};
 use crate::storage::StorageError;
 
 /// Lease duration in seconds, as upstream.
-const SECONDS: i64 = 40;
+const LEASE_DURATION_SECONDS: i64 = 40;
 
 impl Objects {
     /// Renews the node's lease, creating it if necessary.
@@ -35,7 +35,7 @@ impl Objects {
                 "creationTimestamp": now().to_string(),
                 "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid}],
             },
-            "spec": {"holderIdentity": node, "leaseDurationSeconds": SECONDS, "renewTime": time},
+            "spec": {"holderIdentity": node, "leaseDurationSeconds": LEASE_DURATION_SECONDS, "renewTime": time},
         });
         match self.create(&key, lease).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),

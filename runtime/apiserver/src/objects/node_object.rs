@@ -12,7 +12,7 @@ use crate::storage::StorageError;
 
 /// Information about a node, from which its `Node` status is built.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct NodeFacts {
+pub struct NodeReport {
     /// Name of the node.
     pub name: String,
     /// Internal IP address, if any.
@@ -36,17 +36,17 @@ pub struct NodeFacts {
 
 impl Objects {
     /// Creates the `Node` object, or updates its status and well-known labels. Fields set by clients are preserved.
-    pub async fn report_node(&self, facts: &NodeFacts) -> Result<(), StorageError> {
-        let key = NODES.key("", &facts.name);
-        let labels = labels(facts);
+    pub async fn report_node(&self, report: &NodeReport) -> Result<(), StorageError> {
+        let key = NODES.key("", &report.name);
+        let labels = labels(report);
         let updated = self.update(&key, |node| {
             let before = node.clone();
             for (label, value) in &labels {
                 node["metadata"]["labels"][label] = value.as_str().into();
             }
-            node["status"] = status(facts, &before["status"]);
+            node["status"] = status(report, &before["status"]);
             // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
-            !same_but_heartbeat(&before, node)
+            !equal_ignoring_heartbeat(&before, node)
         });
         if updated.await?.is_some() {
             return Ok(());
@@ -55,13 +55,13 @@ impl Objects {
             "apiVersion": "v1",
             "kind": "Node",
             "metadata": {
-                "name": facts.name,
+                "name": report.name,
                 "uid": uuid::Uuid::new_v4().to_string(),
                 "creationTimestamp": now().to_string(),
                 "labels": labels,
             },
             "spec": {},
-            "status": status(facts, &Value::Null),
+            "status": status(report, &Value::Null),
         });
         match self.create(&key, node).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
@@ -70,16 +70,16 @@ impl Objects {
     }
 }
 
-fn labels(facts: &NodeFacts) -> BTreeMap<String, String> {
-    let (os, arch) = platform(facts);
-    let pairs = [("os", os), ("arch", arch), ("hostname", facts.name.as_str())];
+fn labels(report: &NodeReport) -> BTreeMap<String, String> {
+    let (os, arch) = platform(report);
+    let pairs = [("os", os), ("arch", arch), ("hostname", report.name.as_str())];
     pairs.into_iter().map(|(label, value)| (format!("kubernetes.io/{label}"), value.to_owned())).collect()
 }
 
 /// Returns the operating system and the architecture. They default to those of this machine.
-fn platform(facts: &NodeFacts) -> (&str, &str) {
-    let said = |field| facts.info.get(field).map(String::as_str);
-    (said("operatingSystem").unwrap_or("linux"), said("architecture").unwrap_or(architecture()))
+fn platform(report: &NodeReport) -> (&str, &str) {
+    let reported = |field| report.info.get(field).map(String::as_str);
+    (reported("operatingSystem").unwrap_or("linux"), reported("architecture").unwrap_or(architecture()))
 }
 
 /// Returns this machine's architecture under its Go name.
@@ -92,12 +92,12 @@ fn architecture() -> &'static str {
     }
 }
 
-fn status(facts: &NodeFacts, before: &Value) -> Value {
-    let mut addresses = vec![json!({"type": "Hostname", "address": facts.name})];
-    if let Some(address) = &facts.address {
+fn status(report: &NodeReport, before: &Value) -> Value {
+    let mut addresses = vec![json!({"type": "Hostname", "address": report.name})];
+    if let Some(address) = &report.address {
         addresses.insert(0, json!({"type": "InternalIP", "address": address}));
     }
-    let (os, arch) = platform(facts);
+    let (os, arch) = platform(report);
     let mut info = json!({"operatingSystem": os, "architecture": arch});
     let fields = [
         "osImage",
@@ -110,35 +110,35 @@ fn status(facts: &NodeFacts, before: &Value) -> Value {
         "systemUUID",
     ];
     for field in fields {
-        info[field] = facts.info.get(field).map_or("", String::as_str).into();
+        info[field] = report.info.get(field).map_or("", String::as_str).into();
     }
     json!({
-        "capacity": facts.capacity,
-        "allocatable": facts.allocatable,
+        "capacity": report.capacity,
+        "allocatable": report.allocatable,
         "addresses": addresses,
         "nodeInfo": info,
-        "conditions": conditions(facts, &before["conditions"]),
+        "conditions": conditions(report, &before["conditions"]),
     })
 }
 
-fn conditions(facts: &NodeFacts, before: &Value) -> Value {
+fn conditions(report: &NodeReport, before: &Value) -> Value {
     // These reasons and messages match upstream's.
-    let pressure = |kind: &str, is_short: bool, [short, enough]: [(&str, &str); 2]| {
-        let (reason, message) = if is_short { short } else { enough };
-        (kind.to_owned(), is_short, format!("KubeletHas{reason}"), format!("kubelet has {message}"))
+    let pressure = |kind: &str, has_pressure: bool, [short, enough]: [(&str, &str); 2]| {
+        let (reason, message) = if has_pressure { short } else { enough };
+        (kind.to_owned(), has_pressure, format!("KubeletHas{reason}"), format!("kubelet has {message}"))
     };
     let memory =
         [("InsufficientMemory", "insufficient memory available"), ("SufficientMemory", "sufficient memory available")];
     let disk = [("DiskPressure", "disk pressure"), ("NoDiskPressure", "no disk pressure")];
     let pid = [("InsufficientPID", "insufficient PID available"), ("SufficientPID", "sufficient PID available")];
-    let ready = match &facts.not_ready {
+    let ready = match &report.not_ready {
         None => ("Ready".to_owned(), true, "KubeletReady".to_owned(), "the agent is ready".to_owned()),
         Some(why) => ("Ready".into(), false, "KubeletNotReady".into(), why.clone()),
     };
     let all = [
-        pressure("MemoryPressure", facts.memory_pressure, memory),
-        pressure("DiskPressure", facts.disk_pressure, disk),
-        pressure("PIDPressure", facts.pid_pressure, pid),
+        pressure("MemoryPressure", report.memory_pressure, memory),
+        pressure("DiskPressure", report.disk_pressure, disk),
+        pressure("PIDPressure", report.pid_pressure, pid),
         ready,
     ];
     let now: Timestamp = now();
@@ -155,13 +155,13 @@ fn conditions(facts: &NodeFacts, before: &Value) -> Value {
     all.into_iter().map(condition).collect()
 }
 
-fn same_but_heartbeat(a: &Value, b: &Value) -> bool {
-    let still = |node: &Value| {
+fn equal_ignoring_heartbeat(a: &Value, b: &Value) -> bool {
+    let without_heartbeat = |node: &Value| {
         let mut node = node.clone();
         for condition in node["status"]["conditions"].as_array_mut().into_iter().flatten() {
             condition["lastHeartbeatTime"] = Value::Null;
         }
         node
     };
-    still(a) == still(b)
+    without_heartbeat(a) == without_heartbeat(b)
 }

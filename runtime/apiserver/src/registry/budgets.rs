@@ -39,7 +39,7 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageE
         // Read the pods after the budget, so that a concurrent eviction causes a conflict instead of being overwritten.
         let pods = objects.list(&PODS.scope(Some(&key.namespace))).await?.items;
         let mut budget = (*current).clone();
-        budget["status"] = computed(&current, &pods);
+        budget["status"] = compute_status(&current, &pods);
         if budget["status"] == current["status"] {
             return Ok(());
         }
@@ -51,7 +51,7 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageE
     Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
 }
 
-fn computed(budget: &Value, pods: &[Shared]) -> Value {
+fn compute_status(budget: &Value, pods: &[Shared]) -> Value {
     let disrupted = &budget["status"]["disruptedPods"];
     let time = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).map(instant);
     let selector = selector(budget);
@@ -68,11 +68,11 @@ fn computed(budget: &Value, pods: &[Shared]) -> Value {
             }
         })
         .collect();
-    let status = share(budget).and_then(|budget| budget_status(budget, &counted, |_| None, instant(now())));
-    written(budget, &status)
+    let status = budget_spec(budget).and_then(|budget| budget_status(budget, &counted, |_| None, instant(now())));
+    status_json(budget, &status)
 }
 
-fn share(budget: &Value) -> Result<Budget, BudgetError> {
+fn budget_spec(budget: &Value) -> Result<Budget, BudgetError> {
     let read = |value: &Value| Share::parse(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     match (&budget["spec"]["maxUnavailable"], &budget["spec"]["minAvailable"]) {
         (Value::Null, Value::Null) => Ok(Budget::MinAvailable(Share::Count(1))),
@@ -87,7 +87,7 @@ fn controller(pod: &Value) -> Option<String> {
     owner["uid"].as_str().map(str::to_owned)
 }
 
-fn written(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Value {
+fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Value {
     let reason = condition_reason(status);
     let message = status.as_ref().err().map(ToString::to_string).unwrap_or_default();
     let numbers = status.clone().unwrap_or_default();

@@ -4,7 +4,7 @@ use husk_api::RawObject;
 use serde_json::Value;
 
 use crate::metadata::{now, remove_metadata};
-use crate::registry::incoming::{self, FieldValidation, place};
+use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::Applier;
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written};
 use crate::resource::Resource;
@@ -15,7 +15,7 @@ use crate::storage::{Shared, StorageError};
 /// Alphabet of generated name suffixes. It has no vowels, so that suffixes cannot form words.
 const SUFFIX_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX_LENGTH: usize = 5;
-const LONGEST_NAME: usize = 63;
+const MAX_NAME_LENGTH: usize = 63;
 /// Maximum number of attempts to generate an unused name.
 const NAME_ATTEMPTS: usize = 8;
 
@@ -30,7 +30,7 @@ pub(super) async fn create(
     let (resource, validation) = (target.resource, options.field_validation);
     let (reading, mut warnings) = incoming::read(resource, &decoded, validation)?;
     let mut object = reading.object;
-    place(resource, &mut object, target.namespace, target.name)?;
+    apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     if object["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty()) {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
@@ -48,7 +48,7 @@ pub(super) async fn create(
     );
     object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
     object["metadata"]["creationTimestamp"] = now().to_string().into();
-    let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.device());
+    let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.node_info());
     if validation != FieldValidation::Ignore {
         warnings.extend(disabled);
     }
@@ -60,24 +60,24 @@ pub(super) async fn create(
     let is_generated = !prefix.is_empty() && object["metadata"]["name"].as_str().unwrap_or_default().is_empty();
     for attempt in 0..NAME_ATTEMPTS {
         if is_generated {
-            object["metadata"]["name"] = generated(&prefix).into();
+            object["metadata"]["name"] = generate_name(&prefix).into();
         }
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         if attempt == 0 {
             (resource.strategy.default)(&mut object);
             let mut errors = reading.refused.clone();
-            errors.extend((resource.strategy.validate)(&object, registry.device()));
+            errors.extend((resource.strategy.validate)(&object, registry.node_info()));
             if !errors.is_empty() {
                 return Err(ApiError::invalid(resource, &name, &errors));
             }
-            namespace_takes(registry, target, &name).await?;
-            (resource.strategy.settle)(&mut object, registry.device());
+            check_namespace(registry, target, &name).await?;
+            (resource.strategy.settle)(&mut object, registry.node_info());
         }
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
         let written = if options.dry_run {
-            let there = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
-            if there.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }
+            let existing = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
+            if existing.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }
         } else {
             registry.objects().create(&key, object.clone()).await
         };
@@ -92,7 +92,7 @@ pub(super) async fn create(
 }
 
 /// Checks that the namespace exists and is not terminating.
-async fn namespace_takes(registry: &Registry, target: ObjectRef<'_>, name: &str) -> Result<(), ApiError> {
+async fn check_namespace(registry: &Registry, target: ObjectRef<'_>, name: &str) -> Result<(), ApiError> {
     let resource = target.resource;
     if !resource.namespaced {
         return Ok(());
@@ -101,12 +101,12 @@ async fn namespace_takes(registry: &Registry, target: ObjectRef<'_>, name: &str)
     let found = registry.objects().get(&NAMESPACES.key("", namespace)).await;
     match found.map_err(|error| api_error(error, &NAMESPACES, namespace))? {
         None => Err(ApiError::not_found(&NAMESPACES, namespace)),
-        Some(found) if is_ending(&found) => Err(no_new_content(resource, name, namespace)),
+        Some(found) if is_terminating(&found) => Err(no_new_content(resource, name, namespace)),
         Some(_) => Ok(()),
     }
 }
 
-fn is_ending(namespace: &Value) -> bool {
+fn is_terminating(namespace: &Value) -> bool {
     !namespace["metadata"]["deletionTimestamp"].is_null()
 }
 
@@ -119,9 +119,9 @@ fn no_new_content(resource: &Resource, name: &str, namespace: &str) -> ApiError 
     }])
 }
 
-fn generated(prefix: &str) -> String {
+fn generate_name(prefix: &str) -> String {
     let kept =
-        prefix.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= LONGEST_NAME - SUFFIX_LENGTH);
+        prefix.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= MAX_NAME_LENGTH - SUFFIX_LENGTH);
     let kept = kept.last().unwrap_or(0);
     let random = uuid::Uuid::new_v4();
     let letters = random.as_bytes().iter().take(SUFFIX_LENGTH);
@@ -135,9 +135,9 @@ mod tests {
 
     #[test]
     fn generated_names_respect_length_limit() {
-        let name = generated("web-");
+        let name = generate_name("web-");
         assert!(name.starts_with("web-") && name.len() == 9, "{name}");
-        assert_eq!(generated(&"x".repeat(200)).len(), 63);
-        assert!(generated(&"é".repeat(100)).len() <= 63);
+        assert_eq!(generate_name(&"x".repeat(200)).len(), 63);
+        assert!(generate_name(&"é".repeat(100)).len() <= 63);
     }
 }

@@ -5,8 +5,8 @@ use husk_core::status::Phase;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::metadata::{instant, is_over, now, timestamp};
-use crate::registry::{ALWAYS, Registry};
+use crate::metadata::{instant, is_removable, now, timestamp};
+use crate::registry::{SYSTEM_NAMESPACES, Registry};
 use crate::resource::{Removal, Resource};
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
@@ -73,7 +73,7 @@ pub(super) async fn remove(
 ) -> Result<Deleted, ApiError> {
     let storage = registry.objects().storage(&key.resource);
     let failed = |error| api_error(error, resource, &key.name);
-    if resource.strategy.removal == Removal::WithContents && ALWAYS.contains(&&*key.name) {
+    if resource.strategy.removal == Removal::WithContents && SYSTEM_NAMESPACES.contains(&&*key.name) {
         return Err(ApiError::forbidden(resource, &key.name, "this namespace may not be deleted"));
     }
     for _ in 0..ATTEMPTS {
@@ -83,7 +83,7 @@ pub(super) async fn remove(
         let Some(object) = marked(resource, &current, options.grace_period_seconds) else {
             return Ok(Deleted { object: current, is_gone: false });
         };
-        let is_gone = is_over(&object);
+        let is_gone = is_removable(&object);
         let written = if options.is_dry() {
             Ok(Shared::new(object))
         } else if is_gone {
@@ -116,7 +116,7 @@ fn marked(resource: &Resource, current: &Value, grace: Option<i64>) -> Option<Va
         Removal::AtOnce => {}
     }
     if is_marked {
-        return is_over(&object).then_some(object);
+        return is_removable(&object).then_some(object);
     }
     object["metadata"]["deletionTimestamp"] = now().to_string().into();
     object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
@@ -152,7 +152,7 @@ fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
         }
         Verdict::Shorten(deletion) => deletion,
         Verdict::Pending => return None,
-        Verdict::RemoveNow => return is_over(&pod).then_some(pod),
+        Verdict::RemoveNow => return is_removable(&pod).then_some(pod),
     };
     pod["metadata"]["deletionTimestamp"] = timestamp(set.timestamp).to_string().into();
     pod["metadata"]["deletionGracePeriodSeconds"] = set.grace_seconds.into();
@@ -167,10 +167,10 @@ pub(crate) fn preconditions(
     options: &DeleteOptions,
 ) -> Result<(), ApiError> {
     let Some(Preconditions { uid, resource_version }) = &options.preconditions else { return Ok(()) };
-    for (asked, field, what) in [(uid, "uid", "UID"), (resource_version, "resourceVersion", "ResourceVersion")] {
-        let own = current["metadata"][field].as_str().unwrap_or_default();
-        if let Some(asked) = asked.as_ref().filter(|asked| *asked != own) {
-            let why = format!("Precondition failed: {what} in precondition: {asked}, {what} in object meta: {own}");
+    for (expected, field, what) in [(uid, "uid", "UID"), (resource_version, "resourceVersion", "ResourceVersion")] {
+        let actual = current["metadata"][field].as_str().unwrap_or_default();
+        if let Some(expected) = expected.as_ref().filter(|expected| *expected != actual) {
+            let why = format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");
             return Err(ApiError::conflict(resource, name, &why));
         }
     }

@@ -18,23 +18,23 @@ pub(super) async fn evict(registry: &Registry, key: Key, mut options: DeleteOpti
     // the same name is not affected.
     delete::preconditions(&PODS, &key.name, &pod, &options)?;
     options.preconditions.get_or_insert_default().uid = pod["metadata"]["uid"].as_str().map(str::to_owned);
-    if needs_leave(&pod) {
-        leave(registry, &key, &pod, options.is_dry()).await?;
+    if is_subject_to_budget(&pod) {
+        charge_budget(registry, &key, &pod, options.is_dry()).await?;
     }
     if !options.is_dry() {
-        mark(registry, &key, &mut options).await?;
+        add_disruption_condition(registry, &key, &mut options).await?;
     }
     delete::remove(registry, &PODS, &key, &options).await.map(drop)
 }
 
 /// Returns whether budgets apply to the pod. They do not if it is pending, finished or already being deleted.
-fn needs_leave(pod: &Value) -> bool {
+fn is_subject_to_budget(pod: &Value) -> bool {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     !matches!(phase, "Succeeded" | "Failed" | "Pending") && pod["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Checks the pod's budget and decrements its allowed disruptions.
-async fn leave(registry: &Registry, pod_key: &Key, pod: &Shared, dry_run: bool) -> Result<(), ApiError> {
+async fn charge_budget(registry: &Registry, pod_key: &Key, pod: &Shared, dry_run: bool) -> Result<(), ApiError> {
     let scope = BUDGETS.scope(Some(&pod_key.namespace));
     let page = registry.objects().list(&scope).await.map_err(|error| api_error(error, &BUDGETS, ""))?;
     let labels = labels(pod);
@@ -55,11 +55,11 @@ async fn leave(registry: &Registry, pod_key: &Key, pod: &Shared, dry_run: bool) 
     let mut refusal = None;
     let at = instant(now());
     let changed = registry.objects().update(&key, |budget| {
-        refusal = refused(budget, pod).err();
-        if refusal.is_some() || dry_run || is_free(budget, pod) {
+        refusal = check_allowed(budget, pod).err();
+        if refusal.is_some() || dry_run || is_exempt(budget, pod) {
             return false;
         }
-        take(budget, &pod_key.name, at);
+        record_disruption(budget, &pod_key.name, at);
         true
     });
     changed.await.map_err(|error| api_error(error, &BUDGETS, &key.name))?;
@@ -68,16 +68,16 @@ async fn leave(registry: &Registry, pod_key: &Key, pod: &Shared, dry_run: bool) 
 
 /// Returns whether an unhealthy pod may be evicted without charging the budget: the budget is met, or its policy is
 /// `AlwaysAllow`.
-fn is_free(budget: &Value, pod: &Value) -> bool {
+fn is_exempt(budget: &Value, pod: &Value) -> bool {
     let status = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
     let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
-    let is_kept = status("currentHealthy") >= status("desiredHealthy") && status("desiredHealthy") > 0;
-    !budgets::is_ready(pod) && (always || is_kept)
+    let is_met = status("currentHealthy") >= status("desiredHealthy") && status("desiredHealthy") > 0;
+    !budgets::is_ready(pod) && (always || is_met)
 }
 
-fn refused(budget: &Value, pod: &Value) -> Result<(), ApiError> {
+fn check_allowed(budget: &Value, pod: &Value) -> Result<(), ApiError> {
     let status = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
-    if is_free(budget, pod) || status("disruptionsAllowed") > 0 {
+    if is_exempt(budget, pod) || status("disruptionsAllowed") > 0 {
         return Ok(());
     }
     let name = budget["metadata"]["name"].as_str().unwrap_or_default();
@@ -91,7 +91,7 @@ fn refused(budget: &Value, pod: &Value) -> Result<(), ApiError> {
     }]))
 }
 
-fn take(budget: &mut Value, pod: &str, at: Instant) {
+fn record_disruption(budget: &mut Value, pod: &str, at: Instant) {
     let allowed = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0);
     budget["status"]["disruptionsAllowed"] = (allowed - 1).max(0).into();
     budget["status"]["disruptedPods"][pod] = timestamp(at).to_string().into();
@@ -99,7 +99,7 @@ fn take(budget: &mut Value, pod: &str, at: Instant) {
 
 /// Adds the `DisruptionTarget` condition. This changes the resource version, so that precondition is checked here and
 /// then cleared.
-async fn mark(registry: &Registry, key: &Key, options: &mut DeleteOptions) -> Result<(), ApiError> {
+async fn add_disruption_condition(registry: &Registry, key: &Key, options: &mut DeleteOptions) -> Result<(), ApiError> {
     use husk_core::disruption::Disruption;
 
     let (reason, message) = (Disruption::EvictionByEvictionApi.as_str(), Disruption::EvictionByEvictionApi.message());

@@ -3,7 +3,7 @@
 use husk_api::RawObject;
 use serde_json::Value;
 
-use crate::resource::{Reading, Resource};
+use crate::resource::{DecodedObject, Resource};
 use crate::status::ApiError;
 
 /// Handling of unknown and duplicate fields.
@@ -23,25 +23,25 @@ pub(crate) fn read(
     resource: &Resource,
     decoded: &RawObject,
     validation: FieldValidation,
-) -> Result<(Reading, Vec<String>), ApiError> {
+) -> Result<(DecodedObject, Vec<String>), ApiError> {
     let object = &decoded.value;
     kind(resource, object)?;
     let version = resource.api_version();
-    let cannot = |why: &str| {
+    let decode_error = |why: &str| {
         let kind = resource.kind;
         ApiError::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
     };
-    let reading = (resource.strategy.read)(object).map_err(|why| cannot(&why))?;
-    let mut strange: Vec<String> = decoded.repeated.iter().map(|path| format!("duplicate field \"{path}\"")).collect();
-    strange.extend(reading.unknown.iter().map(|path| format!("unknown field \"{path}\"")));
+    let reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
+    let mut warnings: Vec<String> = decoded.repeated.iter().map(|path| format!("duplicate field \"{path}\"")).collect();
+    warnings.extend(reading.unknown.iter().map(|path| format!("unknown field \"{path}\"")));
     match validation {
-        FieldValidation::Strict if !strange.is_empty() => {
-            Err(cannot(&format!("strict decoding error: {}", strange.join(", "))))
+        FieldValidation::Strict if !warnings.is_empty() => {
+            Err(decode_error(&format!("strict decoding error: {}", warnings.join(", "))))
         }
         FieldValidation::Ignore => Ok((reading, Vec::new())),
         FieldValidation::Strict | FieldValidation::Warn => {
-            strange.extend(reading.remarks.iter().cloned());
-            Ok((reading, strange))
+            warnings.extend(reading.remarks.iter().cloned());
+            Ok((reading, warnings))
         }
     }
 }
@@ -53,8 +53,8 @@ fn kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
         return Err(ApiError::bad_request("Object 'Kind' is missing in the body"));
     }
     if (version, kind) != (resource.api_version().as_str(), resource.kind) {
-        let wanted = format!("{} in version {:?}", resource.kind, resource.api_version());
-        return Err(ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {wanted}")));
+        let expected = format!("{} in version {:?}", resource.kind, resource.api_version());
+        return Err(ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {expected}")));
     }
     if !object["metadata"].is_object() && !object["metadata"].is_null() {
         return Err(ApiError::bad_request(format!("{kind}: metadata: expected an object")));
@@ -63,15 +63,15 @@ fn kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
 }
 
 /// Sets the object's namespace and name from the request path. Fails if the object specifies different ones.
-pub(crate) fn place(resource: &Resource, object: &mut Value, namespace: &str, name: &str) -> Result<(), ApiError> {
+pub(crate) fn apply_path_identity(resource: &Resource, object: &mut Value, namespace: &str, name: &str) -> Result<(), ApiError> {
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
-    let (own_namespace, own_name) = (text("namespace").to_owned(), text("name"));
-    if !name.is_empty() && !own_name.is_empty() && own_name != name {
+    let (object_namespace, object_name) = (text("namespace").to_owned(), text("name"));
+    if !name.is_empty() && !object_name.is_empty() && object_name != name {
         return Err(ApiError::bad_request(format!(
-            "the name of the object ({own_name}) does not match the name on the URL ({name})"
+            "the name of the object ({object_name}) does not match the name on the URL ({name})"
         )));
     }
-    if !own_namespace.is_empty() && own_namespace != namespace {
+    if !object_namespace.is_empty() && object_namespace != namespace {
         return Err(ApiError::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));

@@ -16,7 +16,7 @@ use husk_api::RawObject;
 
 use crate::metadata::now;
 use crate::objects::Objects;
-use crate::resource::{Device, Resource, Subresource};
+use crate::resource::{NodeInfo, Resource, Subresource};
 use crate::resources::{NAMESPACES, PODS};
 use crate::status::ApiError;
 use crate::storage::{Key, Shared, StorageError};
@@ -26,7 +26,7 @@ pub use self::incoming::FieldValidation;
 pub(crate) use self::patch::Patch;
 
 /// Namespaces that always exist and cannot be deleted.
-const ALWAYS: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
+const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
 
 /// Creates, updates and deletes objects in this process, with the same results as a request to the API server.
 ///
@@ -34,7 +34,7 @@ const ALWAYS: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
 #[derive(Clone, Debug)]
 pub struct Registry {
     objects: Objects,
-    device: Arc<Device>,
+    node_info: Arc<NodeInfo>,
 }
 
 /// Identifies an object, or one of its subresources.
@@ -87,8 +87,8 @@ pub struct Written {
 
 impl Registry {
     /// Creates a registry for the objects of one node.
-    pub fn new(objects: Objects, device: Device) -> Self {
-        Self { objects, device: Arc::new(device) }
+    pub fn new(objects: Objects, node_info: NodeInfo) -> Self {
+        Self { objects, node_info: Arc::new(node_info) }
     }
 
     /// Returns the stored objects, for reading and watching.
@@ -96,8 +96,8 @@ impl Registry {
         &self.objects
     }
 
-    pub(crate) fn device(&self) -> &Device {
-        &self.device
+    pub(crate) fn node_info(&self) -> &NodeInfo {
+        &self.node_info
     }
 
     /// Defaults, validates and stores a new object. Its namespace must exist and must not be terminating.
@@ -143,7 +143,7 @@ impl Registry {
 
     /// Creates `default`, `kube-node-lease` and `kube-system` unless they exist.
     pub async fn create_default_namespaces(&self) -> Result<(), StorageError> {
-        for name in ALWAYS {
+        for name in SYSTEM_NAMESPACES {
             let mut namespace = serde_json::json!({
                 "apiVersion": "v1", "kind": "Namespace",
                 "metadata": {

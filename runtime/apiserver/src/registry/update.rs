@@ -3,18 +3,18 @@
 use husk_api::RawObject;
 use serde_json::Value;
 
-use crate::metadata::is_over;
-use crate::registry::incoming::{self, FieldValidation, place};
+use crate::metadata::is_removable;
+use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create};
-use crate::resource::{Door, Resource};
+use crate::resource::{Endpoint, Resource};
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Shared, StorageError, revision_of};
 
 /// Maximum number of attempts for an unconditional update that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
 /// Metadata that only the server changes.
-const KEPT: [&str; 6] =
+const SERVER_MANAGED_FIELDS: [&str; 6] =
     ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "managedFields", "selfLink"];
 
 /// Replaces an object.
@@ -24,8 +24,8 @@ pub(super) async fn replace(
     decoded: RawObject,
     options: &WriteOptions,
 ) -> Result<Written, ApiError> {
-    let asked = Asked::new(target, options, decoded.repeated);
-    change(registry, target, asked, |_| Ok(decoded.value.clone())).await
+    let requested = UpdateOptions::new(target, options, decoded.repeated);
+    change(registry, target, requested, |_| Ok(decoded.value.clone())).await
 }
 
 /// Patches an object. A server-side apply creates the object if it does not exist.
@@ -36,27 +36,27 @@ pub(super) async fn patch(
     options: &WriteOptions,
 ) -> Result<Written, ApiError> {
     let resource = target.resource;
-    let mut asked = Asked::new(target, options, Vec::new());
+    let mut requested = UpdateOptions::new(target, options, Vec::new());
     if let Patch::Apply { object, duplicates } = patch {
         if options.field_manager.is_none() {
             let message =
                 "PatchOptions.meta.k8s.io \"\" is invalid: fieldManager: Required value: is required for apply patch";
             return Err(ApiError::bad_request(message));
         }
-        (asked.is_apply, asked.repeated) = (true, duplicates.clone());
+        (requested.is_apply, requested.repeated) = (true, duplicates.clone());
         let current = registry.objects().get(&target.key()).await;
         let current = current.map_err(|error| api_error(error, resource, target.name))?;
         if current.is_none() && target.subresource.is_none() {
             let decoded = RawObject { value: object.clone(), repeated: duplicates.clone() };
-            return create::create(registry, target, decoded, options, Some(&asked.applier)).await;
+            return create::create(registry, target, decoded, options, Some(&requested.applier)).await;
         }
     }
-    let applier = asked.applier.clone();
-    change(registry, target, asked, |current| patch.apply_to(&applier, resource, current)).await
+    let applier = requested.applier.clone();
+    change(registry, target, requested, |current| patch.apply_to(&applier, resource, current)).await
 }
 
 /// Properties of an update request other than the change itself.
-struct Asked {
+struct UpdateOptions {
     /// Paths of duplicate keys in the body.
     repeated: Vec<String>,
     applier: Applier,
@@ -65,7 +65,7 @@ struct Asked {
     validation: FieldValidation,
 }
 
-impl Asked {
+impl UpdateOptions {
     fn new(target: ObjectRef<'_>, options: &WriteOptions, repeated: Vec<String>) -> Self {
         let applier = Applier {
             manager: options.field_manager.as_deref().unwrap_or("unknown").into(),
@@ -81,25 +81,25 @@ impl Asked {
 async fn change(
     registry: &Registry,
     target: ObjectRef<'_>,
-    asked: Asked,
-    wanted: impl Fn(&Value) -> Result<Value, ApiError>,
+    requested: UpdateOptions,
+    desired: impl Fn(&Value) -> Result<Value, ApiError>,
 ) -> Result<Written, ApiError> {
     let (resource, key) = (target.resource, target.key());
     let updated = |object, warnings| Written { object, warnings, is_created: false };
     let storage = registry.objects().storage(&key.resource);
     let failed = |error| api_error(error, resource, target.name);
-    let mut decoded = RawObject { value: Value::Null, repeated: asked.repeated.clone() };
+    let mut decoded = RawObject { value: Value::Null, repeated: requested.repeated.clone() };
     for _ in 0..ATTEMPTS {
         let current = storage.get(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
-        decoded.value = wanted(&current)?;
-        let (object, warnings) = candidate(registry, target, &asked, &current, &decoded)?;
+        decoded.value = desired(&current)?;
+        let (object, warnings) = candidate(registry, target, &requested, &current, &decoded)?;
         let Some(mut object) = object else { return Ok(updated(current, warnings)) };
-        (resource.strategy.settle)(&mut object, registry.device());
-        if asked.dry_run {
+        (resource.strategy.settle)(&mut object, registry.node_info());
+        if requested.dry_run {
             return Ok(updated(Shared::new(object), warnings));
         }
-        let written = if is_over(&object) {
+        let written = if is_removable(&object) {
             // The update removed the last finalizer of an object that is being deleted.
             storage.delete(&key, revision_of(&current)).await.map(|_| Shared::new(object))
         } else {
@@ -120,19 +120,19 @@ async fn change(
 fn candidate(
     registry: &Registry,
     target: ObjectRef<'_>,
-    asked: &Asked,
+    requested: &UpdateOptions,
     current: &Shared,
     decoded: &RawObject,
 ) -> Result<(Option<Value>, Vec<String>), ApiError> {
-    let (resource, validation) = (target.resource, asked.validation);
-    let door = target.subresource.map_or(Door::Main, |subresource| subresource.door);
+    let (resource, validation) = (target.resource, requested.validation);
+    let door = target.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
     let (reading, mut warnings) = incoming::read(resource, decoded, validation)?;
     let mut object = reading.object;
-    place(resource, &mut object, target.namespace, target.name)?;
+    apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     preconditions(resource, target.name, current, &object)?;
     let old = (resource.strategy.read)(current).unwrap_or_default();
     warnings.retain(|warning| !old.remarks.contains(warning));
-    for field in KEPT.into_iter().filter(|field| !(asked.is_apply && *field == "managedFields")) {
+    for field in SERVER_MANAGED_FIELDS.into_iter().filter(|field| !(requested.is_apply && *field == "managedFields")) {
         let kept = current["metadata"].get(field).cloned();
         if let Some(metadata) = object["metadata"].as_object_mut() {
             match kept {
@@ -143,8 +143,8 @@ fn candidate(
     }
     // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
     let managed = object["metadata"]["managedFields"].take();
-    let mut remarks = (resource.strategy.prepare_update)(current, &mut object, door);
-    remarks.extend((resource.strategy.drop_disabled)(Some(current), &mut object, registry.device()));
+    let mut strategy_warnings = (resource.strategy.prepare_update)(current, &mut object, door);
+    strategy_warnings.extend((resource.strategy.drop_disabled)(Some(current), &mut object, registry.node_info()));
     if let Some(metadata) = object["metadata"].as_object_mut() {
         match managed {
             Value::Null => metadata.remove("managedFields"),
@@ -152,7 +152,7 @@ fn candidate(
         };
     }
     if validation != FieldValidation::Ignore {
-        warnings.extend(remarks);
+        warnings.extend(strategy_warnings);
     }
     (resource.strategy.default)(&mut object);
     for field in ["uid", "resourceVersion"] {
@@ -162,14 +162,14 @@ fn candidate(
     if let Some(generation) = has_generation.filter(|_| object["spec"] != current["spec"]) {
         object["metadata"]["generation"] = (generation + 1).into();
     }
-    if !asked.is_apply && object != **current {
-        asked.applier.updated(current, &mut object, resource);
+    if !requested.is_apply && object != **current {
+        requested.applier.updated(current, &mut object, resource);
     }
     if object == **current {
         return Ok((None, warnings));
     }
     let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !old.refused.contains(error)).collect();
-    errors.extend((resource.strategy.validate_update)(current, &object, door, registry.device()));
+    errors.extend((resource.strategy.validate_update)(current, &object, door, registry.node_info()));
     if errors.is_empty() {
         Ok((Some(object), warnings))
     } else {
@@ -180,13 +180,13 @@ fn candidate(
 /// Checks the UID and the resource version, if the client specified them.
 fn preconditions(resource: &Resource, name: &str, current: &Value, object: &Value) -> Result<(), ApiError> {
     let text = |object: &Value, field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
-    let (asked, own) = (text(object, "uid"), text(current, "uid"));
-    if !asked.is_empty() && asked != own {
-        let why = format!("Precondition failed: UID in precondition: {asked}, UID in object meta: {own}");
+    let (requested, actual) = (text(object, "uid"), text(current, "uid"));
+    if !requested.is_empty() && requested != actual {
+        let why = format!("Precondition failed: UID in precondition: {requested}, UID in object meta: {actual}");
         return Err(ApiError::conflict(resource, name, &why));
     }
-    let asked = text(object, "resourceVersion");
-    if !asked.is_empty() && asked != text(current, "resourceVersion") {
+    let requested = text(object, "resourceVersion");
+    if !requested.is_empty() && requested != text(current, "resourceVersion") {
         return Err(ApiError::outdated(resource, name));
     }
     Ok(())

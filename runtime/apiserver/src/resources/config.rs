@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, entries, text};
-use crate::resource::{ALL_VERBS, Column, Door, Resource, Strategy};
+use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy};
 
 /// ConfigMaps.
 pub static CONFIG_MAPS: Resource = Resource {
@@ -49,9 +49,9 @@ pub static SECRETS: Resource = Resource {
     subresources: &[],
     strategy: Strategy {
         default: default_secret,
-        prepare_create: take_strings,
-        prepare_update: |old, new, _: Door| {
-            take_strings(new);
+        prepare_create: merge_string_data,
+        prepare_update: |old, new, _: Endpoint| {
+            merge_string_data(new);
             if new["type"].is_null() {
                 new["type"] = old["type"].clone();
             }
@@ -83,7 +83,7 @@ fn default_secret(secret: &mut Value) {
 }
 
 /// Merges the write-only `stringData` into `data`.
-fn take_strings(secret: &mut Value) {
+fn merge_string_data(secret: &mut Value) {
     let Value::Object(strings) = secret["stringData"].take() else {
         return typed::put(secret, "stringData", Value::Null);
     };

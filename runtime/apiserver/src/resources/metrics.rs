@@ -52,7 +52,7 @@ const METRICS: Resource = Resource {
     categories: &[],
     verbs: VERBS,
     subresources: &[],
-    strategy: UNWRITTEN,
+    strategy: READ_ONLY,
     lists: &[],
     columns: &[],
     row: node_row,
@@ -60,10 +60,10 @@ const METRICS: Resource = Resource {
 };
 
 /// Placeholder strategy. It is never used, because no verb writes metrics.
-const UNWRITTEN: Strategy = Strategy {
+const READ_ONLY: Strategy = Strategy {
     read: |_| Err("metrics are read-only".into()),
-    default: typed::as_it_is,
-    prepare_create: typed::as_it_is,
+    default: typed::no_change,
+    prepare_create: typed::no_change,
     prepare_update: typed::keep_nothing,
     drop_disabled: typed::all_enabled,
     settle: typed::settled,

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, Door, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -20,7 +20,7 @@ pub static NAMESPACES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
-    subresources: &[Subresource { name: "status", door: Door::Status, kind: None, verbs: &["get", "patch", "update"] }],
+    subresources: &[Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] }],
     strategy: Strategy {
         read: typed::read::<Namespace>,
         default: |namespace| {
@@ -32,9 +32,9 @@ pub static NAMESPACES: Resource = Resource {
             namespace["spec"] = json!({"finalizers": ["kubernetes"]});
             namespace["status"] = json!({"phase": "Active"});
         },
-        prepare_update: |old, new, door| {
+        prepare_update: |old, new, endpoint| {
             new["spec"] = old["spec"].clone();
-            typed::keep_status(old, new, door)
+            typed::keep_status(old, new, endpoint)
         },
         drop_disabled: typed::all_enabled,
         settle: typed::settled,

@@ -6,14 +6,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::resource::{Device, Door, Reading, Removal, Strategy};
+use crate::resource::{NodeInfo, Endpoint, DecodedObject, Removal, Strategy};
 
 /// Returns the strategy for a kind without special behaviour.
 pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {
     Strategy {
         read: read::<T>,
-        default: as_it_is,
-        prepare_create: as_it_is,
+        default: no_change,
+        prepare_create: no_change,
         prepare_update: keep_nothing,
         drop_disabled: all_enabled,
         settle: settled,
@@ -24,14 +24,14 @@ pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> St
 }
 
 /// Decodes an object through its `k8s_openapi` type.
-pub(super) fn read<T: DeserializeOwned + Serialize>(json: &Value) -> Result<Reading, String> {
+pub(super) fn read<T: DeserializeOwned + Serialize>(json: &Value) -> Result<DecodedObject, String> {
     let (object, unknown) = from_json_and_unknown::<T>(json).map_err(|error| error.to_string())?;
     let object = serde_json::to_value(object).map_err(|error| error.to_string())?;
-    Ok(Reading { object, unknown, ..Reading::default() })
+    Ok(DecodedObject { object, unknown, ..DecodedObject::default() })
 }
 
 /// Validates a new object.
-pub(super) fn validate<T: DeserializeOwned + ObjectRules>(object: &Value, _: &Device) -> Vec<FieldError> {
+pub(super) fn validate<T: DeserializeOwned + ObjectRules>(object: &Value, _: &NodeInfo) -> Vec<FieldError> {
     match from_json::<T>(object) {
         Ok(object) => object.validate(),
         Err(error) => vec![malformed(&error)],
@@ -42,8 +42,8 @@ pub(super) fn validate<T: DeserializeOwned + ObjectRules>(object: &Value, _: &De
 pub(super) fn validate_update<T: DeserializeOwned + ObjectRules>(
     old: &Value,
     new: &Value,
-    _: Door,
-    _: &Device,
+    _: Endpoint,
+    _: &NodeInfo,
 ) -> Vec<FieldError> {
     match (from_json::<T>(old), from_json::<T>(new)) {
         (Ok(old), Ok(new)) => new.validate_update(&old),
@@ -58,9 +58,9 @@ pub(super) fn malformed(error: &dyn std::fmt::Display) -> FieldError {
 
 /// Restricts an update: the main endpoint changes everything except the status, and the status endpoint changes only
 /// the status.
-pub(super) fn keep_status(old: &Value, new: &mut Value, door: Door) -> Vec<String> {
-    match door {
-        Door::Status => {
+pub(super) fn keep_status(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
+    match endpoint {
+        Endpoint::Status => {
             let status = new["status"].take();
             *new = old.clone();
             put(new, "status", status);
@@ -71,20 +71,20 @@ pub(super) fn keep_status(old: &Value, new: &mut Value, door: Door) -> Vec<Strin
 }
 
 /// No-op `prepare_update`.
-pub(super) fn keep_nothing(_: &Value, _: &mut Value, _: Door) -> Vec<String> {
+pub(super) fn keep_nothing(_: &Value, _: &mut Value, _: Endpoint) -> Vec<String> {
     Vec::new()
 }
 
 /// No-op `default` or `prepare_create`.
-pub(super) fn as_it_is(_: &mut Value) {}
+pub(super) fn no_change(_: &mut Value) {}
 
 /// No-op `drop_disabled`, for kinds without gated fields.
-pub(super) fn all_enabled(_: Option<&Value>, _: &mut Value, _: &Device) -> Vec<String> {
+pub(super) fn all_enabled(_: Option<&Value>, _: &mut Value, _: &NodeInfo) -> Vec<String> {
     Vec::new()
 }
 
 /// No-op `settle`.
-pub(super) fn settled(_: &mut Value, _: &Device) {}
+pub(super) fn settled(_: &mut Value, _: &NodeInfo) {}
 
 /// Sets a field, or removes it if `value` is null.
 pub(super) fn put(object: &mut Value, field: &str, value: Value) {
@@ -98,8 +98,8 @@ pub(super) fn put(object: &mut Value, field: &str, value: Value) {
 }
 
 /// Returns the string at a JSON pointer, or the fallback if it is absent or empty.
-pub(super) fn text<'a>(object: &'a Value, pointer: &str, none: &'a str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty()).unwrap_or(none)
+pub(super) fn text<'a>(object: &'a Value, pointer: &str, fallback: &'a str) -> &'a str {
+    object.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty()).unwrap_or(fallback)
 }
 
 /// Returns the number of entries in the map at a JSON pointer.

@@ -19,10 +19,10 @@ async fn field_validation_handles_unknown_and_duplicate_fields() {
     bogus["spec"]["containers"][0]["livenesProbe"] = json!({});
     let (code, reason, message) = client.post(&format!("{PODS}?fieldValidation=Strict"), &bogus).await.error();
     assert_eq!((code, reason.as_str()), (400, "BadRequest"));
-    let told = message.strip_prefix("Pod in version \"v1\" cannot be handled as a Pod: strict decoding error: ");
-    let mut told: Vec<&str> = told.unwrap_or(&message).split(", ").collect();
-    told.sort_unstable();
-    assert_eq!(told, ["unknown field \"spec.bogus\"", "unknown field \"spec.containers[0].livenesProbe\""]);
+    let reported = message.strip_prefix("Pod in version \"v1\" cannot be handled as a Pod: strict decoding error: ");
+    let mut reported: Vec<&str> = reported.unwrap_or(&message).split(", ").collect();
+    reported.sort_unstable();
+    assert_eq!(reported, ["unknown field \"spec.bogus\"", "unknown field \"spec.containers[0].livenesProbe\""]);
     let warned = client.post(&format!("{PODS}?fieldValidation=Warn&dryRun=All"), &bogus).await;
     assert_eq!(warned.code, 201);
     assert!(
@@ -46,14 +46,14 @@ async fn field_validation_handles_unknown_and_duplicate_fields() {
 async fn unsupported_fields_warn_or_fail() {
     let server = Server::start().await;
     let client = server.client();
-    let mut vain = pod("web");
-    vain["spec"]["serviceAccountName"] = "robot".into();
-    let taken = client.post(&format!("{PODS}?dryRun=All"), &vain).await;
-    assert_eq!(taken.code, 201);
+    let mut ineffective = pod("web");
+    ineffective["spec"]["serviceAccountName"] = "robot".into();
+    let accepted = client.post(&format!("{PODS}?dryRun=All"), &ineffective).await;
+    assert_eq!(accepted.code, 201);
     assert!(
-        taken.warnings().iter().any(|warning| warning.contains("spec.serviceAccountName")),
+        accepted.warnings().iter().any(|warning| warning.contains("spec.serviceAccountName")),
         "{:?}",
-        taken.warnings()
+        accepted.warnings()
     );
     let mut impossible = pod("web");
     impossible["spec"]["containers"][0]["volumeDevices"] = json!([{"name": "d", "devicePath": "/dev/x"}]);
@@ -78,7 +78,7 @@ async fn each_validation_error_is_a_cause() {
     let details = answer.json()["details"].clone();
     assert_eq!((&details["kind"], &details["name"]), (&json!("Pod"), &json!("Web_")));
     let causes = details["causes"].as_array().expect("causes").clone();
-    let told: Vec<(&str, &str)> = causes
+    let reported: Vec<(&str, &str)> = causes
         .iter()
         .map(|cause| (cause["field"].as_str().unwrap_or(""), cause["reason"].as_str().unwrap_or("")))
         .collect();
@@ -87,7 +87,7 @@ async fn each_validation_error_is_a_cause() {
         ("spec.containers[1].name", "FieldValueDuplicate"),
         ("spec.restartPolicy", "FieldValueNotSupported"),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
     server.end().await;
 }
 
@@ -174,7 +174,7 @@ async fn error_is_delivered_despite_unread_body() {
         ("POST", PODS, "evil.example", "403"),
     ] {
         let address = server.address;
-        let asking = tokio::task::spawn_blocking(move || {
+        let sending = tokio::task::spawn_blocking(move || {
             let mut stream = std::net::TcpStream::connect(address)?;
             // Larger than the socket buffers and the server's body limit.
             let body = vec![b' '; 5 << 20];
@@ -185,7 +185,7 @@ async fn error_is_delivered_despite_unread_body() {
             stream.read_exact(&mut answer)?;
             Ok::<_, std::io::Error>(String::from_utf8_lossy(&answer).into_owned())
         });
-        let answer = within("an answer", asking).await.expect("no panic");
+        let answer = within("an answer", sending).await.expect("no panic");
         let answer = answer.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
         assert_eq!(answer, format!("HTTP/1.1 {code}"), "{method} {path}");
     }

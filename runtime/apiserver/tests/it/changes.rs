@@ -74,30 +74,30 @@ async fn server_side_apply_creates_and_changes() {
     let server = Server::start().await;
     let client = server.client();
     let path = format!("{WEB}?fieldManager=kubectl&force=false&fieldValidation=Strict");
-    let made = client.patch(&path, APPLY, &pod("web")).await;
-    assert_eq!(made.code, 201);
-    let mut wanted = pod("web");
-    wanted["metadata"]["labels"] = json!({"tier": "front"});
-    wanted["spec"]["containers"][0]["image"] = "shell:2".into();
-    let changed = client.patch(&path, APPLY, &wanted).await.ok();
+    let created = client.patch(&path, APPLY, &pod("web")).await;
+    assert_eq!(created.code, 201);
+    let mut desired = pod("web");
+    desired["metadata"]["labels"] = json!({"tier": "front"});
+    desired["spec"]["containers"][0]["image"] = "shell:2".into();
+    let changed = client.patch(&path, APPLY, &desired).await.ok();
     assert_eq!(changed["metadata"]["labels"], json!({"tier": "front"}), "omitted fields are removed");
     assert_eq!(changed["spec"]["containers"][0]["image"], "shell:2");
-    assert_eq!(client.patch(&path, APPLY, &wanted).await.ok(), changed, "nothing to write");
+    assert_eq!(client.patch(&path, APPLY, &desired).await.ok(), changed, "nothing to write");
     // A field changed by another manager conflicts unless the apply is forced.
     client
         .patch(&format!("{WEB}?fieldManager=editor"), MERGE, &json!({"metadata": {"labels": {"tier": "back"}}}))
         .await
         .ok();
-    let refused = client.patch(&path, APPLY, &wanted).await;
+    let refused = client.patch(&path, APPLY, &desired).await;
     let (code, reason, message) = refused.error();
     assert_eq!((code, reason.as_str()), (409, "Conflict"));
     assert!(message.ends_with("conflict with \"editor\" using v1: .metadata.labels.tier"), "{message}");
     assert_eq!(refused.json()["details"]["causes"][0]["reason"], "FieldManagerConflict");
     let yaml = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: m\ndata:\n  a: '1'\n";
-    let made = client.send("PATCH", &format!("{MAP}?fieldManager=m"), &[("content-type", APPLY)], yaml).await;
-    assert_eq!((made.code, &made.json()["data"]["a"]), (201, &json!("1")));
+    let created = client.send("PATCH", &format!("{MAP}?fieldManager=m"), &[("content-type", APPLY)], yaml).await;
+    assert_eq!((created.code, &created.json()["data"]["a"]), (201, &json!("1")));
     let forced = path.replace("force=false", "force=true");
-    assert_eq!(client.patch(&forced, APPLY, &wanted).await.ok()["metadata"]["labels"]["tier"], "front");
+    assert_eq!(client.patch(&forced, APPLY, &desired).await.ok()["metadata"]["labels"]["tier"], "front");
     assert_eq!(client.patch(WEB, APPLY, &pod("web")).await.error().0, 400, "without a manager");
     server.end().await;
 }
@@ -164,10 +164,10 @@ async fn subresources_track_managed_fields() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
-    let apply = async |door: &str, manager: &str, wanted: Value| {
+    let apply = async |subresource: &str, manager: &str, desired: Value| {
         let mut object = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}});
-        object.as_object_mut().expect("an object").extend(wanted.as_object().expect("an object").clone());
-        client.patch(&format!("{WEB}/{door}?fieldManager={manager}"), APPLY, &object).await
+        object.as_object_mut().expect("an object").extend(desired.as_object().expect("an object").clone());
+        client.patch(&format!("{WEB}/{subresource}?fieldManager={manager}"), APPLY, &object).await
     };
     let ours = |status: &str| json!({"status": {"conditions": [{"type": "example.com/ok", "status": status}]}});
     let applied = apply("status", "m", ours("True")).await.ok();
@@ -192,17 +192,17 @@ async fn ephemeral_containers_are_add_only_via_subresource() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
-    let door = format!("{WEB}/ephemeralcontainers");
+    let subresource = format!("{WEB}/ephemeralcontainers");
     let debug = json!({"spec": {"ephemeralContainers": [{"name": "debug", "image": "shell"}]}});
     let main = client.patch(WEB, STRATEGIC, &debug).await;
     assert!(main.ok()["spec"]["ephemeralContainers"].is_null());
-    let told = main.warnings();
-    assert!(told.iter().any(|warning| warning.contains("subresource ephemeralcontainers")), "{told:?}");
-    let added = client.patch(&door, STRATEGIC, &debug).await.ok();
+    let warnings = main.warnings();
+    assert!(warnings.iter().any(|warning| warning.contains("subresource ephemeralcontainers")), "{warnings:?}");
+    let added = client.patch(&subresource, STRATEGIC, &debug).await.ok();
     assert_eq!(added["spec"]["ephemeralContainers"][0]["name"], "debug");
     assert_eq!(added["spec"]["containers"].as_array().map(Vec::len), Some(1));
     let gone = json!({"spec": {"ephemeralContainers": [{"name": "debug", "$patch": "delete"}]}});
-    let (code, _, message) = client.patch(&door, STRATEGIC, &gone).await.error();
+    let (code, _, message) = client.patch(&subresource, STRATEGIC, &gone).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("may not be removed"), "{message}");
     server.end().await;
@@ -260,10 +260,10 @@ async fn secret_string_data_is_encoded() {
     let client = server.client();
     let secrets = "/api/v1/namespaces/default/secrets";
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"a": "hello"}});
-    let made = client.post(secrets, &secret).await.ok();
-    assert_eq!(made["data"], json!({"a": "aGVsbG8="}));
-    assert!(made["stringData"].is_null());
-    assert_eq!(made["type"], "Opaque");
+    let created = client.post(secrets, &secret).await.ok();
+    assert_eq!(created["data"], json!({"a": "aGVsbG8="}));
+    assert!(created["stringData"].is_null());
+    assert_eq!(created["type"], "Opaque");
     let patch = json!({"immutable": true, "stringData": {"b": "x"}});
     client.patch(&format!("{secrets}/s"), MERGE, &patch).await.ok();
     let (code, _, message) = client.patch(&format!("{secrets}/s"), MERGE, &json!({"data": null})).await.error();

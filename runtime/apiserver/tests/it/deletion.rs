@@ -12,7 +12,7 @@ use crate::until::until;
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";
 
-async fn delete_with(client: &Client, path: &str, options: &Value) -> crate::client::Answer {
+async fn delete_with(client: &Client, path: &str, options: &Value) -> crate::client::Reply {
     client.send("DELETE", path, &[("content-type", "application/json")], options.to_string()).await
 }
 
@@ -28,7 +28,7 @@ async fn running(client: &Client, path: &str) -> Value {
 }
 
 /// Creates a pod that ignores SIGTERM, and waits until its trap is installed.
-async fn stubborn(client: &Client) -> Value {
+async fn pod_ignoring_sigterm(client: &Client) -> Value {
     client.post(PODS, &shell_pod("web", "trap '' TERM; echo deaf; while :; do sleep 0.05; done")).await.ok();
     let pod = running(client, WEB).await;
     until("SIGTERM is ignored", async || {
@@ -61,7 +61,7 @@ async fn pod_is_removed_after_node_terminates_it() {
 async fn zero_grace_deletes_immediately_and_frees_name() {
     let server = Server::start().await;
     let client = server.client();
-    let first = stubborn(&client).await;
+    let first = pod_ignoring_sigterm(&client).await;
     let mut watch = client.follow(&format!("{PODS}?watch=true&resourceVersion=1"), "").await;
     delete_with(&client, WEB, &json!({"gracePeriodSeconds": 0})).await.ok();
     assert_eq!(client.get(WEB).await.code, 404);
@@ -77,7 +77,7 @@ async fn zero_grace_deletes_immediately_and_frees_name() {
 async fn grace_only_shrinks_and_preconditions_hold() {
     let server = Server::start().await;
     let client = server.client();
-    let there = stubborn(&client).await;
+    let existing = pod_ignoring_sigterm(&client).await;
     let other = json!({"preconditions": {"uid": "another"}});
     let (code, _, message) = delete_with(&client, WEB, &other).await.error();
     assert_eq!(code, 409);
@@ -85,7 +85,7 @@ async fn grace_only_shrinks_and_preconditions_hold() {
     let old = json!({"preconditions": {"resourceVersion": "1"}});
     assert_eq!(delete_with(&client, WEB, &old).await.error().0, 409);
     let seconds = |answer: &Value| answer["metadata"]["deletionGracePeriodSeconds"].clone();
-    let uid = json!({"preconditions": {"uid": there["metadata"]["uid"]}, "gracePeriodSeconds": 60});
+    let uid = json!({"preconditions": {"uid": existing["metadata"]["uid"]}, "gracePeriodSeconds": 60});
     assert_eq!(seconds(&delete_with(&client, WEB, &uid).await.ok()), 60);
     assert_eq!(seconds(&client.delete(&format!("{WEB}?gracePeriodSeconds=90")).await.ok()), 60);
     assert_eq!(seconds(&client.delete(&format!("{WEB}?gracePeriodSeconds=30")).await.ok()), 30);
@@ -175,8 +175,8 @@ async fn eviction_respects_disruption_budget() {
         assert!(!conditions.to_string().contains("DisruptionTarget"), "{conditions}");
     }
     let evicted = until("the eviction's preconditions match", async || {
-        let there = client.get(&format!("{PODS}/a")).await.ok()["metadata"].clone();
-        let exactly = json!({"uid": there["uid"], "resourceVersion": there["resourceVersion"]});
+        let existing = client.get(&format!("{PODS}/a")).await.ok()["metadata"].clone();
+        let exactly = json!({"uid": existing["uid"], "resourceVersion": existing["resourceVersion"]});
         Some(evict("a", json!({"preconditions": exactly})).await).filter(|evicted| evicted.code != 409)
     })
     .await;
@@ -243,9 +243,9 @@ async fn namespace_is_deleted_with_its_contents() {
     let server = Server::start().await;
     let client = server.client();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}});
-    let made = client.post("/api/v1/namespaces", &namespace).await.ok();
-    assert_eq!(made["status"]["phase"], "Active");
-    assert_eq!(made["metadata"]["labels"]["kubernetes.io/metadata.name"], "team");
+    let created = client.post("/api/v1/namespaces", &namespace).await.ok();
+    assert_eq!(created["status"]["phase"], "Active");
+    assert_eq!(created["metadata"]["labels"]["kubernetes.io/metadata.name"], "team");
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}});
     client.post("/api/v1/namespaces/team/configmaps", &map).await.ok();
     client.post("/api/v1/namespaces/team/pods", &pod("web")).await.ok();
@@ -334,20 +334,20 @@ async fn oldest_events_are_pruned_for_all_writers() {
 async fn noisy_pod_does_not_displace_other_events() {
     let server = Server::start().await;
     let client = server.client();
-    let of = |name: &str| json!({"metadata": {"namespace": "default", "name": name, "uid": name}});
+    let for_pod = |name: &str| json!({"metadata": {"namespace": "default", "name": name, "uid": name}});
     let now = Timestamp::now();
     let times = EventTimes { first: now, last: now };
     let objects = server.api.objects();
-    objects.record_event(&of("quiet"), &killing(), times, "device").await.expect("the write succeeds");
+    objects.record_event(&for_pod("quiet"), &killing(), times, "device").await.expect("the write succeeds");
     for n in 0..3000 {
         let event = Event { reason: "Unhealthy".into(), message: format!("probe failed: {n}"), ..killing() };
-        objects.record_event(&of("noisy"), &event, times, "device").await.expect("the write succeeds");
+        objects.record_event(&for_pod("noisy"), &event, times, "device").await.expect("the write succeeds");
     }
     let list = client.get("/api/v1/namespaces/default/events").await.ok();
     let events = list["items"].as_array().expect("a list");
-    let of = |name: &str| events.iter().filter(|event| event["involvedObject"]["name"] == name).collect::<Vec<_>>();
-    assert_eq!((of("quiet").len(), of("noisy").len()), (1, 10));
-    let combined: Vec<_> = of("noisy").into_iter().filter(|event| event["count"] != 1).collect();
+    let for_pod = |name: &str| events.iter().filter(|event| event["involvedObject"]["name"] == name).collect::<Vec<_>>();
+    assert_eq!((for_pod("quiet").len(), for_pod("noisy").len()), (1, 10));
+    let combined: Vec<_> = for_pod("noisy").into_iter().filter(|event| event["count"] != 1).collect();
     // Of the 25 events that pass the rate limit, nine are stored separately and the rest are combined.
     let expected = json!(["(combined from similar events): probe failed: 24", 16]);
     assert_eq!(combined.iter().map(|event| json!([event["message"], event["count"]])).collect::<Vec<_>>(), [expected]);
@@ -373,11 +373,11 @@ async fn events_are_not_recorded_in_deleted_namespace() {
     let client = server.client();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}});
     client.post("/api/v1/namespaces", &namespace).await.ok();
-    let there = client.post("/api/v1/namespaces/team/pods", &pod("web")).await.ok();
+    let existing = client.post("/api/v1/namespaces/team/pods", &pod("web")).await.ok();
     let event = killing();
     let times = EventTimes { first: Timestamp::now(), last: Timestamp::now() };
     let record = async || {
-        server.api.objects().record_event(&there, &event, times, "device").await.expect("the write succeeds");
+        server.api.objects().record_event(&existing, &event, times, "device").await.expect("the write succeeds");
         client.get("/api/v1/namespaces/team/events").await.ok()["items"].as_array().map(Vec::len)
     };
     assert_eq!(record().await, Some(1));

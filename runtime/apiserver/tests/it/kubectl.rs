@@ -20,13 +20,13 @@ pub(crate) struct Kubectl {
 
 /// Exit code and output of a `kubectl` run.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Said {
+impl CommandOutput {
     #[track_caller]
     pub(crate) fn ok(self) -> String {
         assert_eq!(self.code, 0, "{self:?}");
@@ -69,16 +69,16 @@ impl Kubectl {
         command
     }
 
-    pub(crate) async fn run(&self, arguments: &[&str]) -> Said {
-        said(within("kubectl ends", self.command(arguments).output()).await.expect("kubectl runs"))
+    pub(crate) async fn run(&self, arguments: &[&str]) -> CommandOutput {
+        command_output(within("kubectl ends", self.command(arguments).output()).await.expect("kubectl runs"))
     }
 
-    pub(crate) async fn with_input(&self, arguments: &[&str], input: &str) -> Said {
+    pub(crate) async fn with_input(&self, arguments: &[&str], input: &str) -> CommandOutput {
         let mut child = self.start(arguments, Stdio::piped());
         let mut stdin = child.stdin.take().expect("a pipe");
         stdin.write_all(input.as_bytes()).await.expect("it reads");
         drop(stdin);
-        said(within("kubectl ends", child.wait_with_output()).await.expect("kubectl runs"))
+        command_output(within("kubectl ends", child.wait_with_output()).await.expect("kubectl runs"))
     }
 
     pub(crate) fn start(&self, arguments: &[&str], stdin: Stdio) -> Child {
@@ -92,9 +92,9 @@ impl Kubectl {
     }
 }
 
-fn said(output: Output) -> Said {
+fn command_output(output: Output) -> CommandOutput {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Said { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
+    CommandOutput { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
 }
 
 const MAP: &str =

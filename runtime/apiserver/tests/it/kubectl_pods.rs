@@ -78,10 +78,10 @@ async fn exec_works_with_websocket_kubectl_versions() {
         let kubectl = Kubectl::new(&program, &server);
         kubectl.with_input(&["create", "-f", "-"], &pod("web").to_string()).await.ok();
         ready(&kubectl, "web").await;
-        let said = kubectl.run(&["exec", "web", "--", "sh", "-c", "sleep 0.1; echo out; echo bad >&2; exit 3"]).await;
-        assert_eq!(said.code, 3, "{program:?}: {said:?}");
-        assert_eq!(said.out, "out\n");
-        assert!(said.err.starts_with("bad\n"), "{}", said.err);
+        let output = kubectl.run(&["exec", "web", "--", "sh", "-c", "sleep 0.1; echo out; echo bad >&2; exit 3"]).await;
+        assert_eq!(output.code, 3, "{program:?}: {output:?}");
+        assert_eq!(output.out, "out\n");
+        assert!(output.err.starts_with("bad\n"), "{}", output.err);
         let echoed = kubectl.with_input(&["exec", "-i", "web", "--", "cat"], "hello\nworld\n").await.ok();
         assert_eq!(echoed, "hello\nworld\n");
         let err = kubectl.run(&["exec", "web", "-c", "other", "--", "true"]).await.failed();
@@ -147,8 +147,8 @@ async fn events_are_shown_with_their_pod() {
         let all = kubectl.run(&["get", "events"]).await.ok();
         assert!(all.contains("BackOff") && all.contains("pod/web"), "{all}");
         assert_eq!(all.lines().count(), 2, "one object for a series: {all}");
-        let of_pod = kubectl.run(&["events", "--for", "pod/web"]).await.ok();
-        assert!(of_pod.contains("BackOff") && of_pod.contains("x3"), "{program:?}: {of_pod}");
+        let pod_events = kubectl.run(&["events", "--for", "pod/web"]).await.ok();
+        assert!(pod_events.contains("BackOff") && pod_events.contains("x3"), "{program:?}: {pod_events}");
         let described = kubectl.run(&["describe", "pod", "web"]).await.ok();
         assert!(described.contains("Back-off restarting failed container main"), "{described}");
         server.end().await;

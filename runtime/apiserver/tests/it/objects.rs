@@ -21,19 +21,19 @@ fn map(name: &str, labels: &Value) -> Value {
 async fn created_pod_has_server_defaults() {
     let server = Server::start().await;
     let client = server.client();
-    let made = client.post(PODS, &pod("web")).await;
-    assert_eq!(made.code, 201);
-    let made = made.json();
-    assert_eq!(made["metadata"]["namespace"], "default");
-    assert_eq!(made["metadata"]["generation"], 1);
-    assert_eq!(made["spec"]["restartPolicy"], "Always");
-    assert_eq!(made["spec"]["nodeName"], NODE);
-    assert_eq!(made["status"], json!({"phase": "Pending", "qosClass": "BestEffort"}));
+    let created = client.post(PODS, &pod("web")).await;
+    assert_eq!(created.code, 201);
+    let created = created.json();
+    assert_eq!(created["metadata"]["namespace"], "default");
+    assert_eq!(created["metadata"]["generation"], 1);
+    assert_eq!(created["spec"]["restartPolicy"], "Always");
+    assert_eq!(created["spec"]["nodeName"], NODE);
+    assert_eq!(created["status"], json!({"phase": "Pending", "qosClass": "BestEffort"}));
     for field in ["uid", "creationTimestamp", "resourceVersion"] {
-        assert!(made["metadata"][field].as_str().is_some_and(|text| !text.is_empty()), "{field}");
+        assert!(created["metadata"][field].as_str().is_some_and(|text| !text.is_empty()), "{field}");
     }
     let read = client.get(&format!("{PODS}/web")).await.ok();
-    assert_eq!(read["metadata"]["uid"], made["metadata"]["uid"]);
+    assert_eq!(read["metadata"]["uid"], created["metadata"]["uid"]);
     let again = client.post(PODS, &pod("web")).await;
     assert_eq!(again.error(), (409, "AlreadyExists".into(), "pods \"web\" already exists".into()));
     let details = json!({"name": "web", "kind": "pods"});
@@ -65,8 +65,8 @@ async fn unix_socket_is_private_and_serves_the_api() {
 async fn a_dry_run_leaves_nothing_behind() {
     let server = Server::start().await;
     let client = server.client();
-    let made = client.post(&format!("{PODS}?dryRun=All"), &pod("web")).await.ok();
-    assert_eq!(made["spec"]["dnsPolicy"], "ClusterFirst");
+    let created = client.post(&format!("{PODS}?dryRun=All"), &pod("web")).await.ok();
+    assert_eq!(created["spec"]["dnsPolicy"], "ClusterFirst");
     assert_eq!(client.get(&format!("{PODS}/web")).await.code, 404);
     assert_eq!(client.post(&format!("{PODS}?dryRun=Some"), &pod("web")).await.code, 400);
     server.end().await;
@@ -189,9 +189,9 @@ async fn legacy_and_aggregated_discovery_agree() {
         .iter()
         .flat_map(|resource| {
             let plural = resource["resource"].as_str().expect("a name").to_owned();
-            let below = list(&resource["subresources"]);
-            let below = below.iter().map(|s| format!("{plural}/{}", s["subresource"].as_str().expect("a name")));
-            std::iter::once(plural.clone()).chain(below).collect::<Vec<_>>()
+            let subresources = list(&resource["subresources"]);
+            let subresources = subresources.iter().map(|s| format!("{plural}/{}", s["subresource"].as_str().expect("a name")));
+            std::iter::once(plural.clone()).chain(subresources).collect::<Vec<_>>()
         })
         .collect();
     assert_eq!(client.get("/api").await.ok()["versions"], json!(["v1"]));

@@ -18,9 +18,9 @@ use tokio::sync::{mpsc, watch};
 
 /// The captured output of one container.
 #[derive(Clone)]
-struct Output(Arc<Kept>);
+struct Output(Arc<OutputBuffer>);
 
-struct Kept {
+struct OutputBuffer {
     lines: Mutex<Vec<LogLine>>,
     /// The number of lines, and whether the output is closed.
     grown: watch::Sender<(usize, bool)>,
@@ -28,7 +28,7 @@ struct Kept {
 
 impl Output {
     fn new() -> Self {
-        Self(Arc::new(Kept { lines: Mutex::default(), grown: watch::Sender::new((0, false)) }))
+        Self(Arc::new(OutputBuffer { lines: Mutex::default(), grown: watch::Sender::new((0, false)) }))
     }
 
     fn push(&self, text: String) {
@@ -60,20 +60,20 @@ impl Processes {
     pub(crate) async fn run(self: Arc<Self>) {
         let scope = pods();
         let mut changes = self.objects.watch(scope.clone(), 1).expect("a watch");
-        let mut orders: HashMap<String, watch::Sender<Option<i64>>> = HashMap::new();
+        let mut stop_senders: HashMap<String, watch::Sender<Option<i64>>> = HashMap::new();
         loop {
             let change = changes.next().await.expect("a change");
             let pod = change.after.clone().or_else(|| change.before.clone()).expect("a pod");
             let uid = uid(&pod).to_owned();
             let is_gone = change.after.is_none();
             let grace = pod["metadata"]["deletionGracePeriodSeconds"].as_i64();
-            match orders.get(&uid) {
-                Some(order) if is_gone => {
-                    order.send_replace(Some(0));
-                    orders.remove(&uid);
+            match stop_senders.get(&uid) {
+                Some(stop_sender) if is_gone => {
+                    stop_sender.send_replace(Some(0));
+                    stop_senders.remove(&uid);
                 }
-                Some(order) => {
-                    order.send_if_modified(|known| {
+                Some(stop_sender) => {
+                    stop_sender.send_if_modified(|known| {
                         *known != grace && {
                             *known = grace;
                             true
@@ -82,9 +82,9 @@ impl Processes {
                 }
                 None if is_gone || pod["spec"]["nodeName"].is_null() => {}
                 None => {
-                    let (order, orders_of_pod) = watch::channel(grace);
-                    orders.insert(uid, order);
-                    tokio::spawn(self.clone().pod(change.key.clone(), pod, orders_of_pod));
+                    let (stop_sender, stop_receiver) = watch::channel(grace);
+                    stop_senders.insert(uid, stop_sender);
+                    tokio::spawn(self.clone().pod(change.key.clone(), pod, stop_receiver));
                 }
             }
         }
@@ -222,8 +222,8 @@ impl Backend for Processes {
                 }
             });
         }
-        let out = tokio::spawn(carry(stdout.expect("a pipe"), streams.stdout));
-        let err = tokio::spawn(carry(stderr.expect("a pipe"), streams.stderr));
+        let out = tokio::spawn(forward(stdout.expect("a pipe"), streams.stdout));
+        let err = tokio::spawn(forward(stderr.expect("a pipe"), streams.stderr));
         Ok(Box::pin(async move {
             let status = child.wait().await;
             let _ = (out.await, err.await);
@@ -257,7 +257,7 @@ async fn read_lines(pipe: impl tokio::io::AsyncRead + Unpin, output: Output) {
     }
 }
 
-async fn carry(mut pipe: impl tokio::io::AsyncRead + Unpin, sender: Option<mpsc::Sender<Bytes>>) {
+async fn forward(mut pipe: impl tokio::io::AsyncRead + Unpin, sender: Option<mpsc::Sender<Bytes>>) {
     let mut buffer = vec![0; 8192];
     while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
         if let Some(sender) = &sender

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use husk_apiserver::{Api, Device, Listener, Memory, NodeFacts, Objects, controllers, serve_connections};
+use husk_apiserver::{Api, NodeInfo, Listener, Memory, NodeReport, Objects, controllers, serve_connections};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -19,7 +19,7 @@ pub(crate) const NODE: &str = "device";
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     pub(crate) api: Api,
-    pub(crate) folder: TempDir,
+    pub(crate) dir: TempDir,
     serving: JoinHandle<()>,
     running: JoinHandle<()>,
 }
@@ -31,15 +31,15 @@ impl Server {
     }
 
     pub(crate) async fn with(memory: Memory) -> Self {
-        let folder = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a directory");
         let objects = Objects::new(Arc::new(memory)).with("events", Arc::new(Memory::default()));
         let processes = Arc::new(Processes::new(objects.clone()));
-        let device = Device { node_name: NODE.into(), agent_version: "0.1.0".into(), ..Device::default() };
+        let device = NodeInfo { node_name: NODE.into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
         let api = Api::new(objects.clone(), processes.clone(), device);
         let tcp = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
-        let unix = Listener::unix(&folder.path().join("api.sock")).expect("a socket");
+        let unix = Listener::unix(&dir.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
-        let facts = NodeFacts {
+        let report = NodeReport {
             name: NODE.into(),
             address: Some("10.0.0.7".into()),
             capacity: [
@@ -50,9 +50,9 @@ impl Server {
             .into(),
             allocatable: [("cpu".to_owned(), "2".to_owned()), ("memory".into(), "256Mi".into())].into(),
             info: [("kubeletVersion".to_owned(), "v1.33.0+husk".to_owned())].into(),
-            ..NodeFacts::default()
+            ..NodeReport::default()
         };
-        objects.report_node(&facts).await.expect("the write succeeds");
+        objects.report_node(&report).await.expect("the write succeeds");
         let serving = {
             let api = api.clone();
             tokio::spawn(async move {
@@ -64,7 +64,7 @@ impl Server {
             })
         };
         let running = tokio::spawn(processes.run());
-        let server = Self { address, api, folder, serving, running };
+        let server = Self { address, api, dir, serving, running };
         // Wait until the server has created the system namespaces.
         let client = server.client();
         until("there are namespaces", async || {
@@ -79,16 +79,16 @@ impl Server {
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
-        self.folder.path().join("api.sock")
+        self.dir.path().join("api.sock")
     }
 
     /// Shuts the server down and waits for it.
     pub(crate) async fn end(self) {
-        let Self { api, serving, running, folder, .. } = self;
+        let Self { api, serving, running, dir, .. } = self;
         api.end();
         within("the server ends", serving).await.expect("it ends");
         running.abort();
-        drop(folder);
+        drop(dir);
     }
 }
 

@@ -29,7 +29,7 @@ struct Gate(PathBuf);
 
 impl Gate {
     fn new(server: &Server) -> Self {
-        Self(server.folder.path().join("go"))
+        Self(server.dir.path().join("go"))
     }
 
     fn wait(&self) -> String {
@@ -134,12 +134,12 @@ async fn logs_can_be_limited_and_followed() {
     client.post(PODS, &shell_pod("web", &format!("echo one; echo two; {}; echo three", gate.wait()))).await.ok();
     phase(&client, WEB, "Running").await;
     let mut lines = client.follow(&format!("{WEB}/log?follow=true"), "").await;
-    let mut told = vec![lines.next().await.expect("one"), lines.next().await.expect("two")];
+    let mut received = vec![lines.next().await.expect("one"), lines.next().await.expect("two")];
     gate.open();
     while let Some(line) = lines.next().await {
-        told.push(line);
+        received.push(line);
     }
-    assert_eq!(told, ["one", "two", "three"]);
+    assert_eq!(received, ["one", "two", "three"]);
     phase(&client, WEB, "Succeeded").await;
     let text = async |query: &str| {
         let answer = client.get(&format!("{WEB}/log?{query}")).await;
@@ -195,14 +195,14 @@ async fn exec_handles_large_output_and_disconnect() {
     let path = format!("{WEB}/exec?command=head&command=-c&command=1000000&command=/dev/zero&stdout=1");
     let mut session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
     assert_eq!(session.end().await.0.len(), 1_000_000);
-    let marker = server.folder.path().join("alive");
+    let marker = server.dir.path().join("alive");
     let script = format!("trap : TERM; echo $$ > {}; while :; do sleep 0.02; done", marker.display());
     let script: String = script.bytes().map(|byte| format!("%{byte:02x}")).collect();
     let path = format!("{WEB}/exec?command=sh&command=-c&command={script}&stdout=1");
     let session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
     let pid = until("the process starts", async || {
-        let said = std::fs::read_to_string(&marker).ok()?;
-        said.strip_suffix('\n').map(str::to_owned)
+        let contents = std::fs::read_to_string(&marker).ok()?;
+        contents.strip_suffix('\n').map(str::to_owned)
     })
     .await;
     let process = Path::new("/proc").join(pid);

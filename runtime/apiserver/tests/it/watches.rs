@@ -14,7 +14,7 @@ async fn make(client: &Client, name: &str, tier: &str) -> Value {
     client.post(MAPS, &map).await.ok()
 }
 
-fn told((kind, object): (String, Value)) -> (String, String) {
+fn type_and_name((kind, object): (String, Value)) -> (String, String) {
     (kind, object["metadata"]["name"].as_str().unwrap_or_default().to_owned())
 }
 
@@ -30,9 +30,9 @@ async fn watch_resumes_from_list_revision() {
     let version = client.get(MAPS).await.ok()["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
     make(&client, "b", "1").await;
     let mut watch = client.follow(&format!("{MAPS}?watch=true&resourceVersion={version}"), "").await;
-    assert_eq!(told(watch.event().await), event("ADDED", "b"));
+    assert_eq!(type_and_name(watch.event().await), event("ADDED", "b"));
     client.patch(&format!("{MAPS}/a"), MERGE, &json!({"data": {"k": "v"}})).await.ok();
-    assert_eq!(told(watch.event().await), event("MODIFIED", "a"));
+    assert_eq!(type_and_name(watch.event().await), event("MODIFIED", "a"));
     client.delete(&format!("{MAPS}/b")).await.ok();
     let (kind, object) = watch.event().await;
     assert_eq!(kind, "DELETED");
@@ -40,8 +40,8 @@ async fn watch_resumes_from_list_revision() {
     let version = object["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
     let mut next = client.follow(&format!("{MAPS}?watch=true&resourceVersion={version}"), "").await;
     make(&client, "c", "1").await;
-    assert_eq!(told(next.event().await), event("ADDED", "c"));
-    assert_eq!(told(watch.event().await), event("ADDED", "c"));
+    assert_eq!(type_and_name(next.event().await), event("ADDED", "c"));
+    assert_eq!(type_and_name(watch.event().await), event("ADDED", "c"));
     server.end().await;
     assert_eq!(watch.next().await, None, "it ends with the server");
 }
@@ -54,13 +54,13 @@ async fn watch_without_version_sends_initial_objects() {
     make(&client, "b", "2").await;
     for query in ["", "&resourceVersion=0", "&resourceVersion="] {
         let mut watch = client.follow(&format!("{MAPS}?watch=1{query}"), "").await;
-        assert_eq!(told(watch.event().await), event("ADDED", "a"), "{query}");
-        assert_eq!(told(watch.event().await), event("ADDED", "b"), "{query}");
+        assert_eq!(type_and_name(watch.event().await), event("ADDED", "a"), "{query}");
+        assert_eq!(type_and_name(watch.event().await), event("ADDED", "b"), "{query}");
     }
     let streamed = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     let mut watch = client.follow(&format!("{MAPS}?watch=true&{streamed}"), "").await;
-    assert_eq!(told(watch.event().await), event("ADDED", "a"));
-    assert_eq!(told(watch.event().await), event("ADDED", "b"));
+    assert_eq!(type_and_name(watch.event().await), event("ADDED", "a"));
+    assert_eq!(type_and_name(watch.event().await), event("ADDED", "b"));
     let (kind, bookmark) = watch.event().await;
     assert_eq!((kind.as_str(), &bookmark["kind"]), ("BOOKMARK", &json!("ConfigMap")));
     assert_eq!(bookmark["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
@@ -76,14 +76,14 @@ async fn object_leaving_selection_is_reported_deleted() {
     make(&client, "a", "1").await;
     let mut by_label = client.follow(&format!("{MAPS}?watch=true&labelSelector=tier%3D1"), "").await;
     let mut by_name = client.follow(&format!("{MAPS}?watch=true&fieldSelector=metadata.name%3Db"), "").await;
-    assert_eq!(told(by_label.event().await), event("ADDED", "a"));
+    assert_eq!(type_and_name(by_label.event().await), event("ADDED", "a"));
     make(&client, "b", "2").await;
-    assert_eq!(told(by_name.event().await), event("ADDED", "b"));
+    assert_eq!(type_and_name(by_name.event().await), event("ADDED", "b"));
     client.patch(&format!("{MAPS}/a"), MERGE, &json!({"metadata": {"labels": {"tier": "2"}}})).await.ok();
     let (kind, object) = by_label.event().await;
     assert_eq!((kind.as_str(), &object["metadata"]["labels"]["tier"]), ("DELETED", &json!("1")));
     client.patch(&format!("{MAPS}/b"), MERGE, &json!({"metadata": {"labels": {"tier": "1"}}})).await.ok();
-    assert_eq!(told(by_label.event().await), event("ADDED", "b"));
+    assert_eq!(type_and_name(by_label.event().await), event("ADDED", "b"));
     server.end().await;
 }
 
@@ -143,7 +143,7 @@ async fn many_watchers_receive_the_same_event() {
     }
     make(&client, "a", "1").await;
     for watch in &mut watches {
-        assert_eq!(told(watch.event().await), event("ADDED", "a"));
+        assert_eq!(type_and_name(watch.event().await), event("ADDED", "a"));
     }
     server.end().await;
 }

@@ -49,13 +49,13 @@ impl Build {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => named_after(&self.output)?,
+            None => name_from_output(&self.output)?,
         };
         let (pods, problems) = self.pods();
         let paths: HashMap<String, &PathBuf> =
             pods.iter().zip(&self.files).map(|((file, _), path)| (file.name.clone(), path)).collect();
         if !problems.is_empty() {
-            return Ok(refuse(&problems));
+            return Ok(report_problems(&problems));
         }
         #[cfg(feature = "mcu")]
         if let Some(board) = self.target.iter().find_map(|target| target.strip_prefix("mcu:")) {
@@ -82,12 +82,12 @@ impl Build {
                         problem.file = path.display().to_string();
                     }
                 }
-                return Ok(refuse(&problems));
+                return Ok(report_problems(&problems));
             }
             Err(error) => return Err(error.into()),
         };
         check::problems(&warnings, &[]);
-        Ok(self.made(&text::line(&bundle.summary(&Trust::default())?)))
+        Ok(self.report_built(&text::line(&bundle.summary(&Trust::default())?)))
     }
 
     #[cfg(feature = "mcu")]
@@ -104,15 +104,15 @@ impl Build {
         let mut built = husk_mcu_host::build(board, name, files, &ImageTable::new(self.images.clone()))?;
         if self.force { &mut built.warnings } else { &mut built.errors }.append(&mut built.rejected);
         if !built.errors.is_empty() {
-            return Ok(refuse(&built.errors));
+            return Ok(report_problems(&built.errors));
         }
         check::problems(&built.warnings, &[]);
         super::mcu::write(&self.output, &built.bundle)?;
-        Ok(self.made(&husk_mcu_host::describe(&built.bundle)?.0))
+        Ok(self.report_built(&husk_mcu_host::describe(&built.bundle)?.0))
     }
 
-    fn made(&self, what: &str) -> ExitCode {
-        out(format_args!("{}: {what}", self.output.display()));
+    fn report_built(&self, description: &str) -> ExitCode {
+        out(format_args!("{}: {description}", self.output.display()));
         out(format_args!("not signed yet: husk bundle sign --key KEY.pem {}", self.output.display()));
         ExitCode::SUCCESS
     }
@@ -122,11 +122,11 @@ impl Build {
         let (mut pods, mut problems) = (Vec::new(), Vec::new());
         for path in &self.files {
             let read = match path.file_name().map(|name| name.to_string_lossy().into_owned()) {
-                Some(name) if name != "-" => manifest::text_of(path).map(|text| PodFile { name, text }),
+                Some(name) if name != "-" => manifest::read_text(path).map(|text| PodFile { name, text }),
                 _ => Err("a manifest in a bundle needs a file name; pass a file".to_owned()),
             };
             match read {
-                Ok(file) => pods.push((file, folder_of(path))),
+                Ok(file) => pods.push((file, parent_dir(path))),
                 Err(message) => {
                     let file = path.display().to_string();
                     problems.push(Problem { file, document: 1, line: None, path: String::new(), message });
@@ -137,18 +137,18 @@ impl Build {
     }
 }
 
-fn refuse(problems: &[Problem]) -> ExitCode {
+fn report_problems(problems: &[Problem]) -> ExitCode {
     check::problems(&[], problems);
     err("no bundle was built");
     ExitCode::from(BAD_INPUT)
 }
 
-pub(super) fn folder_of(path: &Path) -> PathBuf {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_path_buf()
+pub(super) fn parent_dir(path: &Path) -> PathBuf {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_path_buf()
 }
 
 /// Derives a bundle name from the output path: `edge` for `out/edge.tar`.
-fn named_after(output: &Path) -> Result<String> {
+fn name_from_output(output: &Path) -> Result<String> {
     let name = output.file_name().and_then(|name| name.to_str()).context("--output: cannot derive a bundle name")?;
     let name = name.strip_suffix(".tar").or(name.strip_suffix(".husk")).unwrap_or(name).to_lowercase();
     if !bundle::is_bundle_name(&name) {

@@ -9,7 +9,7 @@ use husk_images::bundle::{TakenBundle, installed, remove, take};
 use jiff::Timestamp;
 
 use super::NO_NAME;
-use super::device::Device;
+use super::node::NodeArgs;
 use crate::out::{err, out};
 use crate::style;
 
@@ -23,14 +23,14 @@ pub(crate) struct Import {
     #[arg(long)]
     signed_only: bool,
     #[command(flatten)]
-    device: Device,
+    device: NodeArgs,
 }
 
 /// Arguments of `husk bundle ls`.
 #[derive(Args)]
 pub(crate) struct Ls {
     #[command(flatten)]
-    device: Device,
+    device: NodeArgs,
 }
 
 /// Arguments of `husk bundle rm`.
@@ -40,7 +40,7 @@ pub(crate) struct Rm {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    device: Device,
+    device: NodeArgs,
 }
 
 impl Import {
@@ -50,13 +50,13 @@ impl Import {
         let (trust, node) = (settings.trust(), settings.node());
         let trust = if self.signed_only { trust.signed_only(true) } else { trust };
         for path in &self.bundles {
-            told(&take(path, &settings.data_dir, &trust, &node)?);
+            print_imported(&take(path, &settings.data_dir, &trust, &node)?);
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn told(taken: &TakenBundle) {
+fn print_imported(taken: &TakenBundle) {
     for image in &taken.images {
         let name = image.names.first().map_or(NO_NAME, String::as_str);
         out(format_args!("image {name} {}", image.digest));

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use husk_images::bundle::{Bundle, Summary};
 
-use super::device::Device;
+use super::node::NodeArgs;
 use super::text;
 use crate::out::out;
 
@@ -24,7 +24,7 @@ pub(crate) struct Inspect {
     #[arg(short, long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
     #[command(flatten)]
-    device: Device,
+    device: NodeArgs,
 }
 
 /// Output format of `husk bundle inspect`.
@@ -46,7 +46,7 @@ impl Inspect {
                 return husk_mcu_host::describe(&bytes).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()));
             }
             let summary: Summary = Bundle::open(path)?.summary(&trust)?;
-            Ok((text::whole(&summary), text::json(&summary)))
+            Ok((text::details(&summary), text::json(&summary)))
         });
         let (texts, objects): (Vec<_>, Vec<_>) = shown.collect::<Result<_>>()?;
         match self.output {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use husk_images::bundle::{PrivateKey, sign};
 
-use super::device::with_ending;
+use super::node::with_suffix;
 use crate::out::out;
 
 /// Arguments of `husk bundle keygen`.
@@ -33,7 +33,7 @@ impl Keygen {
     /// Generates the key pair and writes both files.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let key = PrivateKey::generate().context("cannot get random bytes from the operating system")?;
-        let [private, public] = [".pem", ".pub.pem"].map(|ending| with_ending(&self.name, ending));
+        let [private, public] = [".pem", ".pub.pem"].map(|suffix| with_suffix(&self.name, suffix));
         key.write(&private, &public)?;
         out(format_args!("{}: the private key; keep it secret", private.display()));
         out(format_args!("{}: the public key; copy it to trust.d on each node", public.display()));

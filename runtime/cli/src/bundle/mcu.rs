@@ -11,7 +11,7 @@ use husk_images::bundle::{PrivateKey, Trust};
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
 
 /// Maximum number of bytes read from a file. Larger than any board's flash.
-const MOST: u64 = 64 << 20;
+const MAX_FILE_SIZE: u64 = 64 << 20;
 
 /// Returns the contents of a file if it starts with the magic number of a microcontroller bundle.
 pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
@@ -23,7 +23,7 @@ pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)
-        .and_then(|file| file.take(MOST).read_to_end(&mut bytes))
+        .and_then(|file| file.take(MAX_FILE_SIZE).read_to_end(&mut bytes))
         .with_context(|| path.display().to_string())?;
     Ok(bytes)
 }
@@ -32,7 +32,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     let write = || -> Result<File> {
         let permissions = fs::metadata(path).map_or(Permissions::from_mode(0o666), |before| before.permissions());
-        let mut new = tempfile::Builder::new().permissions(permissions).tempfile_in(super::build::folder_of(path))?;
+        let mut new = tempfile::Builder::new().permissions(permissions).tempfile_in(super::build::parent_dir(path))?;
         new.write_all(bytes)?;
         Ok(new.persist(path)?)
     };
@@ -50,6 +50,6 @@ pub(super) fn sign(path: &Path, mut bytes: Vec<u8>, key: &PrivateKey) -> Result<
 /// Verifies a bundle. Returns its name and the ID of the key that signed it.
 pub(super) fn verify(bytes: &[u8], trust: &Trust) -> Result<(String, Digest), BundleError> {
     let name = Bundle::read(bytes)?.manifest.name.escape_debug().to_string();
-    let verdicts = trust.keys().map(|key| Bundle::verify(bytes, key.as_bytes()).map(|_| key.id()));
-    Ok((name, verdicts.reduce(Result::or).ok_or(BundleError::Signature)??))
+    let results = trust.keys().map(|key| Bundle::verify(bytes, key.as_bytes()).map(|_| key.id()));
+    Ok((name, results.reduce(Result::or).ok_or(BundleError::Signature)??))
 }

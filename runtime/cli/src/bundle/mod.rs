@@ -1,7 +1,7 @@
 //! `husk bundle`: packs pods and their images into one signed file, for offline nodes.
 
 mod build;
-mod device;
+mod node;
 mod import;
 mod inspect;
 mod keys;
@@ -21,11 +21,11 @@ use crate::cells::NO_NAME;
 #[derive(Args)]
 pub(crate) struct Bundle {
     #[command(subcommand)]
-    verb: Verb,
+    verb: BundleCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum BundleCommand {
     /// Build a bundle from manifests and the images they reference
     #[command(after_help = BUILD_HELP)]
     #[cfg(feature = "tools")]
@@ -99,18 +99,18 @@ impl Bundle {
     pub(crate) fn run(self) -> Result<ExitCode> {
         match self.verb {
             #[cfg(feature = "tools")]
-            Verb::Build(build) => build.run(),
+            BundleCommand::Build(build) => build.run(),
             #[cfg(feature = "tools")]
-            Verb::Inspect(inspect) => inspect.run(),
+            BundleCommand::Inspect(inspect) => inspect.run(),
             #[cfg(feature = "tools")]
-            Verb::Verify(verify) => verify.run(),
+            BundleCommand::Verify(verify) => verify.run(),
             #[cfg(feature = "tools")]
-            Verb::Sign(sign) => sign.run(),
+            BundleCommand::Sign(sign) => sign.run(),
             #[cfg(feature = "tools")]
-            Verb::Keygen(keygen) => keygen.run(),
-            Verb::Import(import) => import.run(),
-            Verb::Ls(ls) => ls.run(),
-            Verb::Rm(rm) => rm.run(),
+            BundleCommand::Keygen(keygen) => keygen.run(),
+            BundleCommand::Import(import) => import.run(),
+            BundleCommand::Ls(ls) => ls.run(),
+            BundleCommand::Rm(rm) => rm.run(),
         }
     }
 }

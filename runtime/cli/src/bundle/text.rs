@@ -28,18 +28,18 @@ pub(crate) fn line(bundle: &Summary) -> String {
 }
 
 /// Formats a count with its noun: `1 pod`, `2 pods`.
-pub(crate) fn count(n: usize, what: &str) -> String {
-    format!("{n} {what}{}", if n == 1 { "" } else { "s" })
+pub(crate) fn count(n: usize, noun: &str) -> String {
+    format!("{n} {noun}{}", if n == 1 { "" } else { "s" })
 }
 
 /// Returns the full description of a bundle.
-pub(crate) fn whole(bundle: &Summary) -> String {
+pub(crate) fn details(bundle: &Summary) -> String {
     let mut lines = vec![format!("Name:    {}", bundle.name), format!("Digest:  {}", bundle.digest)];
     match bundle.signatures.as_slice() {
         [] => lines.push("Signed:  no".into()),
         signatures => lines.extend(signatures.iter().map(|signature| {
-            let word = if signature.is_trusted { "trusted" } else { "not verified: unknown key" };
-            format!("Signed:  by key {} ({word})", signature.key)
+            let trust = if signature.is_trusted { "trusted" } else { "not verified: unknown key" };
+            format!("Signed:  by key {} ({trust})", signature.key)
         })),
     }
     lines.push("Pods:".into());

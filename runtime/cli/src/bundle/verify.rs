@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use husk_images::bundle::{Bundle, Signed};
 
-use super::device::Device;
+use super::node::NodeArgs;
 use crate::out::out;
 
 /// Arguments of `husk bundle verify`.
@@ -20,7 +20,7 @@ pub(crate) struct Verify {
     #[arg(short, long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
     #[command(flatten)]
-    device: Device,
+    device: NodeArgs,
 }
 
 impl Verify {

@@ -3,10 +3,10 @@
 use clap::Args;
 use serde_json::Value;
 
-use super::connection::{Agent, Ask, Connection};
-use super::failure::{Failure, each};
-use super::files::{Files, Placed};
-use super::output::{Form, Printer, line};
+use super::connection::{Agent, ApiRequest, Connection};
+use super::failure::{Failure, for_each_reporting};
+use super::files::{Files, ResolvedObject};
+use super::output::{OutputFormat, Printer, line};
 use super::query::Query;
 use super::resources::Resources;
 use super::target::Namespace;
@@ -31,8 +31,8 @@ pub(crate) struct Apply {
     #[arg(long, value_name = "MODE", value_parser = ["none", "server"], default_value = "none")]
     dry_run: String,
     /// Output format: json, yaml, name
-    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse)]
-    output: Option<Form>,
+    #[arg(short, long, value_name = "FORMAT", value_parser = OutputFormat::parse)]
+    output: Option<OutputFormat>,
     /// Accepted for compatibility with kubectl; apply is always server-side
     #[arg(long, hide = true)]
     server_side: bool,
@@ -43,7 +43,7 @@ pub(crate) struct Apply {
 /// Result of applying one object.
 struct Outcome {
     object: Value,
-    word: &'static str,
+    action: &'static str,
 }
 
 impl Apply {
@@ -52,25 +52,25 @@ impl Apply {
         if self.files.is_empty() {
             return Err(Failure::other("must specify -f: a file, a directory, or - for standard input"));
         }
-        let (objects, told) = self.files.checked()?;
-        let agent = self.connection.agent().knowing(told);
-        let resources = Resources::of(&agent).await?;
+        let (objects, warnings) = self.files.checked()?;
+        let agent = self.connection.agent().with_known_warnings(warnings);
+        let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        each(objects, async |found| {
+        for_each_reporting(objects, async |found| {
             let placed = found.placed(&resources, &self.namespace)?;
-            let Outcome { object, word } = self.apply(&agent, &placed).await?;
+            let Outcome { object, action } = self.apply(&agent, &placed).await?;
             match &mut printer {
                 Some(printer) => printer.object(&object, &placed.target.resource),
                 None => {
                     let dry = if self.dry_run == "server" { " (server dry run)" } else { "" };
-                    line(format_args!("{} {word}{dry}", placed.named(&object)))
+                    line(format_args!("{} {action}{dry}", placed.named(&object)))
                 }
             }
         })
         .await
     }
 
-    async fn apply(&self, agent: &Agent, placed: &Placed) -> Result<Outcome, Failure> {
+    async fn apply(&self, agent: &Agent, placed: &ResolvedObject) -> Result<Outcome, Failure> {
         if placed.target.name.is_none() {
             let metadata = &placed.found.written.json["metadata"];
             return Err(Failure::other(if metadata["generateName"].is_string() {
@@ -80,23 +80,23 @@ impl Apply {
             }));
         }
         let path = placed.target.path(placed.namespace.as_deref());
-        let before = agent.find(Ask::get(&path)).await?;
+        let before = agent.find(ApiRequest::get(&path)).await?;
         let query = Query::default()
             .with("fieldManager", &self.field_manager)
             .with("fieldValidation", "Strict")
             .with("force", self.force_conflicts)
             .maybe("dryRun", (self.dry_run == "server").then_some("All"));
         let body = placed.found.object(placed.namespace.as_deref()).to_string();
-        let ask = Ask { method: "PATCH", body: Some((PATCH, body.into())), ..Ask::get(path) };
-        let applied = agent.answer(ask.query(query)).await;
+        let request = ApiRequest { method: "PATCH", body: Some((PATCH, body.into())), ..ApiRequest::get(path) };
+        let applied = agent.status_and_json(request.query(query)).await;
         let (code, object) = applied.map_err(|error| conflicts(placed.found.explain(error, "applying")))?;
         let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
-        let word = match before {
+        let action = match before {
             None if code == 201 => "created",
             Some(before) if version(&before) == version(&object) => "unchanged",
             _ => "configured",
         };
-        Ok(Outcome { object, word })
+        Ok(Outcome { object, action })
     }
 }
 

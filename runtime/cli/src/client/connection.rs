@@ -25,7 +25,7 @@ const JSON: &str = "application/json";
 pub(super) static BOARD: std::sync::OnceLock<husk_mcu_host::Proxy> = std::sync::OnceLock::new();
 
 #[cfg(feature = "mcu")]
-pub(super) fn of_board(error: anyhow::Error) -> Failure {
+pub(super) fn board_failure(error: anyhow::Error) -> Failure {
     Failure::Other(format!("{error:#}"))
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Agent {
 
 /// An API request.
 #[derive(Debug)]
-pub(crate) struct Ask<'a> {
+pub(crate) struct ApiRequest<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: String,
     pub(crate) query: Query,
@@ -63,7 +63,7 @@ pub(crate) struct Ask<'a> {
     pub(crate) body: Option<(&'a str, Bytes)>,
 }
 
-impl<'a> Ask<'a> {
+impl<'a> ApiRequest<'a> {
     /// Creates a GET request that accepts JSON.
     pub(crate) fn get(path: impl Into<String>) -> Self {
         Self { method: "GET", path: path.into(), query: Query::default(), accept: JSON, body: None }
@@ -87,15 +87,15 @@ impl<'a> Ask<'a> {
 
 impl Agent {
     /// Suppresses the server warnings that were already printed by client-side validation.
-    pub(crate) fn knowing(self, known_warnings: Vec<String>) -> Self {
+    pub(crate) fn with_known_warnings(self, known_warnings: Vec<String>) -> Self {
         Self { known_warnings: known_warnings.into(), ..self }
     }
 
     /// Sends a request and returns the response with a streaming body. An error status becomes a `Failure`.
-    pub(crate) async fn open(&self, ask: Ask<'_>) -> Result<Response<Incoming>, Failure> {
-        let mut request = Request::builder().method(ask.method).uri(format!("{}{}", ask.path, ask.query));
-        request = request.header(ACCEPT, ask.accept);
-        let body = match ask.body {
+    pub(crate) async fn open(&self, api_request: ApiRequest<'_>) -> Result<Response<Incoming>, Failure> {
+        let mut request = Request::builder().method(api_request.method).uri(format!("{}{}", api_request.path, api_request.query));
+        request = request.header(ACCEPT, api_request.accept);
+        let body = match api_request.body {
             Some((kind, bytes)) => {
                 request = request.header(CONTENT_TYPE, kind);
                 bytes
@@ -104,7 +104,7 @@ impl Agent {
         };
         let request = request.header(HOST, "localhost").body(Full::new(body)).map_err(Failure::other)?;
         let response = self.send(request).await?;
-        if response.status().is_success() { Ok(response) } else { Err(refusal(response).await) }
+        if response.status().is_success() { Ok(response) } else { Err(failure_from_response(response).await) }
     }
 
     /// Sends a request and returns the response, regardless of its status.
@@ -115,7 +115,7 @@ impl Agent {
             return board
                 .request(method.as_str(), uri.path(), |stream| self.send_over(stream, request))
                 .await
-                .map_err(of_board)?;
+                .map_err(board_failure)?;
         }
         let stream = UnixStream::connect(&self.socket).await;
         let stream = stream.map_err(|error| Failure::NoAgent { socket: self.socket.clone(), error })?;
@@ -144,21 +144,21 @@ impl Agent {
     }
 
     /// Sends a request and returns the HTTP status code and the JSON body.
-    pub(crate) async fn answer(&self, ask: Ask<'_>) -> Result<(u16, Value), Failure> {
-        let response = self.open(ask).await?;
+    pub(crate) async fn status_and_json(&self, api_request: ApiRequest<'_>) -> Result<(u16, Value), Failure> {
+        let response = self.open(api_request).await?;
         let code = response.status().as_u16();
         let bytes = response.into_body().collect().await.map_err(Failure::other)?.to_bytes();
         Ok((code, serde_json::from_slice(&bytes).map_err(Failure::other)?))
     }
 
     /// Sends a request and returns the JSON body.
-    pub(crate) async fn json(&self, ask: Ask<'_>) -> Result<Value, Failure> {
-        self.answer(ask).await.map(|(_, value)| value)
+    pub(crate) async fn json(&self, api_request: ApiRequest<'_>) -> Result<Value, Failure> {
+        self.status_and_json(api_request).await.map(|(_, value)| value)
     }
 
     /// Sends a request and returns the JSON body, or `None` on 404.
-    pub(crate) async fn find(&self, ask: Ask<'_>) -> Result<Option<Value>, Failure> {
-        match self.json(ask).await {
+    pub(crate) async fn find(&self, api_request: ApiRequest<'_>) -> Result<Option<Value>, Failure> {
+        match self.json(api_request).await {
             Ok(value) => Ok(Some(value)),
             Err(Failure::Server(status)) if status.code == 404 => Ok(None),
             Err(error) => Err(error),
@@ -167,12 +167,12 @@ impl Agent {
 }
 
 /// Converts an error response to a `Failure`.
-pub(crate) async fn refusal(response: Response<Incoming>) -> Failure {
+pub(crate) async fn failure_from_response(response: Response<Incoming>) -> Failure {
     let code = response.status();
     let bytes = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let status = serde_json::from_slice::<Value>(&bytes).ok().filter(|status| status["kind"] == "Status");
     Failure::Server(Box::new(status.map_or_else(
-        || Status::unexplained(code.as_u16(), &String::from_utf8_lossy(&bytes)),
-        |status| Status::of(&status),
+        || Status::from_http(code.as_u16(), &String::from_utf8_lossy(&bytes)),
+        |status| Status::from_json(&status),
     )))
 }

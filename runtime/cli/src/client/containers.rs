@@ -19,10 +19,10 @@ pub(crate) const LISTS: [(&str, &str); 3] = [
 
 /// Returns the names of all containers in start order.
 pub(crate) fn names(pod: &Value) -> Vec<&str> {
-    LISTS.iter().flat_map(|(list, _)| of_list(pod, list)).collect()
+    LISTS.iter().flat_map(|(list, _)| names_in(pod, list)).collect()
 }
 
-fn of_list<'a>(pod: &'a Value, list: &str) -> impl Iterator<Item = &'a str> {
+fn names_in<'a>(pod: &'a Value, list: &str) -> impl Iterator<Item = &'a str> {
     items(&pod["spec"][list]).iter().map(|container| text(&container["name"]))
 }
 
@@ -32,13 +32,13 @@ pub(crate) fn default(pod: &Value, is_quiet: bool) -> Result<&str, Failure> {
     if let Some(annotated) = annotated.filter(|annotated| names(pod).contains(annotated)) {
         return Ok(annotated);
     }
-    let Some(first) = of_list(pod, "containers").next() else {
+    let Some(first) = names_in(pod, "containers").next() else {
         return Err(Failure::Other(format!("pod {} has no containers", name_of(pod))));
     };
     let all = names(pod);
     if all.len() > 1 && !is_quiet {
         let marked =
-            |list: &'static str, mark: &'static str| of_list(pod, list).map(move |name| format!("{name}{mark}"));
+            |list: &'static str, mark: &'static str| names_in(pod, list).map(move |name| format!("{name}{mark}"));
         let listed = marked("containers", "").chain(marked("ephemeralContainers", " (ephem)"));
         let listed: Vec<String> = listed.chain(marked("initContainers", " (init)")).collect();
         err(format_args!("Defaulted container {first:?} out of: {}", listed.join(", ")));

@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use super::connection::{Agent, Ask, Connection};
-use super::failure::{Failure, each};
-use super::files::{Files, Found};
-use super::output::{Form, Printer, line};
+use super::connection::{Agent, ApiRequest, Connection};
+use super::failure::{Failure, for_each_reporting};
+use super::files::{Files, ManifestObject};
+use super::output::{OutputFormat, Printer, line};
 use super::query::Query;
 use super::resources::Resources;
 use super::target::Namespace;
@@ -21,8 +21,8 @@ pub(crate) struct Create {
     #[arg(long, value_name = "MODE", value_parser = ["none", "server"], default_value = "none")]
     dry_run: String,
     /// Output format: json, yaml, name
-    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse)]
-    output: Option<Form>,
+    #[arg(short, long, value_name = "FORMAT", value_parser = OutputFormat::parse)]
+    output: Option<OutputFormat>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -33,18 +33,18 @@ impl Create {
         if self.files.is_empty() {
             return Err(Failure::other("must specify -f: a file, a directory, or - for standard input"));
         }
-        let (objects, told) = self.files.checked()?;
-        let agent = self.connection.agent().knowing(told);
-        let resources = Resources::of(&agent).await?;
+        let (objects, warnings) = self.files.checked()?;
+        let agent = self.connection.agent().with_known_warnings(warnings);
+        let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        each(objects, async |found| self.create(&agent, &resources, found, &mut printer).await).await
+        for_each_reporting(objects, async |found| self.create(&agent, &resources, found, &mut printer).await).await
     }
 
     async fn create(
         &self,
         agent: &Agent,
         resources: &Resources,
-        found: Found,
+        found: ManifestObject,
         printer: &mut Option<Printer>,
     ) -> Result<(), Failure> {
         let placed = found.placed(resources, &self.namespace)?;
@@ -53,8 +53,8 @@ impl Create {
             .with("fieldValidation", "Strict")
             .maybe("dryRun", (self.dry_run == "server").then_some("All"));
         let path = placed.target.resource.collection(placed.namespace.as_deref());
-        let ask = Ask::with("POST", path, &placed.found.object(placed.namespace.as_deref()));
-        let object = agent.json(ask.query(query)).await.map_err(|error| placed.found.explain(error, "creating"))?;
+        let request = ApiRequest::with("POST", path, &placed.found.object(placed.namespace.as_deref()));
+        let object = agent.json(request.query(query)).await.map_err(|error| placed.found.explain(error, "creating"))?;
         match printer {
             Some(printer) => printer.object(&object, &placed.target.resource),
             None => {

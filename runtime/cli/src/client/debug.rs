@@ -4,13 +4,13 @@ use clap::Args;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::connection::{Ask, Connection};
+use super::connection::{ApiRequest, Connection};
 use super::containers;
-use super::exec::{attach, over, path, prompt_hint};
+use super::exec::{attach, exit_result, path, prompt_hint};
 use super::failure::Failure;
 use super::follow::until;
 use super::output::line;
-use super::process::Manner;
+use super::process::StreamOptions;
 use super::query::Query;
 use super::resources::Resources;
 use super::target::{Namespace, Target, pod_named};
@@ -70,7 +70,7 @@ impl Debug {
         let agent = self.connection.agent();
         let namespace = self.namespace.name();
         let name = pod_named(&agent, &self.pod).await?;
-        let pod = agent.json(Ask::get(path(namespace, &name, ""))).await?;
+        let pod = agent.json(ApiRequest::get(path(namespace, &name, ""))).await?;
         let container = match &self.container {
             Some(container) => container.clone(),
             None => {
@@ -84,21 +84,21 @@ impl Debug {
         if containers::names(&pod).contains(&container.as_str()) {
             return Err(Failure::Other(format!("container with name {container:?} already exists in pod {name}")));
         }
-        let patch = json!({"spec": {"ephemeralContainers": [self.added(&container)?]}});
+        let patch = json!({"spec": {"ephemeralContainers": [self.container_spec(&container)?]}});
         let query = Query::default().with("fieldManager", "husk-debug");
-        let ask = Ask {
+        let request = ApiRequest {
             method: "PATCH",
             body: Some((PATCH, patch.to_string().into())),
-            ..Ask::get(path(namespace, &name, "ephemeralcontainers"))
+            ..ApiRequest::get(path(namespace, &name, "ephemeralcontainers"))
         };
-        agent.json(ask.query(query)).await?;
+        agent.json(request.query(query)).await?;
         if !self.attach.unwrap_or(self.stdin) {
             return Ok(());
         }
-        let pods = Resources::of(&agent).await?.of_kind("v1", "Pod");
+        let pods = Resources::discover(&agent).await?.by_kind("v1", "Pod");
         let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;
         let target = Target { resource: pods, name: Some(name.clone()) };
-        let begun = until(&agent, &target, Some(namespace), |pod| {
+        let started = until(&agent, &target, Some(namespace), |pod| {
             let Some(pod) = pod else {
                 return Err(Failure::Other(format!("pod {name} was deleted before its container {container} started")));
             };
@@ -109,18 +109,18 @@ impl Debug {
                 _ => None,
             })
         });
-        if let Some(ended) = begun.await? {
-            return self.over(&agent, namespace, &name, &container, &ended).await;
+        if let Some(ended) = started.await? {
+            return self.report_exited(&agent, namespace, &name, &container, &ended).await;
         }
-        let manner = Manner { stdin: self.stdin, tty: self.tty };
+        let options = StreamOptions { stdin: self.stdin, tty: self.tty };
         if !self.quiet {
-            prompt_hint(manner);
+            prompt_hint(options);
         }
-        attach(&agent, namespace, &name, &container, manner).await
+        attach(&agent, namespace, &name, &container, options).await
     }
 
     /// Returns the spec of the ephemeral container.
-    fn added(&self, name: &str) -> Result<Value, Failure> {
+    fn container_spec(&self, name: &str) -> Result<Value, Failure> {
         let mut container = json!({
             "name": name,
             "image": self.image,
@@ -128,9 +128,9 @@ impl Debug {
             "stdin": self.stdin,
             "tty": self.tty,
         });
-        let words = if self.arguments_only { "args" } else { "command" };
+        let field = if self.arguments_only { "args" } else { "command" };
         if !self.command.is_empty() {
-            container[words] = json!(self.command);
+            container[field] = json!(self.command);
         }
         if let Some(policy) = &self.image_pull_policy {
             container["imagePullPolicy"] = json!(policy);
@@ -150,7 +150,7 @@ impl Debug {
     }
 
     /// Handles a container that exited before it could be attached to: prints its log and returns its exit code.
-    async fn over(
+    async fn report_exited(
         &self,
         agent: &super::connection::Agent,
         namespace: &str,
@@ -159,12 +159,12 @@ impl Debug {
         ended: &Value,
     ) -> Result<(), Failure> {
         let query = Query::default().with("container", container);
-        let ask = Ask::get(path(namespace, pod, "log")).query(query).accept("*/*");
-        let mut lines = super::stream::Lines::of(agent, ask).await?;
+        let request = ApiRequest::get(path(namespace, pod, "log")).query(query).accept("*/*");
+        let mut lines = super::stream::Lines::open(agent, request).await?;
         while let Some(line) = lines.next().await? {
             super::output::bytes(&line)?;
         }
-        over(container, ended)
+        exit_result(container, ended)
     }
 }
 

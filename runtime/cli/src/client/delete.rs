@@ -3,13 +3,13 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::choice::{Choice, Placed};
-use super::connection::{Agent, Ask, Connection};
-use super::duration::{DurationArg, within};
-use super::failure::{Failure, each};
+use super::resource_args::{ResourceArgs, ScopedTarget};
+use super::connection::{Agent, ApiRequest, Connection};
+use super::duration::{DurationArg, with_timeout};
+use super::failure::{Failure, for_each_reporting};
 use super::files::named;
 use super::follow::until_gone;
-use super::output::{Form, line, text};
+use super::output::{OutputFormat, line, text};
 use super::target::Target;
 use crate::out::err;
 
@@ -17,7 +17,7 @@ use crate::out::err;
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(flatten)]
-    choice: Choice,
+    choice: ResourceArgs,
     /// Delete all objects of the given types
     #[arg(long)]
     all: bool,
@@ -46,8 +46,8 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "MODE", value_parser = ["none", "server"], default_value = "none")]
     dry_run: String,
     /// Output format: `name` prints only the names of the deleted objects
-    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse)]
-    output: Option<Form>,
+    #[arg(short, long, value_name = "FORMAT", value_parser = OutputFormat::parse)]
+    output: Option<OutputFormat>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Delete {
 impl Delete {
     /// Deletes the objects and waits until they are gone.
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        if self.output.as_ref().is_some_and(|form| *form != Form::Name) {
+        if self.output.as_ref().is_some_and(|form| *form != OutputFormat::Name) {
             return Err(Failure::other("unexpected -o output mode. We only support '-o name'"));
         }
         let agent = self.connection.agent();
@@ -68,15 +68,15 @@ impl Delete {
                 "Warning: Immediate deletion does not wait for confirmation that the running resource has been terminated. The resource may continue to run on the cluster indefinitely.",
             );
         }
-        let mut going = Vec::new();
-        let deleted = each(chosen, async |(target, namespace): Placed| {
+        let mut deleting = Vec::new();
+        let deleted = for_each_reporting(chosen, async |(target, namespace): ScopedTarget| {
             match self.delete(&agent, &target, namespace.as_deref()).await {
                 Ok(uid) => {
-                    self.tell(&target)?;
-                    going.push((target, namespace, uid));
+                    self.print_deleted(&target)?;
+                    deleting.push((target, namespace, uid));
                     Ok(())
                 }
-                Err(error) if error.is_not_found() && (self.ignore_not_found || self.is_of_many()) => Ok(()),
+                Err(error) if error.is_not_found() && (self.ignore_not_found || self.selects_many()) => Ok(()),
                 Err(error) => Err(error),
             }
         })
@@ -84,18 +84,18 @@ impl Delete {
         let waits = self.wait.unwrap_or(!(self.force && self.grace() == Some(0))) && self.dry_run == "none";
         if waits {
             let all = async {
-                for (target, namespace, uid) in &going {
+                for (target, namespace, uid) in &deleting {
                     until_gone(&agent, target, namespace.as_deref(), uid).await?;
                 }
                 Ok(())
             };
             let timeout = self.timeout.or_forever();
-            within(timeout, all, || Failure::other("timed out waiting for the condition")).await?;
+            with_timeout(timeout, all, || Failure::other("timed out waiting for the condition")).await?;
         }
         deleted
     }
 
-    fn is_of_many(&self) -> bool {
+    fn selects_many(&self) -> bool {
         self.all || !self.choice.selectors.is_empty()
     }
 
@@ -125,13 +125,13 @@ impl Delete {
         if self.dry_run == "server" {
             options["dryRun"] = json!(["All"]);
         }
-        let answer = agent.json(Ask::with("DELETE", target.path(namespace), &options)).await?;
+        let response = agent.json(ApiRequest::with("DELETE", target.path(namespace), &options)).await?;
         // The response is either the object or a `Status`.
-        let uid = if answer["kind"] == "Status" { &answer["details"]["uid"] } else { &answer["metadata"]["uid"] };
+        let uid = if response["kind"] == "Status" { &response["details"]["uid"] } else { &response["metadata"]["uid"] };
         Ok(text(uid).into())
     }
 
-    fn tell(&self, target: &Target) -> Result<(), Failure> {
+    fn print_deleted(&self, target: &Target) -> Result<(), Failure> {
         let name = target.name.as_deref().unwrap_or_default();
         if self.output.is_some() {
             return line(named(&target.resource, name));

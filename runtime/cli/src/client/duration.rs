@@ -34,13 +34,13 @@ impl FromStr for DurationArg {
 }
 
 /// Runs `work` with an optional timeout.
-pub(crate) async fn within<T>(
+pub(crate) async fn with_timeout<T>(
     time: Option<Duration>,
     work: impl Future<Output = Result<T, Failure>>,
-    late: impl FnOnce() -> Failure,
+    on_timeout: impl FnOnce() -> Failure,
 ) -> Result<T, Failure> {
     match time {
-        Some(time) => tokio::time::timeout(time, work).await.unwrap_or_else(|_| Err(late())),
+        Some(time) => tokio::time::timeout(time, work).await.unwrap_or_else(|_| Err(on_timeout())),
         None => work.await,
     }
 }

@@ -4,13 +4,13 @@ use clap::Args;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::connection::{Agent, Ask, Connection};
+use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::Failure;
-use super::happenings::{interval, order};
-use super::output::{Form, Printer, text};
+use super::event_time::{interval, sort_key};
+use super::output::{OutputFormat, Printer, text};
 use super::query::{Query, encoded};
 use super::resources::{Resources, items};
-use super::stream::{Happened, Watch};
+use super::stream::{WatchEventType, Watch};
 use super::table::{Columns, cell};
 use super::target::{Namespace, targets};
 use crate::out::err;
@@ -28,8 +28,8 @@ pub(crate) struct Events {
     #[arg(long, value_name = "TYPES", value_delimiter = ',')]
     types: Vec<String>,
     /// Output format: json, yaml, name
-    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse, default_value = "", hide_default_value = true)]
-    output: Form,
+    #[arg(short, long, value_name = "FORMAT", value_parser = OutputFormat::parse, default_value = "", hide_default_value = true)]
+    output: OutputFormat,
     /// Omit the table header
     #[arg(long)]
     no_headers: bool,
@@ -45,28 +45,28 @@ pub(crate) struct Events {
 impl Events {
     /// Prints the events.
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        if let Some(wrong) = self.types.iter().find(|kind| !["normal", "warning"].contains(&&*kind.to_lowercase())) {
-            return Err(Failure::Other(format!("valid --types are Normal or Warning, not {wrong:?}")));
+        if let Some(invalid) = self.types.iter().find(|kind| !["normal", "warning"].contains(&&*kind.to_lowercase())) {
+            return Err(Failure::Other(format!("valid --types are Normal or Warning, not {invalid:?}")));
         }
         let agent = self.connection.agent();
-        let resources = Resources::of(&agent).await?;
+        let resources = Resources::discover(&agent).await?;
         let path = match self.all_namespaces {
             true => "/api/v1/events".to_owned(),
             false => format!("/api/v1/namespaces/{}/events", encoded(self.namespace.name())),
         };
         let selector = self.selector(&resources)?;
         let query = || Query::default().maybe("fieldSelector", selector.as_ref());
-        let list = agent.json(Ask::get(&path).query(query())).await?;
-        let mut events: Vec<Value> = items(&list["items"]).iter().filter(|event| self.wants(event)).cloned().collect();
-        events.sort_by_key(order);
+        let list = agent.json(ApiRequest::get(&path).query(query())).await?;
+        let mut events: Vec<Value> = items(&list["items"]).iter().filter(|event| self.matches_types(event)).cloned().collect();
+        events.sort_by_key(sort_key);
         let version = list["metadata"]["resourceVersion"].clone();
-        let Form::Table { .. } = self.output else {
+        let OutputFormat::Table { .. } = self.output else {
             return self
                 .objects(
                     &agent,
                     &resources,
                     events,
-                    Ask::get(&path).query(query().with("resourceVersion", text(&version))),
+                    ApiRequest::get(&path).query(query().with("resourceVersion", text(&version))),
                 )
                 .await;
         };
@@ -88,10 +88,10 @@ impl Events {
         if !self.watch {
             return Ok(());
         }
-        let ask = Ask::get(&path).query(query().with("resourceVersion", text(&version)));
-        let mut watch = Watch::begin(&agent, ask).await?;
-        while let Some((happened, event)) = watch.next().await? {
-            if matches!(happened, Happened::Added | Happened::Modified) && self.wants(&event) {
+        let request = ApiRequest::get(&path).query(query().with("resourceVersion", text(&version)));
+        let mut watch = Watch::start(&agent, request).await?;
+        while let Some((event_type, event)) = watch.next().await? {
+            if matches!(event_type, WatchEventType::Added | WatchEventType::Modified) && self.matches_types(&event) {
                 columns.write(&[self.row(&event)])?;
             }
         }
@@ -103,9 +103,9 @@ impl Events {
         agent: &Agent,
         resources: &Resources,
         events: Vec<Value>,
-        ask: Ask<'_>,
+        request: ApiRequest<'_>,
     ) -> Result<(), Failure> {
-        let Some(resource) = resources.of_kind("v1", "Event") else {
+        let Some(resource) = resources.by_kind("v1", "Event") else {
             return Err(Failure::other("the server doesn't have a resource type \"events\""));
         };
         let mut printer = Printer::new(self.output.clone());
@@ -113,9 +113,9 @@ impl Events {
             return printer.list(events.into_iter().map(|event| (event, resource.as_ref())).collect());
         }
         events.iter().try_for_each(|event| printer.object(event, &resource))?;
-        let mut watch = Watch::begin(agent, ask).await?;
-        while let Some((happened, event)) = watch.next().await? {
-            if matches!(happened, Happened::Added | Happened::Modified) && self.wants(&event) {
+        let mut watch = Watch::start(agent, request).await?;
+        while let Some((event_type, event)) = watch.next().await? {
+            if matches!(event_type, WatchEventType::Added | WatchEventType::Modified) && self.matches_types(&event) {
                 printer.object(&event, &resource)?;
             }
         }
@@ -136,7 +136,7 @@ impl Events {
         )))
     }
 
-    fn wants(&self, event: &Value) -> bool {
+    fn matches_types(&self, event: &Value) -> bool {
         self.types.is_empty() || self.types.iter().any(|kind| kind.eq_ignore_ascii_case(text(&event["type"])))
     }
 

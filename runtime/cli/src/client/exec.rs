@@ -3,12 +3,12 @@
 use clap::Args;
 use serde_json::Value;
 
-use super::connection::{Agent, Ask, Connection};
+use super::connection::{Agent, ApiRequest, Connection};
 use super::containers;
 use super::failure::Failure;
 use super::follow::until;
 use super::output::text;
-use super::process::{Manner, converse};
+use super::process::{StreamOptions, stream_process};
 use super::query::{Query, encoded};
 use super::resources::Resources;
 use super::target::{Namespace, Target, pod_named};
@@ -23,7 +23,7 @@ pub(crate) struct Exec {
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
     #[command(flatten)]
-    into: Entrance,
+    into: ExecTarget,
 }
 
 /// Arguments of `husk attach`.
@@ -33,12 +33,12 @@ pub(crate) struct Attach {
     #[arg(value_name = "POD")]
     pod: String,
     #[command(flatten)]
-    into: Entrance,
+    into: ExecTarget,
 }
 
 /// Flags shared by `exec` and `attach`: the container and the streams to connect.
 #[derive(Args, Debug)]
-struct Entrance {
+struct ExecTarget {
     /// Container name (default: the one in the default-container annotation, or else the first)
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
@@ -64,9 +64,9 @@ impl Exec {
         let name = pod_named(&agent, &self.pod).await?;
         let container = self.into.container(&agent, &name).await?;
         let query = Query::default().with("container", container);
-        let query = self.command.iter().fold(query, |query, word| query.with("command", word));
-        let manner = Manner { stdin: self.into.stdin, tty: self.into.tty };
-        converse(&agent, &path(self.into.namespace.name(), &name, "exec"), query, manner).await.map(drop)
+        let query = self.command.iter().fold(query, |query, arg| query.with("command", arg));
+        let options = StreamOptions { stdin: self.into.stdin, tty: self.into.tty };
+        stream_process(&agent, &path(self.into.namespace.name(), &name, "exec"), query, options).await.map(drop)
     }
 }
 
@@ -76,17 +76,17 @@ impl Attach {
         let agent = self.into.connection.agent();
         let name = pod_named(&agent, &self.pod).await?;
         let container = self.into.container(&agent, &name).await?;
-        let manner = Manner { stdin: self.into.stdin, tty: self.into.tty };
+        let options = StreamOptions { stdin: self.into.stdin, tty: self.into.tty };
         if !self.into.quiet {
-            prompt_hint(manner);
+            prompt_hint(options);
         }
-        attach(&agent, self.into.namespace.name(), &name, &container, manner).await
+        attach(&agent, self.into.namespace.name(), &name, &container, options).await
     }
 }
 
-impl Entrance {
+impl ExecTarget {
     async fn container(&self, agent: &Agent, name: &str) -> Result<String, Failure> {
-        let pod = agent.json(Ask::get(path(self.namespace.name(), name, ""))).await?;
+        let pod = agent.json(ApiRequest::get(path(self.namespace.name(), name, ""))).await?;
         let phase = text(&pod["status"]["phase"]);
         if ["Succeeded", "Failed"].contains(&phase) {
             return Err(Failure::Other(format!(
@@ -107,13 +107,13 @@ pub(crate) async fn attach(
     namespace: &str,
     pod: &str,
     container: &str,
-    manner: Manner,
+    options: StreamOptions,
 ) -> Result<(), Failure> {
     let query = Query::default().with("container", container);
     let process =
-        converse(agent, &path(namespace, pod, "attach"), query, manner).await?.map_or(Value::Null, Value::from);
+        stream_process(agent, &path(namespace, pod, "attach"), query, options).await?.map_or(Value::Null, Value::from);
     // Like upstream, the server reports only that the stream ended. The exit code is in the pod status.
-    let pods = Resources::of(agent).await?.of_kind("v1", "Pod");
+    let pods = Resources::discover(agent).await?.by_kind("v1", "Pod");
     let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;
     let target = Target { resource: pods, name: Some(pod.to_owned()) };
     let end = until(agent, &target, Some(namespace), |pod| {
@@ -128,11 +128,11 @@ pub(crate) async fn attach(
     if end.is_null() {
         crate::out::err(format_args!("container {container} terminated; its exit code is unknown"));
     }
-    over(container, &end)
+    exit_result(container, &end)
 }
 
 /// Converts a container's `terminated` state to a result. An unknown exit code counts as success.
-pub(crate) fn over(container: &str, end: &Value) -> Result<(), Failure> {
+pub(crate) fn exit_result(container: &str, end: &Value) -> Result<(), Failure> {
     match end["exitCode"].as_u64() {
         Some(0) | None => Ok(()),
         Some(code) => {
@@ -143,14 +143,14 @@ pub(crate) fn over(container: &str, end: &Value) -> Result<(), Failure> {
 }
 
 /// Prints kubectl's hint about the prompt, because an idle shell is easily mistaken for a hung one.
-pub(crate) fn prompt_hint(manner: Manner) {
-    if manner.stdin && manner.tty {
+pub(crate) fn prompt_hint(options: StreamOptions) {
+    if options.stdin && options.tty {
         crate::out::err("If you don't see a command prompt, try pressing enter.");
     }
 }
 
 /// Returns the API path of a pod or of one of its subresources.
-pub(crate) fn path(namespace: &str, pod: &str, below: &str) -> String {
+pub(crate) fn path(namespace: &str, pod: &str, subresource: &str) -> String {
     let path = format!("/api/v1/namespaces/{}/pods/{}", encoded(namespace), encoded(pod));
-    if below.is_empty() { path } else { format!("{path}/{below}") }
+    if subresource.is_empty() { path } else { format!("{path}/{subresource}") }
 }

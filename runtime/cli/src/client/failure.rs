@@ -23,11 +23,11 @@ pub(crate) enum Failure {
     /// Any other error, as a human-readable message.
     Other(String),
     /// The error was already printed.
-    Told,
+    Reported,
     /// A remote process exited with this code.
     Exit(u8),
     /// The reader of stdout closed the pipe.
-    NobodyReads,
+    BrokenPipe,
 }
 
 /// An error `Status` returned by the server.
@@ -45,7 +45,7 @@ pub(crate) struct Status {
     /// The invalid fields, each with its error.
     pub(crate) causes: Vec<Cause>,
     /// The operation that failed and its file, such as `error when creating "pod.yaml"`.
-    doing: Option<String>,
+    context: Option<String>,
 }
 
 /// One entry of a `Status`'s `details.causes`.
@@ -58,7 +58,7 @@ pub(crate) struct Cause {
 
 impl Status {
     /// Parses a `Status` object.
-    pub(crate) fn of(object: &Value) -> Self {
+    pub(crate) fn from_json(object: &Value) -> Self {
         fn text(object: &Value, field: &str) -> String {
             object[field].as_str().unwrap_or_default().to_owned()
         }
@@ -75,12 +75,12 @@ impl Status {
             kind: text(details, "kind"),
             name: text(details, "name"),
             causes: details["causes"].as_array().into_iter().flatten().map(cause).collect(),
-            doing: None,
+            context: None,
         }
     }
 
     /// Creates a status for an error response whose body is not a Kubernetes `Status`.
-    pub(crate) fn unexplained(code: u16, body: &str) -> Self {
+    pub(crate) fn from_http(code: u16, body: &str) -> Self {
         let message = match body.trim() {
             "" => format!("the server responded with HTTP status {code}"),
             body => format!("the server responded with HTTP status {code}: {body}"),
@@ -93,12 +93,12 @@ impl Status {
             return self.invalid();
         }
         let reason = if self.reason.is_empty() { String::new() } else { format!(" ({})", self.reason) };
-        let doing = self.doing.as_deref().map(|doing| format!("{doing}: ")).unwrap_or_default();
-        format!("Error from server{reason}: {doing}{}", self.message)
+        let context = self.context.as_deref().map(|context| format!("{context}: ")).unwrap_or_default();
+        format!("Error from server{reason}: {context}{}", self.message)
     }
 
     fn invalid(&self) -> String {
-        let what = match (self.kind.as_str(), self.name.as_str()) {
+        let subject = match (self.kind.as_str(), self.name.as_str()) {
             ("", "") => "request".to_owned(),
             (kind, name) => format!("{kind} {name:?}"),
         };
@@ -110,8 +110,8 @@ impl Status {
             }
         }
         match list.as_slice() {
-            [only] => format!("The {what} is invalid: {only}"),
-            _ => format!("The {what} is invalid: \n* {}", list.join("\n* ")),
+            [only] => format!("The {subject} is invalid: {only}"),
+            _ => format!("The {subject} is invalid: \n* {}", list.join("\n* ")),
         }
     }
 }
@@ -128,15 +128,15 @@ impl Failure {
     }
 
     /// Adds the failed operation as context, such as `error when creating "pod.yaml"`.
-    pub(crate) fn when(mut self, doing: String) -> Self {
+    pub(crate) fn with_context(mut self, context: String) -> Self {
         if let Self::Server(status) = &mut self {
-            status.doing = Some(doing);
+            status.context = Some(context);
         }
         self
     }
 
     /// Prints the failure to stderr.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn report(&self) {
         match self {
             Self::Server(status) => {
                 for line in status.line().lines() {
@@ -151,14 +151,14 @@ impl Failure {
                 let message: Vec<String> = message.lines().map(printable).collect();
                 err(format_args!("error: {}", message.join("\n")));
             }
-            Self::Told | Self::Exit(_) | Self::NobodyReads => {}
+            Self::Reported | Self::Exit(_) | Self::BrokenPipe => {}
         }
     }
 }
 
 /// Runs `work` for each item. A failure is printed and does not stop the remaining items, unless they would fail in the
 /// same way.
-pub(crate) async fn each<T>(
+pub(crate) async fn for_each_reporting<T>(
     all: impl IntoIterator<Item = T>,
     mut work: impl AsyncFnMut(T) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -166,20 +166,20 @@ pub(crate) async fn each<T>(
     for one in all {
         match work(one).await {
             Ok(()) => {}
-            Err(error @ (Failure::NobodyReads | Failure::NoAgent { .. })) => return Err(error),
+            Err(error @ (Failure::BrokenPipe | Failure::NoAgent { .. })) => return Err(error),
             Err(error) => {
-                error.tell();
+                error.report();
                 has_failed = true;
             }
         }
     }
-    if has_failed { Err(Failure::Told) } else { Ok(()) }
+    if has_failed { Err(Failure::Reported) } else { Ok(()) }
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::BrokenPipe => Self::NobodyReads,
+            io::ErrorKind::BrokenPipe => Self::BrokenPipe,
             _ => Self::Other(error.to_string()),
         }
     }
@@ -194,14 +194,14 @@ mod tests {
     #[test]
     fn server_errors_match_kubectl_format() {
         let status = |reason: &str, causes: Value| {
-            Status::of(&json!({
+            Status::from_json(&json!({
                 "kind": "Status", "code": 422, "reason": reason, "message": "all of it",
                 "details": {"kind": "Pod", "name": "web", "causes": causes},
             }))
         };
         assert_eq!(status("NotFound", json!([])).line(), "Error from server (NotFound): all of it");
         assert_eq!(
-            Status::unexplained(502, " ").line(),
+            Status::from_http(502, " ").line(),
             "Error from server: the server responded with HTTP status 502"
         );
         let one = json!([{"field": "spec.a", "message": "Required value"}]);
@@ -209,8 +209,8 @@ mod tests {
         let two =
             json!([{"field": "a", "message": "x"}, {"field": "b", "message": "y"}, {"field": "a", "message": "x"}]);
         assert_eq!(status("Invalid", two).line(), "The Pod \"web\" is invalid: \n* a: x\n* b: y");
-        let doing = Failure::Server(Box::new(status("BadRequest", json!([])))).when("error when creating \"p\"".into());
-        let Failure::Server(doing) = doing else { panic!("expected a server failure") };
-        assert_eq!(doing.line(), "Error from server (BadRequest): error when creating \"p\": all of it");
+        let context = Failure::Server(Box::new(status("BadRequest", json!([])))).with_context("error when creating \"p\"".into());
+        let Failure::Server(context) = context else { panic!("expected a server failure") };
+        assert_eq!(context.line(), "Error from server (BadRequest): error when creating \"p\": all of it");
     }
 }

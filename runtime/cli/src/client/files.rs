@@ -13,7 +13,7 @@ use super::target::{Namespace, Target};
 use crate::{check, manifest};
 
 /// Extensions of the files that are read from a directory. Other files are ignored.
-const ENDINGS: [&str; 3] = ["json", "yaml", "yml"];
+const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
 
 /// Flags that select manifest files.
 #[derive(Args, Clone, Debug, Default)]
@@ -28,15 +28,15 @@ pub(crate) struct Files {
 
 /// An object read from a manifest.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct ManifestObject {
     file: String,
     pub(crate) written: Written,
 }
 
 /// An object read from a manifest, with its resource and namespace on the server.
 #[derive(Clone, Debug)]
-pub(crate) struct Placed {
-    pub(crate) found: Found,
+pub(crate) struct ResolvedObject {
+    pub(crate) found: ManifestObject,
     pub(crate) target: Target,
     pub(crate) namespace: Option<String>,
 }
@@ -48,22 +48,22 @@ impl Files {
     }
 
     /// Returns the objects in the files, without validating them.
-    pub(crate) fn objects(&self) -> Result<Vec<Found>, Failure> {
+    pub(crate) fn objects(&self) -> Result<Vec<ManifestObject>, Failure> {
         self.read(false).map(|(objects, _)| objects)
     }
 
     /// Returns the objects in the files if they pass client-side validation.
     ///
     /// Prints all problems. The warnings are also returned, formatted as the server would send them.
-    pub(crate) fn checked(&self) -> Result<(Vec<Found>, Vec<String>), Failure> {
+    pub(crate) fn checked(&self) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
         self.read(true)
     }
 
-    fn read(&self, checks: bool) -> Result<(Vec<Found>, Vec<String>), Failure> {
+    fn read(&self, validate: bool) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
         let (mut objects, mut warnings, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for path in self.paths()? {
             let file = path.display().to_string();
-            let text = match manifest::text_of(&path) {
+            let text = match manifest::read_text(&path) {
                 Ok(text) => text,
                 Err(message) => {
                     errors.push(Problem { file, document: 1, line: None, path: String::new(), message });
@@ -71,7 +71,7 @@ impl Files {
                 }
             };
             match husk_api::written(&text, &file) {
-                Ok(written) if checks => {
+                Ok(written) if validate => {
                     // An empty file is not an error, since other files may contain objects.
                     if !written.is_empty() {
                         let checked = husk_api::check_with_others(&text, &file);
@@ -80,22 +80,22 @@ impl Files {
                     }
                     for mut written in written {
                         errors.extend(images::make_absolute(&mut written, &path, &file));
-                        objects.push(Found { file: file.clone(), written });
+                        objects.push(ManifestObject { file: file.clone(), written });
                     }
                 }
-                Ok(written) => objects.extend(written.into_iter().map(|written| Found { file: file.clone(), written })),
+                Ok(written) => objects.extend(written.into_iter().map(|written| ManifestObject { file: file.clone(), written })),
                 Err(found) => errors.extend(found),
             }
         }
         check::problems(&warnings, &errors);
         if !errors.is_empty() {
-            return Err(Failure::Told);
+            return Err(Failure::Reported);
         }
         if objects.is_empty() {
             return Err(Failure::other("no objects passed: the files given with -f contain none"));
         }
-        let told = warnings.into_iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect();
-        Ok((objects, told))
+        let server_warnings = warnings.into_iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect();
+        Ok((objects, server_warnings))
     }
 
     fn paths(&self) -> Result<Vec<PathBuf>, Failure> {
@@ -106,7 +106,7 @@ impl Files {
                 return Err(Failure::Other(message));
             }
             if path.is_dir() {
-                self.folder(path, &mut paths)?;
+                self.collect_dir(path, &mut paths)?;
             } else {
                 paths.push(path.clone());
             }
@@ -114,18 +114,18 @@ impl Files {
         Ok(paths)
     }
 
-    fn folder(&self, folder: &Path, paths: &mut Vec<PathBuf>) -> Result<(), Failure> {
+    fn collect_dir(&self, folder: &Path, paths: &mut Vec<PathBuf>) -> Result<(), Failure> {
         let failed = |error: std::io::Error| Failure::Other(format!("{}: {error}", folder.display()));
         let mut entries = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(failed)?;
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             let path = entry.path();
             // Symlinks to directories are not followed, because they may form a cycle.
-            let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-            if is_folder && self.recursive {
-                self.folder(&path, paths)?;
-            } else if !is_folder && ENDINGS.contains(&ending) {
+            let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+            if is_dir && self.recursive {
+                self.collect_dir(&path, paths)?;
+            } else if !is_dir && EXTENSIONS.contains(&extension) {
                 paths.push(path);
             }
         }
@@ -138,37 +138,37 @@ impl Files {
         resources: &Resources,
         namespace: &Namespace,
     ) -> Result<Vec<(Target, Option<String>)>, Failure> {
-        let placed = |found: Found| found.placed(resources, namespace);
+        let placed = |found: ManifestObject| found.placed(resources, namespace);
         let placed = self.objects()?.into_iter().map(placed).collect::<Result<Vec<_>, _>>()?;
         Ok(placed.into_iter().map(|placed| (placed.target, placed.namespace)).collect())
     }
 }
 
-impl Found {
+impl ManifestObject {
     /// Resolves the object's resource and namespace on the server.
-    pub(crate) fn placed(self, resources: &Resources, namespace: &Namespace) -> Result<Placed, Failure> {
+    pub(crate) fn placed(self, resources: &Resources, namespace: &Namespace) -> Result<ResolvedObject, Failure> {
         let json = &self.written.json;
         let (version, kind, name) = (text(&json["apiVersion"]), text(&json["kind"]), name_of(json));
-        let own = json["metadata"]["namespace"].as_str().filter(|own| !own.is_empty());
-        let Some(resource) = resources.of_kind(version, kind) else {
+        let object_namespace = json["metadata"]["namespace"].as_str().filter(|object_namespace| !object_namespace.is_empty());
+        let Some(resource) = resources.by_kind(version, kind) else {
             return Err(Failure::Other(format!(
                 "resource mapping not found for name: {name:?} namespace: {:?} from {:?}: no matches for kind {kind:?} in version {version:?}\n{}",
-                own.unwrap_or_default(),
+                object_namespace.unwrap_or_default(),
                 self.file,
                 self.alternatives(resources)
             )));
         };
-        if let (Some(own), Some(asked)) = (own, &namespace.namespace)
-            && own != asked
+        if let (Some(object_namespace), Some(requested)) = (object_namespace, &namespace.namespace)
+            && object_namespace != requested
             && resource.is_namespaced
         {
             return Err(Failure::Other(format!(
-                "the namespace from the provided object {own:?} does not match the namespace {asked:?}. You must pass '--namespace={own}' to perform this operation."
+                "the namespace from the provided object {object_namespace:?} does not match the namespace {requested:?}. You must pass '--namespace={object_namespace}' to perform this operation."
             )));
         }
-        let namespace = resource.is_namespaced.then(|| own.unwrap_or(namespace.name()).to_owned());
+        let namespace = resource.is_namespaced.then(|| object_namespace.unwrap_or(namespace.name()).to_owned());
         let name = Some(name.to_owned()).filter(|name| !name.is_empty());
-        Ok(Placed { target: Target { resource, name }, namespace, found: self })
+        Ok(ResolvedObject { target: Target { resource, name }, namespace, found: self })
     }
 
     /// Lists the versions or kinds that the agent does serve, for an error message.
@@ -191,20 +191,20 @@ impl Found {
     }
 
     /// Adds the file to a server error. Field errors are printed with their line numbers.
-    pub(crate) fn explain(&self, error: Failure, doing: &str) -> Failure {
+    pub(crate) fn explain(&self, error: Failure, operation: &str) -> Failure {
         match error {
             Failure::Server(status) if status.reason == "Invalid" && !status.causes.is_empty() => {
                 let problem = |cause: Cause| self.written.problem(&self.file, &cause.field, cause.message);
                 let problems: Vec<Problem> = status.causes.into_iter().map(problem).collect();
                 check::problems(&[], &problems);
-                Failure::Told
+                Failure::Reported
             }
-            error => error.when(format!("error when {doing} {:?}", self.file)),
+            error => error.with_context(format!("error when {operation} {:?}", self.file)),
         }
     }
 }
 
-impl Placed {
+impl ResolvedObject {
     /// Returns `TYPE/NAME` for an object returned by the server.
     pub(crate) fn named(&self, object: &serde_json::Value) -> String {
         named(&self.target.resource, name_of(object))

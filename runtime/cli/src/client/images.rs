@@ -13,20 +13,20 @@ const PODS: [&str; 2] = ["/spec", "/spec/template/spec"];
 
 /// Resolves relative image paths against the manifest's directory. Returns a problem for each path that does not exist.
 pub(crate) fn make_absolute(written: &mut Written, manifest: &Path, file: &str) -> Vec<Problem> {
-    let folder = manifest.parent().unwrap_or(Path::new(""));
+    let dir = manifest.parent().unwrap_or(Path::new(""));
     let mut missing = Vec::new();
-    for place in PODS {
-        let path = place[1..].replace('/', ".");
-        let Some(spec) = written.json.pointer_mut(place) else { continue };
+    for pointer in PODS {
+        let path = pointer[1..].replace('/', ".");
+        let Some(spec) = written.json.pointer_mut(pointer) else { continue };
         for list in CONTAINERS {
             for (index, container) in items(spec, list).enumerate() {
-                if let Some(wanted) = container.get_mut("image").and_then(|image| absolute(image, folder)) {
+                if let Some(wanted) = container.get_mut("image").and_then(|image| absolute(image, dir)) {
                     missing.push((format!("{path}.{list}[{index}].image"), wanted));
                 }
             }
         }
         for (index, volume) in items(spec, "volumes").enumerate() {
-            if let Some(wanted) = volume.pointer_mut("/image/reference").and_then(|image| absolute(image, folder)) {
+            if let Some(wanted) = volume.pointer_mut("/image/reference").and_then(|image| absolute(image, dir)) {
                 missing.push((format!("{path}.volumes[{index}].image.reference"), wanted));
             }
         }
@@ -39,9 +39,9 @@ pub(crate) fn make_absolute(written: &mut Written, manifest: &Path, file: &str) 
 }
 
 /// Makes a relative image path absolute in place. Returns the path if it does not exist.
-fn absolute(image: &mut Value, folder: &Path) -> Option<String> {
+fn absolute(image: &mut Value, dir: &Path) -> Option<String> {
     let name = image.as_str().filter(|name| ImageTable::is_path(name) && !Path::new(name).is_absolute())?;
-    let path = folder.join(name);
+    let path = dir.join(name);
     match path.canonicalize() {
         Ok(path) => {
             *image = path.display().to_string().into();

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::connection::{Agent, Ask, Connection};
+use super::connection::{Agent, ApiRequest, Connection};
 use super::containers;
 use super::duration::DurationArg;
 use super::exec::path;
@@ -17,7 +17,7 @@ use super::stream::Lines;
 use super::target::{Namespace, Selectors, pod_named};
 
 /// Default of `--tail` when pods are chosen by a selector.
-const TAIL_OF_MANY: i64 = 10;
+const SELECTOR_TAIL: i64 = 10;
 const ALL: i64 = -1;
 
 /// Arguments of `husk logs`.
@@ -85,9 +85,9 @@ impl Logs {
         let agent = self.connection.agent();
         let namespace = self.namespace.name();
         let pods = match &self.pod {
-            Some(word) => {
-                let name = pod_named(&agent, word).await?;
-                let pod = agent.find(Ask::get(path(namespace, &name, ""))).await?;
+            Some(arg) => {
+                let name = pod_named(&agent, arg).await?;
+                let pod = agent.find(ApiRequest::get(path(namespace, &name, ""))).await?;
                 vec![pod.ok_or_else(|| {
                     Failure::Other(format!(
                         "error from server (NotFound): pods {name:?} not found in namespace {namespace:?}"
@@ -95,8 +95,8 @@ impl Logs {
                 })?]
             }
             None => {
-                let ask = Ask::get(format!("/api/v1/namespaces/{}/pods", super::query::encoded(namespace)));
-                let list = agent.json(ask.query(self.selectors.query())).await?;
+                let request = ApiRequest::get(format!("/api/v1/namespaces/{}/pods", super::query::encoded(namespace)));
+                let list = agent.json(request.query(self.selectors.query())).await?;
                 items(&list["items"]).to_vec()
             }
         };
@@ -105,7 +105,7 @@ impl Logs {
         }
         let mut logs = Vec::new();
         for pod in &pods {
-            logs.extend(self.of_pod(pod)?);
+            logs.extend(self.logs_for_pod(pod)?);
         }
         if !self.follow {
             for log in &logs {
@@ -143,7 +143,7 @@ impl Logs {
         Ok(())
     }
 
-    fn of_pod(&self, pod: &Value) -> Result<Vec<Log>, Failure> {
+    fn logs_for_pod(&self, pod: &Value) -> Result<Vec<Log>, Failure> {
         let name = name_of(pod);
         let log = |container: &str| Log { pod: name.to_owned(), container: container.to_owned() };
         if self.all_containers {
@@ -158,8 +158,8 @@ impl Logs {
     }
 
     async fn copy(&self, agent: &Agent, log: &Log) -> Result<(), Failure> {
-        let is_many = self.selectors.selector.is_some();
-        let tail = self.tail.unwrap_or(if is_many { TAIL_OF_MANY } else { ALL });
+        let has_selector = self.selectors.selector.is_some();
+        let tail = self.tail.unwrap_or(if has_selector { SELECTOR_TAIL } else { ALL });
         let query = Query::default()
             .with("container", &log.container)
             .flag("follow", self.follow)
@@ -169,9 +169,9 @@ impl Logs {
             .maybe("sinceSeconds", self.since.map(DurationArg::seconds))
             .maybe("sinceTime", self.since_time.as_deref())
             .maybe("limitBytes", self.limit_bytes);
-        let ask = Ask::get(path(self.namespace.name(), &log.pod, "log")).query(query).accept("*/*");
-        if self.prefix || (self.follow && is_many) || self.all_containers {
-            let mut lines = Lines::of(agent, ask).await?;
+        let request = ApiRequest::get(path(self.namespace.name(), &log.pod, "log")).query(query).accept("*/*");
+        if self.prefix || (self.follow && has_selector) || self.all_containers {
+            let mut lines = Lines::open(agent, request).await?;
             // Copy whole lines, so that output from several logs is not interleaved within a line.
             while let Some(line) = lines.next().await? {
                 let prefix = if self.prefix { format!("[pod/{}/{}] ", log.pod, log.container) } else { String::new() };
@@ -180,7 +180,7 @@ impl Logs {
             }
             return Ok(());
         }
-        let mut body = agent.open(ask).await?.into_body();
+        let mut body = agent.open(request).await?.into_body();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| Failure::Other(format!("the agent closed the connection: {error}")))?;
             if let Ok(data) = frame.into_data() {

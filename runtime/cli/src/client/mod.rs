@@ -3,7 +3,7 @@
 //! Each subcommand has its own file. [`connection`] is the HTTP client, and [`output`] and [`table`] format the output.
 
 mod apply;
-mod choice;
+mod resource_args;
 mod connection;
 mod containers;
 mod create;
@@ -17,7 +17,7 @@ mod failure;
 mod files;
 mod follow;
 mod get;
-mod happenings;
+mod event_time;
 mod help;
 mod images;
 mod jsonpath;
@@ -47,7 +47,7 @@ use self::failure::Failure;
 
 /// Subcommands that use the agent's API.
 #[derive(Subcommand, Debug)]
-pub(crate) enum Verb {
+pub(crate) enum ClientCommand {
     /// List or show objects: pods, configmaps, events, …
     #[command(after_help = help::GET)]
     Get(get::Get),
@@ -84,7 +84,7 @@ pub(crate) enum Verb {
     /// Show a pod's history as a table or a diagram
     #[command(after_help = help::TIMELINE)]
     #[cfg(feature = "tools")]
-    Timeline(timeline::Show),
+    Timeline(timeline::TimelineArgs),
     /// Show the resource usage of pods or the node
     #[command(after_help = help::TOP)]
     Top(top::Top),
@@ -102,7 +102,7 @@ pub(crate) enum Verb {
     Version(version::Version),
 }
 
-impl Verb {
+impl ClientCommand {
     /// Runs the subcommand and prints any error.
     pub(crate) fn run(self) -> ExitCode {
         Self::finish(self.done())
@@ -112,11 +112,11 @@ impl Verb {
     #[cfg(feature = "mcu")]
     pub(crate) fn run_on(self, device: &husk_mcu_host::Address) -> ExitCode {
         Self::finish(async {
-            let proxy = husk_mcu_host::Proxy::open(device).await.map_err(connection::of_board)?;
+            let proxy = husk_mcu_host::Proxy::open(device).await.map_err(connection::board_failure)?;
             let proxy = connection::BOARD.get_or_init(|| proxy);
             tokio::select! {
                 done = self.done() => done,
-                error = proxy.follow() => Err(connection::of_board(error)),
+                error = proxy.follow() => Err(connection::board_failure(error)),
             }
         })
     }
@@ -128,10 +128,10 @@ impl Verb {
             Err(error) => Err(Failure::from(error)),
         };
         let Err(failure) = done else { return ExitCode::SUCCESS };
-        failure.tell();
+        failure.report();
         match failure {
             Failure::Exit(code) => ExitCode::from(code),
-            Failure::NobodyReads => ExitCode::SUCCESS,
+            Failure::BrokenPipe => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
         }
     }

@@ -13,7 +13,7 @@ use super::table::{Columns, cell};
 
 /// An output format, as selected with `-o`.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     /// The table rendered by the server.
     Table {
         /// Whether to include the columns of `-o wide`.
@@ -31,12 +31,12 @@ pub(crate) enum Form {
     Columns(Vec<(String, JsonPath)>),
 }
 
-impl Form {
+impl OutputFormat {
     /// Parses the value of `-o`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let template = text.split_once('=').filter(|(form, _)| ["jsonpath", "custom-columns"].contains(form));
-        if let Some((form, template)) = template {
-            return match form {
+        let template = text.split_once('=').filter(|(format, _)| ["jsonpath", "custom-columns"].contains(format));
+        if let Some((format, template)) = template {
+            return match format {
                 "jsonpath" => JsonPath::parse(template).map(Self::JsonPath),
                 _ => columns(template).map(Self::Columns),
             };
@@ -72,7 +72,7 @@ fn columns(text: &str) -> Result<Vec<(String, JsonPath)>, String> {
 /// Prints objects in any format other than the server's table.
 #[derive(Debug)]
 pub(crate) struct Printer {
-    form: Form,
+    format: OutputFormat,
     keeps_managed_fields: bool,
     has_headings: bool,
     written: usize,
@@ -81,13 +81,13 @@ pub(crate) struct Printer {
 
 impl Printer {
     /// Creates a printer for the given format.
-    pub(crate) fn new(form: Form) -> Self {
-        Self { form, keeps_managed_fields: false, has_headings: true, written: 0, table: Columns::default() }
+    pub(crate) fn new(format: OutputFormat) -> Self {
+        Self { format, keeps_managed_fields: false, has_headings: true, written: 0, table: Columns::default() }
     }
 
     /// Sets whether column headings are omitted.
-    pub(crate) fn no_headers(mut self, is_without: bool) -> Self {
-        self.has_headings = !is_without;
+    pub(crate) fn no_headers(mut self, omit: bool) -> Self {
+        self.has_headings = !omit;
         self
     }
 
@@ -99,39 +99,39 @@ impl Printer {
 
     /// Writes several objects as one list.
     pub(crate) fn list(&mut self, objects: Vec<(Value, &Resource)>) -> Result<(), Failure> {
-        if let Form::Columns(columns) = &self.form {
+        if let OutputFormat::Columns(columns) = &self.format {
             let rows = objects.iter().map(|(object, _)| row(columns, object)).collect();
             return self.rows(rows);
         }
-        if self.form == Form::Name {
+        if self.format == OutputFormat::Name {
             return objects.iter().try_for_each(|(object, resource)| self.object(object, resource));
         }
         let items: Vec<Value> = objects.iter().map(|(object, _)| self.shown(object)).collect();
-        self.whole(&json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items}))
+        self.write_document(&json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items}))
     }
 
     /// Writes an object.
     pub(crate) fn object(&mut self, object: &Value, resource: &Resource) -> Result<(), Failure> {
-        match &self.form {
-            Form::Columns(columns) => {
+        match &self.format {
+            OutputFormat::Columns(columns) => {
                 let rows = vec![row(columns, object)];
                 self.rows(rows)
             }
-            Form::Name => line(format_args!("{}/{}", resource.prefix(), name_of(object))),
-            _ => self.whole(&self.shown(object)),
+            OutputFormat::Name => line(format_args!("{}/{}", resource.prefix(), name_of(object))),
+            _ => self.write_document(&self.shown(object)),
         }
     }
 
     /// Writes a watch event. Formats other than JSON and YAML show only the object.
-    pub(crate) fn event(&mut self, happened: &str, object: &Value, resource: &Resource) -> Result<(), Failure> {
-        match self.form {
-            Form::Json | Form::Yaml => self.whole(&json!({"type": happened, "object": self.shown(object)})),
+    pub(crate) fn event(&mut self, event_type: &str, object: &Value, resource: &Resource) -> Result<(), Failure> {
+        match self.format {
+            OutputFormat::Json | OutputFormat::Yaml => self.write_document(&json!({"type": event_type, "object": self.shown(object)})),
             _ => self.object(object, resource),
         }
     }
 
     fn rows(&mut self, mut rows: Vec<Vec<String>>) -> Result<(), Failure> {
-        if let Form::Columns(columns) = &self.form
+        if let OutputFormat::Columns(columns) = &self.format
             && self.written == 0
             && self.has_headings
         {
@@ -151,11 +151,11 @@ impl Printer {
         shown
     }
 
-    fn whole(&mut self, value: &Value) -> Result<(), Failure> {
-        let text = match &self.form {
-            Form::Json => pretty(value)?,
+    fn write_document(&mut self, value: &Value) -> Result<(), Failure> {
+        let text = match &self.format {
+            OutputFormat::Json => pretty(value)?,
             // Do not append a newline: the template controls them.
-            Form::JsonPath(template) => return bytes(template.render(value).as_bytes()),
+            OutputFormat::JsonPath(template) => return bytes(template.render(value).as_bytes()),
             _ if self.written > 0 => format!("---\n{}", yaml(value)?),
             _ => yaml(value)?,
         };
@@ -166,7 +166,7 @@ impl Printer {
 
 fn row(columns: &[(String, JsonPath)], object: &Value) -> Vec<String> {
     let shown = |(_, path): &(String, JsonPath)| {
-        let found: Vec<String> = path.find(object).into_iter().map(jsonpath::shown).collect();
+        let found: Vec<String> = path.find(object).into_iter().map(jsonpath::display_value).collect();
         if found.is_empty() { "<none>".to_owned() } else { cell(&found.join(",")) }
     };
     columns.iter().map(shown).collect()

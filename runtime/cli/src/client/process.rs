@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::connection::{Agent, refusal};
+use super::connection::{Agent, failure_from_response};
 use super::failure::{Failure, Status};
 use super::output;
 use super::query::Query;
@@ -34,11 +34,11 @@ const CLOSE: u8 = 255;
 /// Exit code after SIGTERM, by shell convention.
 const TERMINATED: u8 = 128 + 15;
 /// Maximum number of pings queued for a pong.
-const PINGS: usize = 4;
+const MAX_PENDING_PINGS: usize = 4;
 
 /// The streams that the user connects to the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Manner {
+pub(crate) struct StreamOptions {
     /// Whether standard input is forwarded to the process.
     pub(crate) stdin: bool,
     /// Whether the process has a TTY.
@@ -51,18 +51,18 @@ const CONTAINER_ID: &str = "husk-container-id";
 /// Connects to a process and relays its streams. A non-zero exit code is returned as a failure.
 ///
 /// Returns the `containerID` if the process is a container's main process.
-pub(crate) async fn converse(
+pub(crate) async fn stream_process(
     agent: &Agent,
     path: &str,
     query: Query,
-    manner: Manner,
+    options: StreamOptions,
 ) -> Result<Option<String>, Failure> {
     let query = query
-        .flag("stdin", manner.stdin)
+        .flag("stdin", options.stdin)
         .with("stdout", true)
         // A TTY merges stderr into stdout.
-        .flag("stderr", !manner.tty)
-        .flag("tty", manner.tty);
+        .flag("stderr", !options.tty)
+        .flag("tty", options.tty);
     let request = Request::builder()
         .uri(format!("{path}{query}"))
         .header(HOST, "localhost")
@@ -75,12 +75,12 @@ pub(crate) async fn converse(
         .map_err(Failure::other)?;
     let mut response = agent.send(request).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(refusal(response).await);
+        return Err(failure_from_response(response).await);
     }
     let container_id = response.headers().get(CONTAINER_ID).and_then(|id| id.to_str().ok()).map(str::to_owned);
     let connection = hyper::upgrade::on(&mut response).await.map_err(Failure::other)?;
-    let raw_mode = if manner.tty && manner.stdin { RawMode::enter() } else { None };
-    let status = carry(TokioIo::new(connection), manner).await;
+    let raw_mode = if options.tty && options.stdin { RawMode::enter() } else { None };
+    let status = relay(TokioIo::new(connection), options).await;
     // Leave raw mode first, so that newlines in further output return to the first column.
     drop(raw_mode);
     exit(&status?)?;
@@ -88,19 +88,19 @@ pub(crate) async fn converse(
 }
 
 /// Relays data in both directions until the process exits, and returns its `Status`.
-async fn carry<C: AsyncRead + AsyncWrite + Send>(connection: C, manner: Manner) -> Result<Value, Failure> {
+async fn relay<C: AsyncRead + AsyncWrite + Send>(connection: C, options: StreamOptions) -> Result<Value, Failure> {
     let (reader, writer) = tokio::io::split(connection);
     let (reader, writer) = (Reader::new(reader, Role::Client).await, Writer::new(writer, Role::Client).await);
-    let (pings, pongs) = mpsc::channel(PINGS);
-    let input = if manner.stdin { Some(stdin()?) } else { None };
+    let (pings, pongs) = mpsc::channel(MAX_PENDING_PINGS);
+    let input = if options.stdin { Some(stdin()?) } else { None };
     // Handle SIGTERM, so that the terminal is restored before exiting.
-    let mut ending = signal(SignalKind::terminate())?;
+    let mut sigterm = signal(SignalKind::terminate())?;
     tokio::select! {
         status = receive(reader, pings) => status,
         // A send error is ignored: the process may exit before its input ends, and its output must still be read.
         // `receive` detects a broken connection.
-        Ok(never) = send(writer, input, pongs, manner.tty) => match never {},
-        Some(()) = ending.recv() => Err(Failure::Exit(TERMINATED)),
+        Ok(never) = send(writer, input, pongs, options.tty) => match never {},
+        Some(()) = sigterm.recv() => Err(Failure::Exit(TERMINATED)),
     }
 }
 
@@ -150,7 +150,7 @@ async fn send(
     }
     loop {
         tokio::select! {
-            piece = async { input.as_mut()?.recv().await }, if input.is_some() => match piece {
+            chunk = async { input.as_mut()?.recv().await }, if input.is_some() => match chunk {
                 Some(bytes) => writer.channel(STDIN, &bytes).await?,
                 None => {
                     input = None;
@@ -173,7 +173,7 @@ fn exit(status: &Value) -> Result<(), Failure> {
     if status["status"] == "Success" {
         return Ok(());
     }
-    let status = Status::of(status);
+    let status = Status::from_json(status);
     let code =
         status.causes.iter().find(|cause| cause.reason == "ExitCode").and_then(|cause| cause.message.parse().ok());
     match code {
@@ -203,6 +203,6 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(20)).await;
             server.write_all(&[0x82, 2, ERROR, b'4']).await
         });
-        assert_eq!(carry(join(from, to), Manner { stdin: false, tty: false }).await.expect("a status"), 4);
+        assert_eq!(relay(join(from, to), StreamOptions { stdin: false, tty: false }).await.expect("a status"), 4);
     }
 }

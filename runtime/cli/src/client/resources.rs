@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::connection::{Agent, Ask};
+use super::connection::{Agent, ApiRequest};
 use super::failure::Failure;
 use super::query::encoded;
 
@@ -58,13 +58,13 @@ impl Resource {
         format!("{}/{}", self.collection(Some(namespace)), encoded(name))
     }
 
-    fn is_called(&self, name: &str) -> bool {
+    fn has_name(&self, name: &str) -> bool {
         let (name, group) = name.split_once('.').map_or((name, None), |(name, group)| (name, Some(group)));
-        let fits = group.is_none_or(|group| {
+        let group_matches = group.is_none_or(|group| {
             group == self.group || group.trim_end_matches('.') == self.version || group == self.group_and_version()
         });
         let names = [&self.plural, &self.singular, &self.kind.to_lowercase()];
-        fits && (names.contains(&&name.to_owned()) || self.short_names.iter().any(|short| short == name))
+        group_matches && (names.contains(&&name.to_owned()) || self.short_names.iter().any(|short| short == name))
     }
 
     fn group_and_version(&self) -> String {
@@ -78,10 +78,10 @@ pub(crate) struct Resources(Vec<Arc<Resource>>);
 
 impl Resources {
     /// Fetches the resources through aggregated discovery.
-    pub(crate) async fn of(agent: &Agent) -> Result<Self, Failure> {
+    pub(crate) async fn discover(agent: &Agent) -> Result<Self, Failure> {
         let mut all = Vec::new();
         for path in ["/api", "/apis"] {
-            let list = agent.json(Ask::get(path).accept(AGGREGATED)).await?;
+            let list = agent.json(ApiRequest::get(path).accept(AGGREGATED)).await?;
             for group in items(&list["items"]) {
                 for version in items(&group["versions"]) {
                     let resources = items(&version["resources"]);
@@ -93,13 +93,13 @@ impl Resources {
     }
 
     /// Resolves a name to one resource, or to all resources of a category.
-    pub(crate) fn called(&self, word: &str) -> Result<Vec<Arc<Resource>>, Failure> {
+    pub(crate) fn resolve(&self, word: &str) -> Result<Vec<Arc<Resource>>, Failure> {
         let name = word.to_lowercase();
-        if let Some(found) = self.0.iter().find(|resource| resource.is_called(&name)) {
+        if let Some(found) = self.0.iter().find(|resource| resource.has_name(&name)) {
             return Ok(vec![found.clone()]);
         }
-        let of_category = |resource: &&Arc<Resource>| resource.categories.contains(&name);
-        let found: Vec<_> = self.0.iter().filter(of_category).cloned().collect();
+        let in_category = |resource: &&Arc<Resource>| resource.categories.contains(&name);
+        let found: Vec<_> = self.0.iter().filter(in_category).cloned().collect();
         if found.is_empty() {
             return Err(Failure::Other(format!("the server doesn't have a resource type {word:?}")));
         }
@@ -107,7 +107,7 @@ impl Resources {
     }
 
     /// Returns the resource for an API version and kind.
-    pub(crate) fn of_kind(&self, api_version: &str, kind: &str) -> Option<Arc<Resource>> {
+    pub(crate) fn by_kind(&self, api_version: &str, kind: &str) -> Option<Arc<Resource>> {
         self.0.iter().find(|resource| resource.kind == kind && resource.api_version() == api_version).cloned()
     }
 
@@ -157,10 +157,10 @@ mod tests {
         assert_eq!(budgets.object("a b", "c"), "/apis/policy/v1/namespaces/a%20b/poddisruptionbudgets/c");
         let all = Resources(vec![Arc::new(budgets)]);
         for name in ["pdb", "PodDisruptionBudget", "poddisruptionbudgets.policy", "poddisruptionbudgets.v1.policy"] {
-            assert!(all.called(name).is_ok(), "{name}");
+            assert!(all.resolve(name).is_ok(), "{name}");
         }
         for name in ["pd", "pdb.apps", ""] {
-            assert!(all.called(name).is_err(), "{name}");
+            assert!(all.resolve(name).is_err(), "{name}");
         }
     }
 }

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use super::connection::{Agent, Ask};
+use super::connection::{Agent, ApiRequest};
 use super::failure::{Failure, Status};
 
 /// Reads a response body line by line.
@@ -19,8 +19,8 @@ pub(crate) struct Lines {
 
 impl Lines {
     /// Sends a request and reads its response by lines.
-    pub(crate) async fn of(agent: &Agent, ask: Ask<'_>) -> Result<Self, Failure> {
-        let body = agent.open(ask).await?.into_body();
+    pub(crate) async fn open(agent: &Agent, request: ApiRequest<'_>) -> Result<Self, Failure> {
+        let body = agent.open(request).await?.into_body();
         Ok(Self { body, buffer: BytesMut::new(), searched: 0 })
     }
 
@@ -53,7 +53,7 @@ impl Lines {
 
 /// Type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Happened {
+pub(crate) enum WatchEventType {
     Added,
     Modified,
     Deleted,
@@ -61,9 +61,9 @@ pub(crate) enum Happened {
     Bookmark,
 }
 
-impl Happened {
+impl WatchEventType {
     /// Returns the name used in the watch protocol.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Added => "ADDED",
             Self::Modified => "MODIFIED",
@@ -79,22 +79,22 @@ pub(crate) struct Watch(Lines);
 
 impl Watch {
     /// Starts a watch.
-    pub(crate) async fn begin(agent: &Agent, mut ask: Ask<'_>) -> Result<Self, Failure> {
-        ask.query = ask.query.with("watch", true);
-        Lines::of(agent, ask).await.map(Self)
+    pub(crate) async fn start(agent: &Agent, mut request: ApiRequest<'_>) -> Result<Self, Failure> {
+        request.query = request.query.with("watch", true);
+        Lines::open(agent, request).await.map(Self)
     }
 
     /// Returns the next event, or `None` when the server ends the watch.
-    pub(crate) async fn next(&mut self) -> Result<Option<(Happened, Value)>, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(WatchEventType, Value)>, Failure> {
         let Some(line) = self.0.next().await? else { return Ok(None) };
         let mut event: Value = serde_json::from_slice(&line).map_err(Failure::other)?;
-        let happened = match event["type"].as_str() {
-            Some("ADDED") => Happened::Added,
-            Some("MODIFIED") => Happened::Modified,
-            Some("DELETED") => Happened::Deleted,
-            Some("BOOKMARK") => Happened::Bookmark,
-            _ => return Err(Failure::Server(Box::new(Status::of(&event["object"])))),
+        let event_type = match event["type"].as_str() {
+            Some("ADDED") => WatchEventType::Added,
+            Some("MODIFIED") => WatchEventType::Modified,
+            Some("DELETED") => WatchEventType::Deleted,
+            Some("BOOKMARK") => WatchEventType::Bookmark,
+            _ => return Err(Failure::Server(Box::new(Status::from_json(&event["object"])))),
         };
-        Ok(Some((happened, event["object"].take())))
+        Ok(Some((event_type, event["object"].take())))
     }
 }

@@ -6,7 +6,7 @@ use super::output::line;
 /// Number of spaces between two columns.
 const PADDING: usize = 3;
 /// Minimum column width, including padding.
-const NARROWEST: usize = 6;
+const MIN_WIDTH: usize = 6;
 
 /// Writes aligned rows. Columns never shrink, so rows written later line up with earlier ones.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Columns {
                 let width = cell.chars().count() + PADDING;
                 match self.widths.get_mut(column) {
                     Some(known) => *known = width.max(*known),
-                    None => self.widths.push(width.max(NARROWEST)),
+                    None => self.widths.push(width.max(MIN_WIDTH)),
                 }
             }
         }

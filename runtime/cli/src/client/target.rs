@@ -5,7 +5,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::Value;
 
-use super::connection::{Agent, Ask};
+use super::connection::{Agent, ApiRequest};
 use super::failure::Failure;
 use super::output::name_of;
 use super::query::Query;
@@ -69,22 +69,22 @@ impl Target {
 }
 
 /// Parses the resource arguments of a command line.
-pub(crate) fn targets(resources: &Resources, words: &[String]) -> Result<Vec<Target>, Failure> {
-    let Some((first, names)) = words.split_first() else {
+pub(crate) fn targets(resources: &Resources, args: &[String]) -> Result<Vec<Target>, Failure> {
+    let Some((first, names)) = args.split_first() else {
         return Err(Failure::other("Required resource not specified: name one, as in `pods` or `pod/web`"));
     };
-    let is_slashed = |word: &String| word.contains('/');
-    if words.iter().all(is_slashed) {
-        return words.iter().map(|word| slashed(resources, word)).collect();
+    let has_slash = |word: &String| word.contains('/');
+    if args.iter().all(has_slash) {
+        return args.iter().map(|word| parse_type_and_name(resources, word)).collect();
     }
-    if words.iter().any(is_slashed) {
+    if args.iter().any(has_slash) {
         return Err(Failure::other(
             "there is no need to specify a resource type as a separate argument when passing arguments in resource/name form (e.g. 'husk get resource/<resource_name>' instead of 'husk get resource resource/<resource_name>'",
         ));
     }
     let mut targets = Vec::new();
     for word in first.split(',') {
-        for resource in resources.called(word)? {
+        for resource in resources.resolve(word)? {
             if names.is_empty() {
                 targets.push(Target { resource, name: None });
             } else {
@@ -97,7 +97,7 @@ pub(crate) fn targets(resources: &Resources, words: &[String]) -> Result<Vec<Tar
 }
 
 /// Parses a `TYPE/NAME` argument.
-fn slashed(resources: &Resources, word: &str) -> Result<Target, Failure> {
+fn parse_type_and_name(resources: &Resources, word: &str) -> Result<Target, Failure> {
     let malformed = || {
         Failure::Other(format!("arguments in resource/name form must have a single resource and name, not {word:?}"))
     };
@@ -107,7 +107,7 @@ fn slashed(resources: &Resources, word: &str) -> Result<Target, Failure> {
     if kind.is_empty() || name.is_empty() || name.contains('/') {
         return Err(malformed());
     }
-    match resources.called(kind)?.as_slice() {
+    match resources.resolve(kind)?.as_slice() {
         [resource] => Ok(Target { resource: resource.clone(), name: Some(name.into()) }),
         _ => Err(malformed()),
     }
@@ -120,12 +120,12 @@ pub(crate) async fn pod_named(agent: &Agent, word: &str) -> Result<String, Failu
         return Ok(name.into());
     }
     // Resolve any other type through discovery, so that an unknown type gets its own error.
-    let target = slashed(&Resources::of(agent).await?, word)?;
+    let target = parse_type_and_name(&Resources::discover(agent).await?, word)?;
     Err(Failure::Other(format!("cannot attach to {}: only pods are supported", target.resource.kind)))
 }
 
 /// Fetches the objects that match the targets and selectors, each with a target that names it.
-pub(crate) async fn found(
+pub(crate) async fn fetch_objects(
     agent: &Agent,
     targets: &[Target],
     namespace: Option<&str>,
@@ -133,12 +133,12 @@ pub(crate) async fn found(
 ) -> Result<Vec<(Target, Value)>, Failure> {
     let mut found = Vec::new();
     for target in targets {
-        let ask = Ask::get(target.path(namespace));
+        let request = ApiRequest::get(target.path(namespace));
         if target.name.is_some() {
-            found.push((target.clone(), agent.json(ask).await?));
+            found.push((target.clone(), agent.json(request).await?));
             continue;
         }
-        let list = agent.json(ask.query(selectors.query())).await?;
+        let list = agent.json(request.query(selectors.query())).await?;
         for object in items(&list["items"]) {
             let target = Target { name: Some(name_of(object).into()), ..target.clone() };
             found.push((target, object.clone()));

@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use crate::out::err;
 
 /// Maximum number of bytes per read.
-const PIECE: usize = 8 << 10;
+const CHUNK_SIZE: usize = 8 << 10;
 /// Maximum number of queued chunks.
-const PIECES: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// Guard that keeps the terminal in raw mode and restores it on drop.
 #[derive(Debug)]
@@ -43,12 +43,12 @@ pub(crate) fn size_message() -> Option<String> {
 
 /// Returns a channel of chunks from standard input. The reader thread is detached, because a read may block forever.
 pub(crate) fn stdin() -> std::io::Result<mpsc::Receiver<Bytes>> {
-    let (sender, receiver) = mpsc::channel(PIECES);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     std::thread::Builder::new().name("stdin".into()).spawn(move || {
         let mut stdin = std::io::stdin().lock();
-        let mut piece = vec![0; PIECE];
-        while let Ok(count @ 1..) = stdin.read(&mut piece) {
-            if sender.blocking_send(Bytes::copy_from_slice(&piece[..count])).is_err() {
+        let mut chunk = vec![0; CHUNK_SIZE];
+        while let Ok(count @ 1..) = stdin.read(&mut chunk) {
+            if sender.blocking_send(Bytes::copy_from_slice(&chunk[..count])).is_err() {
                 return;
             }
         }

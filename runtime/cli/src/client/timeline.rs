@@ -6,7 +6,7 @@ use clap::Args;
 use husk_core::duration::HumanDuration;
 use husk_timeline::{Document, Timeline};
 
-use super::connection::{Ask, Connection};
+use super::connection::{ApiRequest, Connection};
 use super::duration::DurationArg;
 use super::exec::path;
 use super::failure::Failure;
@@ -18,7 +18,7 @@ use crate::timeline::{Output, svg, table};
 
 /// Arguments of `husk timeline`.
 #[derive(Args, Debug)]
-pub(crate) struct Show {
+pub(crate) struct TimelineArgs {
     /// The pod: `web` or `pod/web`; it may already be deleted
     #[arg(value_name = "POD")]
     pod: String,
@@ -40,13 +40,13 @@ pub(crate) struct Show {
     connection: Connection,
 }
 
-impl Show {
+impl TimelineArgs {
     /// Prints the timeline and writes the diagram.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
         let name = pod_named(&agent, &self.pod).await?;
         let query = Query::default().flag("previous", self.previous);
-        let document = agent.json(Ask::get(path(self.namespace.name(), &name, "timeline")).query(query)).await?;
+        let document = agent.json(ApiRequest::get(path(self.namespace.name(), &name, "timeline")).query(query)).await?;
         let document: Document = serde_json::from_value(document).map_err(Failure::other)?;
         let mut timeline = document.timeline().map_err(Failure::other)?;
         if let Some(since) = self.since {
@@ -64,7 +64,7 @@ impl Show {
             Output::None => {}
         }
         if let Some(path) = &self.svg {
-            let written = std::fs::write(path, svg::draw(&timeline, &about(&timeline)));
+            let written = std::fs::write(path, svg::draw(&timeline, &subtitle(&timeline)));
             written.map_err(|error| Failure::Other(format!("cannot write the diagram {}: {error}", path.display())))?;
         }
         Ok(())
@@ -72,7 +72,7 @@ impl Show {
 }
 
 /// Returns the diagram's subtitle.
-fn about(timeline: &Timeline) -> String {
+fn subtitle(timeline: &Timeline) -> String {
     let mut parts = Vec::new();
     parts.extend(timeline.start.map(|start| format!("from {}", local(start))));
     parts.push(format!("{} of real time", HumanDuration(timeline.duration())));

@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use husk_core::quantity::Quantity;
 use serde_json::Value;
 
-use super::choice::nothing_in;
-use super::connection::{Ask, Connection};
+use super::resource_args::no_resources_in;
+use super::connection::{ApiRequest, Connection};
 use super::failure::Failure;
 use super::output::{name_of, text};
 use super::query::{Query, encoded};
@@ -20,11 +20,11 @@ const MEBI: i128 = 1 << 20;
 #[derive(Args, Debug)]
 pub(crate) struct Top {
     #[command(subcommand)]
-    what: What,
+    what: TopCommand,
 }
 
 #[derive(Subcommand, Debug)]
-enum What {
+enum TopCommand {
     /// Show the CPU and memory usage of pods
     #[command(visible_alias = "pods", alias = "po")]
     Pod {
@@ -61,7 +61,7 @@ enum What {
 }
 
 /// Turns a 404 for the metrics API itself, rather than for a named object, into a clearer error.
-fn missing(error: Failure) -> Failure {
+fn explain_missing_api(error: Failure) -> Failure {
     match error {
         Failure::Server(status) if status.code == 404 && !status.message.contains('"') => {
             Failure::other("Metrics API not available: this agent does not collect pod metrics")
@@ -74,18 +74,18 @@ impl Top {
     /// Prints the usage table.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         match self.what {
-            What::Pod { name, containers, selector, namespace, all_namespaces, no_headers, connection } => {
+            TopCommand::Pod { name, containers, selector, namespace, all_namespaces, no_headers, connection } => {
                 let agent = connection.agent();
                 let scope = match all_namespaces {
                     true => format!("{METRICS}/pods"),
                     false => format!("{METRICS}/namespaces/{}/pods", encoded(namespace.name())),
                 };
                 let path = name.as_deref().map_or_else(|| scope.clone(), |name| format!("{scope}/{}", encoded(name)));
-                let ask = Ask::get(path).query(Query::default().maybe("labelSelector", selector));
-                let answer = agent.json(ask).await.map_err(missing)?;
-                let pods = if name.is_some() { std::slice::from_ref(&answer) } else { items(&answer["items"]) };
+                let request = ApiRequest::get(path).query(Query::default().maybe("labelSelector", selector));
+                let response = agent.json(request).await.map_err(explain_missing_api)?;
+                let pods = if name.is_some() { std::slice::from_ref(&response) } else { items(&response["items"]) };
                 if pods.is_empty() {
-                    crate::out::err(format_args!("{}", nothing_in((!all_namespaces).then(|| namespace.name()))));
+                    crate::out::err(format_args!("{}", no_resources_in((!all_namespaces).then(|| namespace.name()))));
                     return Ok(());
                 }
                 let mut header = vec!["NAMESPACE", "POD", "NAME", "CPU(cores)", "MEMORY(bytes)"];
@@ -117,20 +117,20 @@ impl Top {
                 }
                 Columns::default().write(&rows)
             }
-            What::Node { name, no_headers, connection } => {
+            TopCommand::Node { name, no_headers, connection } => {
                 let agent = connection.agent();
                 let path = name
                     .as_deref()
                     .map_or_else(|| format!("{METRICS}/nodes"), |name| format!("{METRICS}/nodes/{}", encoded(name)));
-                let answer = agent.json(Ask::get(path)).await.map_err(missing)?;
-                let nodes = if name.is_some() { std::slice::from_ref(&answer) } else { items(&answer["items"]) };
+                let response = agent.json(ApiRequest::get(path)).await.map_err(explain_missing_api)?;
+                let nodes = if name.is_some() { std::slice::from_ref(&response) } else { items(&response["items"]) };
                 let mut rows: Vec<Vec<String>> = Vec::new();
                 if !no_headers {
                     let header = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"];
                     rows.push(header.map(str::to_owned).to_vec());
                 }
                 for metrics in nodes {
-                    let node = agent.json(Ask::get(format!("/api/v1/nodes/{}", encoded(name_of(metrics))))).await?;
+                    let node = agent.json(ApiRequest::get(format!("/api/v1/nodes/{}", encoded(name_of(metrics))))).await?;
                     let [cpu, memory] = usage([&metrics["usage"]]);
                     let share =
                         |resource: &str| share(&metrics["usage"][resource], &node["status"]["allocatable"][resource]);
@@ -161,9 +161,9 @@ fn usage<'a>(usages: impl IntoIterator<Item = &'a Value>) -> [String; 2] {
     [format!("{cpu}m"), memory]
 }
 
-fn share(used: &Value, of: &Value) -> String {
-    match milli(of) {
+fn share(used: &Value, capacity: &Value) -> String {
+    match milli(capacity) {
         0 => "<unknown>".into(),
-        of => format!("{}%", milli(used) * 100 / of),
+        capacity => format!("{}%", milli(used) * 100 / capacity),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use super::connection::{Ask, Connection};
+use super::connection::{ApiRequest, Connection};
 use super::failure::Failure;
 use crate::out::{err, out, printable};
 
@@ -60,7 +60,7 @@ impl Version {
 
     async fn server_version(&self) -> Result<Value, Failure> {
         let agent = self.connection.agent();
-        tokio::time::timeout(TIMEOUT, agent.json(Ask::get("/version"))).await.map_err(|_| {
+        tokio::time::timeout(TIMEOUT, agent.json(ApiRequest::get("/version"))).await.map_err(|_| {
             Failure::other(format_args!("the agent did not respond within {TIMEOUT:?}; use --client to skip it"))
         })?
     }

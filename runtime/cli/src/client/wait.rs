@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
-use super::choice::{Choice, Placed};
+use super::resource_args::{ResourceArgs, ScopedTarget};
 use super::connection::{Agent, Connection};
-use super::duration::{DurationArg, within};
-use super::failure::{Failure, each};
+use super::duration::{DurationArg, with_timeout};
+use super::failure::{Failure, for_each_reporting};
 use super::files::named;
 use super::follow::{until, until_gone};
 use super::jsonpath::{self, JsonPath};
@@ -23,11 +23,11 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 #[derive(Args, Debug)]
 pub(crate) struct Wait {
     #[command(flatten)]
-    choice: Choice,
+    choice: ResourceArgs,
     /// Condition to wait for: condition=Ready, condition=Ready=False, jsonpath='{.status.phase}'=Running, create,
     /// delete
-    #[arg(long = "for", value_name = "CONDITION", value_parser = Wanted::parse)]
-    wanted: Wanted,
+    #[arg(long = "for", value_name = "CONDITION", value_parser = WaitFor::parse)]
+    wanted: WaitFor,
     /// Select all objects of the given types
     #[arg(long)]
     all: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Wait {
 
 /// The condition to wait for.
 #[derive(Clone, Debug)]
-enum Wanted {
+enum WaitFor {
     Condition { kind: String, status: String },
     JsonPath { path: JsonPath, value: Option<String> },
     Create,
@@ -54,7 +54,7 @@ enum Met {
     Before,
 }
 
-impl Wanted {
+impl WaitFor {
     fn parse(text: &str) -> Result<Self, String> {
         let unquoted = |text: &str| text.trim_matches(['\'', '"']).to_owned();
         if let Some(condition) = text.strip_prefix("condition=") {
@@ -81,17 +81,17 @@ impl Wanted {
         match self {
             Self::Condition { kind, status } => items(&object["status"]["conditions"]).iter().any(|condition| {
                 let observed = condition["observedGeneration"].as_i64();
-                let is_old = observed.is_some_and(|observed| {
+                let is_stale = observed.is_some_and(|observed| {
                     object["metadata"]["generation"].as_i64().is_some_and(|generation| observed < generation)
                 });
-                !is_old
+                !is_stale
                     && text(&condition["type"]).eq_ignore_ascii_case(kind)
                     && text(&condition["status"]).eq_ignore_ascii_case(status)
             }),
             Self::JsonPath { path, value } => match (path.find(object).as_slice(), value) {
                 ([], _) => false,
                 (_, None) => true,
-                (found, Some(value)) => found.iter().any(|found| jsonpath::shown(found) == *value),
+                (found, Some(value)) => found.iter().any(|found| jsonpath::display_value(found) == *value),
             },
             Self::Create => true,
             Self::Delete => false,
@@ -112,13 +112,13 @@ impl Wait {
         if chosen.is_empty() {
             return Err(Failure::other("no matching resources found"));
         }
-        each(&chosen, async |(target, namespace): &Placed| {
+        for_each_reporting(&chosen, async |(target, namespace): &ScopedTarget| {
             let name = target.name.as_deref().unwrap_or_default();
-            let late = || {
+            let timed_out = || {
                 Failure::Other(format!("timed out waiting for the condition on {}/{name}", target.resource.qualified()))
             };
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            match within(Some(left), self.one(&agent, target, namespace.as_deref()), late).await? {
+            match with_timeout(Some(left), self.wait_for_object(&agent, target, namespace.as_deref()), timed_out).await? {
                 Met::Now => line(format_args!("{} condition met", named(&target.resource, name))),
                 Met::Before => Ok(()),
             }
@@ -126,18 +126,18 @@ impl Wait {
         .await
     }
 
-    async fn one(&self, agent: &Agent, target: &Target, namespace: Option<&str>) -> Result<Met, Failure> {
-        let ask = || super::connection::Ask::get(target.path(namespace));
+    async fn wait_for_object(&self, agent: &Agent, target: &Target, namespace: Option<&str>) -> Result<Met, Failure> {
+        let request = || super::connection::ApiRequest::get(target.path(namespace));
         match self.wanted {
-            Wanted::Delete => match agent.find(ask()).await? {
+            WaitFor::Delete => match agent.find(request()).await? {
                 Some(object) => until_gone(agent, target, namespace, &object["metadata"]["uid"]).await?,
                 None => return Ok(Met::Before),
             },
-            Wanted::Create => until(agent, target, namespace, |object| Ok(object.map(|_| ()))).await?,
+            WaitFor::Create => until(agent, target, namespace, |object| Ok(object.map(|_| ()))).await?,
             _ => {
                 // A missing object is an immediate error.
-                agent.json(ask()).await?;
-                let look = |object: Option<&Value>| match object {
+                agent.json(request()).await?;
+                let check = |object: Option<&Value>| match object {
                     Some(object) => Ok(self.wanted.is_met(object).then_some(())),
                     None => Err(Failure::Other(format!(
                         "{}/{} was deleted before the condition was met",
@@ -145,7 +145,7 @@ impl Wait {
                         target.name.as_deref().unwrap_or_default()
                     ))),
                 };
-                until(agent, target, namespace, look).await?;
+                until(agent, target, namespace, check).await?;
             }
         }
         Ok(Met::Now)

@@ -20,7 +20,7 @@ use crate::style;
 #[derive(Args)]
 pub(crate) struct Image {
     #[command(subcommand)]
-    verb: Verb,
+    verb: ImageCommand,
     /// The agent's data directory
     #[arg(long, value_name = "DIR", env = "HUSK_DATA_DIR", global = true)]
     data_dir: Option<PathBuf>,
@@ -37,7 +37,7 @@ Examples:
   husk image pull registry.local/app:1.0 --config /etc/husk/config.yaml";
 
 #[derive(Subcommand)]
-enum Verb {
+enum ImageCommand {
     /// List images
     #[command(visible_alias = "list")]
     Ls {
@@ -113,16 +113,16 @@ impl Image {
         let data_dir = self.data_dir.unwrap_or_else(husk_agent::default_data_dir);
         let store = ImageStore::of(&data_dir);
         match self.verb {
-            Verb::Ls { output: Output::Table, builtin: true } => out(builtin::table()),
-            Verb::Ls { output: Output::Json, builtin: true } => out(builtin::json()?),
-            Verb::Ls { output, builtin: false } => {
+            ImageCommand::Ls { output: Output::Table, builtin: true } => out(builtin::table()),
+            ImageCommand::Ls { output: Output::Json, builtin: true } => out(builtin::json()?),
+            ImageCommand::Ls { output, builtin: false } => {
                 let images = store.list()?;
                 out(match output {
                     Output::Table => list::table(&images),
                     Output::Json => list::json(&images)?,
                 });
             }
-            Verb::Import { paths, name } => {
+            ImageCommand::Import { paths, name } => {
                 if paths.len() > 1 && name.is_some() {
                     bail!("--name applies to a single path; import the paths separately");
                 }
@@ -137,18 +137,18 @@ impl Image {
                     }
                 }
             }
-            Verb::Pull(pull) => return pull.run(&store),
-            Verb::Inspect { images } => {
+            ImageCommand::Pull(pull) => return pull.run(&store),
+            ImageCommand::Inspect { images } => {
                 let found = images.iter().map(|image| builtin::inspect(&store, image));
                 let found = found.collect::<Result<Vec<_>>>()?;
                 out(serde_json::to_string_pretty(&found)?);
             }
-            Verb::Rm { images } => {
+            ImageCommand::Rm { images } => {
                 for image in images {
                     store.remove(&image)?.iter().for_each(|gone| out(format_args!("removed {gone}")));
                 }
             }
-            Verb::Gc(gc) => {
+            ImageCommand::Gc(gc) => {
                 let Collected { removed, freed, missing } = gc.run(&store)?;
                 removed.iter().for_each(|digest| out(format_args!("removed {digest}")));
                 out(format_args!("{} images removed, {} freed", removed.len(), bytes(freed)));

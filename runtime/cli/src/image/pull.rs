@@ -46,7 +46,7 @@ impl Pull {
         let (registries, keys) = (self.registries(&names)?, self.keys()?);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
-            match self.one(store, name, &registries, &keys) {
+            match self.pull_one(store, name, &registries, &keys) {
                 Ok(Imported { digest, notes, .. }) => {
                     out(format_args!("pulled {name} {digest}"));
                     notes.iter().for_each(|note| err(format_args!("{}: {note}", style::yellow("warning"))));
@@ -60,15 +60,15 @@ impl Pull {
         Ok(code)
     }
 
-    fn one(&self, store: &ImageStore, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Imported> {
+    fn pull_one(&self, store: &ImageStore, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Imported> {
         let pull = husk_images::Pull::new(store, name, registries, keys)?;
-        let mut shown = Shown::new(name);
-        let mut progress = |progress| shown.progress(progress);
+        let mut progress_line = ProgressLine::new(name);
+        let mut progress = |progress| progress_line.progress(progress);
         let pulled = match puller() {
             Some(puller) => puller.run(&pull, &mut progress),
             None => pull.run(&mut progress),
         };
-        drop(shown);
+        drop(progress_line);
         Ok(pulled?)
     }
 
@@ -92,27 +92,27 @@ impl Pull {
                 std::fs::metadata(file).with_context(|| format!("--creds-file {}", file.display()))?;
                 keys.add_file(file);
             }
-            None => dockers_own().iter().filter(|file| file.exists()).for_each(|file| keys.add_file(file)),
+            None => docker_config_path().iter().filter(|file| file.exists()).for_each(|file| keys.add_file(file)),
         }
         Ok(keys)
     }
 }
 
 /// Returns the path of the file that `docker login` writes.
-fn dockers_own() -> Option<PathBuf> {
-    let folder = |name: &str| env::var_os(name).map(PathBuf::from).filter(|folder| folder.is_absolute());
-    let folder = folder("DOCKER_CONFIG").or_else(|| folder("HOME").map(|home| home.join(Path::new(".docker"))));
-    folder.map(|folder| folder.join("config.json"))
+fn docker_config_path() -> Option<PathBuf> {
+    let dir = |name: &str| env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let dir = dir("DOCKER_CONFIG").or_else(|| dir("HOME").map(|home| home.join(Path::new(".docker"))));
+    dir.map(|dir| dir.join("config.json"))
 }
 
 /// A progress line on the terminal, which is erased on drop.
-struct Shown<'a> {
+struct ProgressLine<'a> {
     name: &'a Reference,
     is_terminal: bool,
     last: Option<Instant>,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> ProgressLine<'a> {
     fn new(name: &'a Reference) -> Self {
         Self { name, is_terminal: io::stderr().is_terminal(), last: None }
     }
@@ -127,7 +127,7 @@ impl<'a> Shown<'a> {
     }
 }
 
-impl Drop for Shown<'_> {
+impl Drop for ProgressLine<'_> {
     fn drop(&mut self) {
         if self.last.is_some() {
             let _ = write!(io::stderr().lock(), "\r\x1b[K");

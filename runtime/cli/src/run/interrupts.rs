@@ -28,7 +28,7 @@ impl Interrupts {
 
     /// Waits for the next signal and returns its number.
     pub(crate) async fn next(&mut self) -> u8 {
-        async fn of(signal: &mut Option<Signal>) {
+        async fn recv(signal: &mut Option<Signal>) {
             match signal {
                 Some(signal) => {
                     signal.recv().await;
@@ -37,9 +37,9 @@ impl Interrupts {
             }
         }
         tokio::select! {
-            () = of(&mut self.int) => 2,
-            () = of(&mut self.term) => 15,
-            () = of(&mut self.hup) => 1,
+            () = recv(&mut self.int) => 2,
+            () = recv(&mut self.term) => 15,
+            () = recv(&mut self.hup) => 1,
         }
     }
 }

@@ -4,33 +4,33 @@ use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
-use husk_api::{Wall, status_object};
+use husk_api::{WallClockEpoch, status_object};
 use husk_core::event::EventKind;
 use husk_node::ContainerView;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::happening::{Reporter, What, Who, lost};
+use super::reporter::{Reporter, Update, PodRef, lost_lines_message};
 
 /// Writes JSON lines.
 pub(crate) struct Json {
-    wall: Wall,
+    wall: WallClockEpoch,
     /// Wall-clock time at the start of the run.
-    began: Timestamp,
+    started: Timestamp,
 }
 
 impl Json {
     /// Creates a reporter for standard output. `epoch` is the wall-clock time at which the node started.
     pub(crate) fn new(epoch: SystemTime) -> Result<Self> {
         let epoch = Timestamp::try_from(epoch).context("the machine's clock is out of range")?;
-        Ok(Self { wall: Wall(epoch), began: Timestamp::now() })
+        Ok(Self { wall: WallClockEpoch(epoch), started: Timestamp::now() })
     }
 
-    fn write(&self, after: Duration, kind: &str, who: Option<&Who>, rest: Value) -> io::Result<()> {
-        let time = self.began.saturating_add(after).unwrap_or(self.began);
+    fn write(&self, after: Duration, kind: &str, pod: Option<&PodRef>, rest: Value) -> io::Result<()> {
+        let time = self.started.saturating_add(after).unwrap_or(self.started);
         let mut object = json!({ "type": kind, "time": time.to_string() });
         if let (Some(object), Value::Object(rest)) = (object.as_object_mut(), rest) {
-            if let Some((namespace, name)) = who.and_then(|who| who.name.split_once('/')) {
+            if let Some((namespace, name)) = pod.and_then(|pod| pod.name.split_once('/')) {
                 object.insert("namespace".into(), namespace.into());
                 object.insert("pod".into(), name.into());
             }
@@ -43,9 +43,9 @@ impl Json {
 }
 
 impl Reporter for Json {
-    fn happened(&mut self, after: Duration, who: &Who, what: &What) -> io::Result<()> {
-        let (kind, rest) = match what {
-            What::Event(event) => {
+    fn update(&mut self, after: Duration, pod: &PodRef, update: &Update) -> io::Result<()> {
+        let (kind, rest) = match update {
+            Update::Event(event) => {
                 let kind = match event.kind {
                     EventKind::Normal => "Normal",
                     EventKind::Warning => "Warning",
@@ -59,12 +59,12 @@ impl Reporter for Json {
                 });
                 ("event", rest)
             }
-            What::Status(status, views) => {
+            Update::Status(status, views) => {
                 let mut status = status_object(status, &self.wall);
                 ContainerView::complete(views, &mut status);
                 ("status", json!({ "status": status }))
             }
-            What::Log(container, line) => {
+            Update::Log(container, line) => {
                 let rest = json!({
                     "container": &**container,
                     "stream": line.stream.name(),
@@ -73,10 +73,10 @@ impl Reporter for Json {
                 });
                 ("log", rest)
             }
-            What::Lost(container, lines) => ("note", json!({ "container": &**container, "text": lost(*lines) })),
-            What::Gone => ("gone", json!({})),
+            Update::Lost(container, lines) => ("note", json!({ "container": &**container, "text": lost_lines_message(*lines) })),
+            Update::Gone => ("gone", json!({})),
         };
-        self.write(after, kind, Some(who), rest)
+        self.write(after, kind, Some(pod), rest)
     }
 
     fn note(&mut self, after: Duration, text: &str) -> io::Result<()> {

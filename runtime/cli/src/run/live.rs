@@ -18,12 +18,12 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::Widget;
 use ratatui::{Terminal, TerminalOptions, Viewport};
 
-use super::happening::{Ends, Reporter, What, Who, containers, lost};
-use crate::manifest::Found;
+use super::reporter::{Terminations, Reporter, Update, PodRef, containers, lost_lines_message};
+use crate::manifest::ManifestPod;
 use crate::out::{self, out};
 
 /// Maximum height of the view, which leaves space for the scrolling output above it.
-const MOST_ROWS: u16 = 16;
+const MAX_ROWS: u16 = 16;
 /// Maximum number of rows inserted above the view at once.
 const ROWS_AT_ONCE: usize = 20;
 const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "⠧", "⠇", "⠏"];
@@ -32,7 +32,7 @@ const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "�
 pub(crate) struct Live {
     terminal: Terminal<CrosstermBackend<io::Stdout>>,
     pods: Vec<Option<Pod>>,
-    ends: Ends,
+    ends: Terminations,
     /// Roles of the containers of each pod.
     roles: Vec<HashMap<String, &'static str>>,
     ticks: usize,
@@ -50,22 +50,22 @@ struct Pod {
 }
 
 impl Pod {
-    fn is_over(&self) -> bool {
+    fn is_finished(&self) -> bool {
         self.gone || self.status.phase.is_terminal()
     }
 }
 
 impl Live {
     /// Creates a view on standard output. `epoch` is the wall-clock time at which the node started.
-    pub(crate) fn new(found: &[Found], epoch: SystemTime) -> io::Result<Self> {
+    pub(crate) fn new(found: &[ManifestPod], epoch: SystemTime) -> io::Result<Self> {
         let roles: Vec<_> = found.iter().map(|found| roles(&found.pod)).collect();
         let wanted = 2 + roles.iter().map(|roles| 1 + roles.len()).sum::<usize>();
-        let rows = u16::try_from(wanted).unwrap_or(MOST_ROWS).min(MOST_ROWS);
+        let rows = u16::try_from(wanted).unwrap_or(MAX_ROWS).min(MAX_ROWS);
         let terminal = terminal(rows)?;
         Ok(Self {
             terminal,
             pods: found.iter().map(|_| None).collect(),
-            ends: Ends::default(),
+            ends: Terminations::default(),
             roles,
             ticks: 0,
             last: Duration::ZERO,
@@ -103,15 +103,15 @@ impl Live {
 
     /// Returns at most `height` rows: an empty row, the pods and the footer.
     fn view(&self, after: Duration, height: usize) -> Vec<Line<'static>> {
-        let room = height.saturating_sub(2);
+        let max_rows = height.saturating_sub(2);
         let mut rows = self.pods(after, |_| true);
-        if rows.len() > room {
+        if rows.len() > max_rows {
             // Hide finished pods. Their results are already in the output above.
-            rows = self.pods(after, |pod| !pod.is_over());
+            rows = self.pods(after, |pod| !pod.is_finished());
         }
-        if rows.len() > room {
-            let more = rows.len() - room.saturating_sub(1);
-            rows.truncate(room.saturating_sub(1));
+        if rows.len() > max_rows {
+            let more = rows.len() - max_rows.saturating_sub(1);
+            rows.truncate(max_rows.saturating_sub(1));
             rows.push(Line::styled(format!("  … {more} more"), faint()));
         }
         rows.insert(0, Line::default());
@@ -121,7 +121,7 @@ impl Live {
 
     fn pods(&self, after: Duration, shown: impl Fn(&Pod) -> bool) -> Vec<Line<'static>> {
         let mut rows = Vec::new();
-        for (place, pod) in self.pods.iter().enumerate() {
+        for (index, pod) in self.pods.iter().enumerate() {
             let Some(pod) = pod.as_ref().filter(|pod| shown(pod)) else { continue };
             rows.push(self.header(pod, after));
             if pod.gone {
@@ -129,7 +129,7 @@ impl Live {
             }
             for container in containers(&pod.status) {
                 let view = pod.views.iter().find(|view| view.name == container.name);
-                let role = self.roles[place].get(&container.name).copied().unwrap_or_default();
+                let role = self.roles[index].get(&container.name).copied().unwrap_or_default();
                 rows.push(self.container(container, view, after, role));
             }
         }
@@ -148,12 +148,12 @@ impl Live {
         let bold = Style::new().add_modifier(Modifier::BOLD);
         let ip = pod.status.pod_ips.first().map(|ip| format!("  {ip}")).unwrap_or_default();
         let seconds = HumanDuration(Duration::from_secs(after.as_secs()));
-        let word = if pod.gone { format!("{}, gone", phase.as_str()) } else { phase.as_str().to_owned() };
+        let label = if pod.gone { format!("{}, gone", phase.as_str()) } else { phase.as_str().to_owned() };
         Line::from(vec![
             Span::styled("● ", color),
             Span::styled(pod.name.to_string(), bold),
             Span::raw("  "),
-            Span::styled(word, Style::new().fg(color).add_modifier(Modifier::BOLD)),
+            Span::styled(label, Style::new().fg(color).add_modifier(Modifier::BOLD)),
             Span::styled(format!("  {seconds}{ip}"), faint()),
         ])
     }
@@ -204,36 +204,36 @@ impl Live {
 }
 
 impl Reporter for Live {
-    fn happened(&mut self, after: Duration, who: &Who, what: &What) -> io::Result<()> {
-        let pod = &mut self.pods[who.place];
-        match what {
-            What::Status(status, views) => {
+    fn update(&mut self, after: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
+        let pod = &mut self.pods[pod_ref.index];
+        match update {
+            Update::Status(status, views) => {
                 let (status, views) = (status.clone(), views.clone());
-                for (name, end) in self.ends.new_in(who.place, &status) {
+                for (name, end) in self.ends.new_in(pod_ref.index, &status) {
                     let color = if end.exit_code == 0 { Color::Green } else { Color::Red };
                     let text = format!("exit {} ({})", end.exit_code, end.reason);
                     let line = prefixed(after, name, Span::styled(text, color));
                     self.above(line);
                 }
-                let gone = self.pods[who.place].as_ref().is_some_and(|pod| pod.gone);
-                self.pods[who.place] = Some(Pod { name: who.name.clone(), status, views, gone });
+                let gone = self.pods[pod_ref.index].as_ref().is_some_and(|pod| pod.gone);
+                self.pods[pod_ref.index] = Some(Pod { name: pod_ref.name.clone(), status, views, gone });
             }
-            What::Gone => {
+            Update::Gone => {
                 if let Some(pod) = pod {
                     pod.gone = true;
                 }
             }
-            What::Event(event) => {
+            Update::Event(event) => {
                 let warning = event.kind == husk_core::event::EventKind::Warning;
                 let style = if warning { Style::new().fg(Color::Yellow) } else { faint() };
                 let text = format!("{}: {}", event.reason, printable(&event.message));
                 let name = event.container().unwrap_or("pod").to_owned();
                 self.above(prefixed(after, &name, Span::styled(text, style)));
             }
-            What::Lost(container, lines) => {
-                self.above(prefixed(after, container, Span::styled(lost(*lines), Color::Yellow)));
+            Update::Lost(container, lines) => {
+                self.above(prefixed(after, container, Span::styled(lost_lines_message(*lines), Color::Yellow)));
             }
-            What::Log(container, line) => {
+            Update::Log(container, line) => {
                 let mut row = prefixed(after, container, Span::styled("│ ", faint()));
                 row.spans.push(Span::raw(printable(&line.text)));
                 self.above(row);
@@ -272,8 +272,8 @@ impl Reporter for Live {
 fn roles(pod: &k8s::Pod) -> HashMap<String, &'static str> {
     let Some(spec) = &pod.spec else { return HashMap::new() };
     let init = spec.init_containers.iter().flatten().map(|container| {
-        let stays = container.restart_policy.as_deref() == Some("Always");
-        (container.name.clone(), if stays { "sidecar" } else { "init" })
+        let is_sidecar = container.restart_policy.as_deref() == Some("Always");
+        (container.name.clone(), if is_sidecar { "sidecar" } else { "init" })
     });
     init.chain(spec.containers.iter().map(|container| (container.name.clone(), "app"))).collect()
 }

@@ -1,7 +1,7 @@
 //! `husk run`: runs pods in the foreground until they have all finished.
 
 mod data;
-mod happening;
+mod reporter;
 mod interrupts;
 mod json;
 mod lines;
@@ -23,22 +23,22 @@ use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, AgentError, Devices, MemoryReferences, NodeLimits, Trouble};
+use husk_node::{KubeletConfig, KubeletError, Peripherals, MemoryReferences, NodeLimits, PreflightError};
 
-use self::data::Data;
-use self::happening::Reporter;
+use self::data::DataDir;
+use self::reporter::Reporter;
 use self::interrupts::Interrupts;
 use self::live::Live;
 use self::printer::Printer;
-use self::session::{Ending, Session};
-use crate::manifest::{self, Found, Manifests};
+use self::session::{Outcome, Session};
+use crate::manifest::{self, ManifestPod, Manifests};
 use crate::out::err;
 use crate::{BAD_INPUT, INTERNAL, check, compile, style};
 
 /// Exit code after a timeout, as in `timeout(1)`.
 const TIMED_OUT: u8 = 124;
 /// A preflight check that takes longer than this is assumed to be compiling.
-const LONG: Duration = Duration::from_millis(500);
+const SLOW_PREFLIGHT: Duration = Duration::from_millis(500);
 
 /// Arguments of `husk run`.
 #[derive(Args)]
@@ -86,40 +86,40 @@ impl Run {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let mut manifests = manifest::read(&self.files);
         if !manifests.errors.is_empty() {
-            return Ok(refuse(&manifests));
+            return Ok(report_errors(&manifests));
         }
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(async {
             let mut interrupts = Interrupts::catch();
-            let data = Data::new(self.data_dir.clone())?;
+            let data = DataDir::new(self.data_dir.clone())?;
             let references = MemoryReferences::default();
             manifests.config_maps.drain(..).for_each(|object| references.put_config_map(object));
             manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
             let node = self.node(data.path(), references)?;
             for found in &manifests.pods {
-                let troubles = tokio::select! {
-                    troubles = self.preflight(&node, found) => troubles,
+                let errors = tokio::select! {
+                    errors = self.preflight(&node, found) => errors,
                     signal = interrupts.next() => {
                         err("nothing was started");
                         return Ok(ExitCode::from(128 + signal));
                     }
                 };
-                for trouble in troubles {
-                    manifests.errors.push(found.problem(&trouble.field, trouble.message));
+                for error in errors {
+                    manifests.errors.push(found.problem(&error.field, error.message));
                 }
             }
             if !manifests.errors.is_empty() {
-                return Ok(refuse(&manifests));
+                return Ok(report_errors(&manifests));
             }
             check::report(&manifests);
             let reporter = self.reporter(&node, &manifests.pods)?;
             let printer = Printer::start(reporter).context("cannot start the output thread")?;
-            let session = Session::begin(node, manifests.pods, printer, interrupts, self.timeout);
+            let session = Session::start(node, manifests.pods, printer, interrupts, self.timeout);
             Ok(match session.finish().await {
-                Ending::Succeeded => ExitCode::SUCCESS,
-                Ending::Failed => ExitCode::FAILURE,
-                Ending::TimedOut => ExitCode::from(TIMED_OUT),
-                Ending::Lost => ExitCode::from(INTERNAL),
+                Outcome::Succeeded => ExitCode::SUCCESS,
+                Outcome::Failed => ExitCode::FAILURE,
+                Outcome::TimedOut => ExitCode::from(TIMED_OUT),
+                Outcome::Lost => ExitCode::from(INTERNAL),
             })
         })
     }
@@ -127,11 +127,11 @@ impl Run {
     fn node(&self, data: &Path, references: MemoryReferences) -> Result<LocalNode> {
         let devices = match &self.config {
             Some(path) => AgentConfiguration::read(path)?.devices(),
-            None => Devices::default(),
+            None => Peripherals::default(),
         };
-        let config = AgentConfig {
+        let config = KubeletConfig {
             data_dir: data.to_owned(),
-            cache_dir: self.cache_dir.clone().or_else(cache_folder),
+            cache_dir: self.cache_dir.clone().or_else(default_cache_dir),
             images: ImageTable::new(self.images.clone()),
             images_config: ImagesConfig {
                 compiler: compile::compiler(&AgentConfiguration::default()),
@@ -147,10 +147,10 @@ impl Run {
         };
         match LocalNode::start(config.clone()) {
             // An unusable cache is not fatal unless the user specified it.
-            Err(error @ AgentError::Engine(EngineError::Cache(_)))
+            Err(error @ KubeletError::Engine(EngineError::Cache(_)))
                 if self.cache_dir.is_none() && config.cache_dir.is_some() =>
             {
-                let node = LocalNode::start(AgentConfig { cache_dir: None, ..config })?;
+                let node = LocalNode::start(KubeletConfig { cache_dir: None, ..config })?;
                 let warning = style::yellow("warning");
                 err(format_args!(
                     "{warning}: {error}; continuing without a cache, so modules are compiled on each run"
@@ -163,21 +163,21 @@ impl Run {
 
     /// Runs the preflight check. The first compilation takes seconds, so a notice is printed to show that husk is not
     /// stuck.
-    async fn preflight(&self, node: &LocalNode, found: &Found) -> Vec<Trouble> {
+    async fn preflight(&self, node: &LocalNode, found: &ManifestPod) -> Vec<PreflightError> {
         let mut preflight = pin!(node.preflight(&found.pod, &found.base));
         tokio::select! {
-            troubles = &mut preflight => return troubles,
-            () = tokio::time::sleep(LONG) => {}
+            errors = &mut preflight => return errors,
+            () = tokio::time::sleep(SLOW_PREFLIGHT) => {}
         }
         if self.output != Some(Output::Json) || std::io::stderr().is_terminal() {
-            let kept = self.cache_dir.clone().or_else(cache_folder);
-            let once = kept.map(|folder| format!(" (once; cached in {})", folder.display())).unwrap_or_default();
+            let cache_dir = self.cache_dir.clone().or_else(default_cache_dir);
+            let once = cache_dir.map(|dir| format!(" (once; cached in {})", dir.display())).unwrap_or_default();
             err(format_args!("compiling {}{once}", found.images().join(", ")));
         }
         preflight.await
     }
 
-    fn reporter(&self, node: &LocalNode, pods: &[Found]) -> Result<Box<dyn Reporter>> {
+    fn reporter(&self, node: &LocalNode, pods: &[ManifestPod]) -> Result<Box<dyn Reporter>> {
         let terminal = std::io::stdout().is_terminal() && std::io::stdin().is_terminal();
         let output = match self.output {
             Some(output) => output,
@@ -198,15 +198,15 @@ impl Run {
     }
 }
 
-fn refuse(manifests: &Manifests) -> ExitCode {
+fn report_errors(manifests: &Manifests) -> ExitCode {
     check::report(manifests);
     err("nothing was started");
     ExitCode::from(BAD_INPUT)
 }
 
-fn cache_folder() -> Option<PathBuf> {
-    let folder = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let cache = folder("XDG_CACHE_HOME").or_else(|| folder("HOME").map(|home| home.join(".cache")));
+fn default_cache_dir() -> Option<PathBuf> {
+    let dir = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = dir("XDG_CACHE_HOME").or_else(|| dir("HOME").map(|home| home.join(".cache")));
     cache.map(|cache| cache.join("husk/modules"))
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::happening::{Reporter, What, Who};
+use super::reporter::{Reporter, Update, PodRef};
 
 /// Capacity of the channel to the output thread.
 const QUEUE: usize = 256;
@@ -14,8 +14,8 @@ const QUEUE: usize = 256;
 const BACKLOG: usize = 8192;
 
 /// A message to the output thread.
-enum Told {
-    Happened(Duration, Who, What),
+enum Message {
+    Update(Duration, PodRef, Update),
     Note(Duration, String),
     Tick(Duration),
     /// No more messages follow.
@@ -24,8 +24,8 @@ enum Told {
 
 /// Forwards updates to a reporter on the output thread.
 pub(crate) struct Printer {
-    queue: mpsc::Sender<Told>,
-    backlog: VecDeque<Told>,
+    queue: mpsc::Sender<Message>,
+    backlog: VecDeque<Message>,
     /// Number of messages dropped because the backlog was full.
     lost: u64,
     done: oneshot::Receiver<()>,
@@ -33,11 +33,11 @@ pub(crate) struct Printer {
 
 /// Result of forwarding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Passed {
+pub(crate) enum Delivery {
     /// The message was queued.
-    On,
+    Queued,
     /// The reader has gone.
-    Nowhere,
+    ReaderGone,
 }
 
 impl Printer {
@@ -48,10 +48,10 @@ impl Printer {
         std::thread::Builder::new().name("printer".into()).spawn(move || {
             while let Some(told) = told.blocking_recv() {
                 let shown = match told {
-                    Told::Happened(after, who, what) => reporter.happened(after, &who, &what),
-                    Told::Note(after, text) => reporter.note(after, &text),
-                    Told::Tick(after) => reporter.tick(after),
-                    Told::End => break,
+                    Message::Update(after, pod, update) => reporter.update(after, &pod, &update),
+                    Message::Note(after, text) => reporter.note(after, &text),
+                    Message::Tick(after) => reporter.tick(after),
+                    Message::End => break,
                 };
                 if shown.is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
                     return;
@@ -64,24 +64,24 @@ impl Printer {
     }
 
     /// Queues an update about a pod.
-    pub(crate) fn happened(&mut self, after: Duration, who: &Who, what: What) {
-        self.tell(Told::Happened(after, who.clone(), what));
+    pub(crate) fn update(&mut self, after: Duration, pod: &PodRef, update: Update) {
+        self.enqueue(Message::Update(after, pod.clone(), update));
     }
 
     /// Queues a message about the run as a whole.
     pub(crate) fn note(&mut self, after: Duration, text: &str) {
-        self.tell(Told::Note(after, text.to_owned()));
+        self.enqueue(Message::Note(after, text.to_owned()));
     }
 
     /// Queues a tick. It is dropped if the queue is full.
     pub(crate) fn tick(&mut self, after: Duration) {
         if self.backlog.is_empty() {
-            self.tell_lost(after);
-            let _ = self.queue.try_send(Told::Tick(after));
+            self.report_lost(after);
+            let _ = self.queue.try_send(Message::Tick(after));
         }
     }
 
-    fn tell_lost(&mut self, after: Duration) {
+    fn report_lost(&mut self, after: Duration) {
         if self.lost > 0 {
             let text = format!("{} updates were dropped: the output was not read fast enough", self.lost);
             self.lost = 0;
@@ -90,51 +90,51 @@ impl Printer {
     }
 
     /// Returns how many log lines may be queued. Half of the backlog is reserved for status updates and events.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn log_capacity(&self) -> usize {
         (BACKLOG / 2).saturating_sub(self.backlog.len())
     }
 
     /// Waits until one message has moved from the backlog to the output thread. With an empty backlog, waits until the
     /// reader has gone.
-    pub(crate) async fn pass(&mut self) -> Passed {
+    pub(crate) async fn forward_one(&mut self) -> Delivery {
         if self.backlog.is_empty() {
             self.queue.closed().await;
-            return Passed::Nowhere;
+            return Delivery::ReaderGone;
         }
         let Ok(permit) = self.queue.reserve().await else {
             self.backlog.clear();
-            return Passed::Nowhere;
+            return Delivery::ReaderGone;
         };
         if let Some(told) = self.backlog.pop_front() {
             permit.send(told);
         }
-        Passed::On
+        Delivery::Queued
     }
 
     /// Waits until the whole backlog has moved to the output thread.
-    pub(crate) async fn empty(&mut self) -> Passed {
+    pub(crate) async fn drain(&mut self) -> Delivery {
         while !self.backlog.is_empty() {
-            if self.pass().await == Passed::Nowhere {
-                return Passed::Nowhere;
+            if self.forward_one().await == Delivery::ReaderGone {
+                return Delivery::ReaderGone;
             }
         }
-        Passed::On
+        Delivery::Queued
     }
 
     /// Waits until everything has been written.
     pub(crate) async fn finish(&mut self, after: Duration) {
-        if self.empty().await == Passed::Nowhere {
+        if self.drain().await == Delivery::ReaderGone {
             return;
         }
-        self.tell_lost(after);
-        self.backlog.push_back(Told::End);
-        if self.empty().await == Passed::On {
+        self.report_lost(after);
+        self.backlog.push_back(Message::End);
+        if self.drain().await == Delivery::Queued {
             // Fails if the reader goes away in the meantime.
             let _ = (&mut self.done).await;
         }
     }
 
-    fn tell(&mut self, told: Told) {
+    fn enqueue(&mut self, told: Message) {
         if self.queue.is_closed() {
             return;
         }
@@ -144,8 +144,8 @@ impl Printer {
         }
         self.backlog.push_back(told);
         while let Ok(permit) = self.queue.try_reserve() {
-            let Some(told) = self.backlog.pop_front() else { return };
-            permit.send(told);
+            let Some(message) = self.backlog.pop_front() else { return };
+            permit.send(message);
         }
     }
 }

@@ -11,14 +11,14 @@ use husk_core::duration::HumanDuration;
 use husk_core::io::PodUid;
 use husk_core::status::Phase;
 use husk_engine::{Follower, Line, Log};
-use husk_node::{Notice, PodHandle};
+use husk_node::{NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
 
-use super::happening::{What, Who};
+use super::reporter::{Update, PodRef};
 use super::interrupts::Interrupts;
-use super::printer::{Passed, Printer};
-use crate::manifest::Found;
+use super::printer::{Delivery, Printer};
+use crate::manifest::ManifestPod;
 use crate::out::err;
 
 /// Interval at which the live view is refreshed while nothing happens.
@@ -26,11 +26,11 @@ const TICK: Duration = Duration::from_millis(200);
 /// Grace period in seconds after the second Ctrl-C, counted from the first.
 const SHORT_GRACE: i64 = 2;
 /// Time to wait for a stalled reader once the pods are gone, if the run was interrupted or timed out.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Outcome of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum Outcome {
     /// All pods succeeded.
     Succeeded,
     /// At least one pod did not succeed.
@@ -46,16 +46,16 @@ pub(crate) struct Session {
     node: LocalNode,
     printer: Printer,
     /// Whether the reader of the output has gone.
-    deserted: bool,
+    reader_gone: bool,
     interrupts: Interrupts,
-    notices: broadcast::Receiver<Notice>,
+    notices: broadcast::Receiver<NodeUpdate>,
     logs: Vec<Followed>,
     /// Log lines that were read but not yet displayed, sorted by time.
-    waiting: Vec<(Duration, Who, Arc<str>, Line)>,
+    waiting: Vec<(Duration, PodRef, Arc<str>, Line)>,
     /// Notified when any log grows.
     grown: Arc<Notify>,
-    pods: HashMap<PodUid, OnePod>,
-    began: Instant,
+    pods: HashMap<PodUid, PodState>,
+    started: Instant,
     /// Time from the node's epoch to the start of the run.
     offset: Duration,
     timeout: Option<Duration>,
@@ -67,7 +67,7 @@ pub(crate) struct Session {
 /// A container's log and the read position in it. The log is bounded, so a guest that writes faster than the output is
 /// read loses lines.
 struct Followed {
-    who: Who,
+    pod_ref: PodRef,
     container: Arc<str>,
     follower: Follower,
     /// Number of dropped lines that have been reported.
@@ -84,8 +84,8 @@ impl Followed {
     }
 }
 
-struct OnePod {
-    who: Who,
+struct PodState {
+    pod_ref: PodRef,
     phase: Phase,
     /// Whether its deletion was requested after it finished.
     reaped: bool,
@@ -94,9 +94,9 @@ struct OnePod {
 
 impl Session {
     /// Applies the pods.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         node: LocalNode,
-        found: Vec<Found>,
+        found: Vec<ManifestPod>,
         printer: Printer,
         interrupts: Interrupts,
         timeout: Option<HumanDuration>,
@@ -104,27 +104,27 @@ impl Session {
         let notices = node.watch();
         let offset = SystemTime::now().duration_since(node.epoch()).unwrap_or_default();
         let (grown, mut all_logs, mut pods) = (Arc::new(Notify::new()), Vec::new(), HashMap::new());
-        for (place, found) in found.into_iter().enumerate() {
-            let who = Who { place, name: found.name().into() };
+        for (index, found) in found.into_iter().enumerate() {
+            let pod_ref = PodRef { index, name: found.name().into() };
             let PodHandle { uid, logs } = node.apply(found.pod, found.base);
             for (container, log) in logs {
-                tell_growth(&log, &grown);
-                let (who, follower) = (who.clone(), log.follow());
-                all_logs.push(Followed { who, container: container.into(), follower, missed: 0 });
+                notify_on_growth(&log, &grown);
+                let (pod_ref, follower) = (pod_ref.clone(), log.follow());
+                all_logs.push(Followed { pod_ref, container: container.into(), follower, missed: 0 });
             }
-            pods.insert(uid, OnePod { who, phase: Phase::Pending, reaped: false, gone: false });
+            pods.insert(uid, PodState { pod_ref, phase: Phase::Pending, reaped: false, gone: false });
         }
         Self {
             node,
             printer,
-            deserted: false,
+            reader_gone: false,
             interrupts,
             notices,
             logs: all_logs,
             waiting: Vec::new(),
             grown,
             pods,
-            began: Instant::now(),
+            started: Instant::now(),
             offset,
             timeout: timeout.map(|span| span.0),
             timed_out: false,
@@ -133,7 +133,7 @@ impl Session {
     }
 
     /// Runs until all pods are gone.
-    pub(crate) async fn finish(mut self) -> Ending {
+    pub(crate) async fn finish(mut self) -> Outcome {
         let (timeout, mut ran_out) = (self.timeout, false);
         let mut time_is_up = pin!(async {
             match timeout {
@@ -150,105 +150,105 @@ impl Session {
                 _ = self.interrupts.next() => self.interrupted(),
                 () = &mut time_is_up, if !ran_out => {
                     ran_out = true;
-                    self.time_is_up();
+                    self.on_timeout();
                 }
                 notice = self.notices.recv() => match notice {
                     Ok(notice) => self.notice(notice),
                     Err(error) => {
                         // This loop never blocks, so it should not fall behind.
-                        let why = match error {
+                        let cause = match error {
                             RecvError::Lagged(missed) => format!("{missed} notifications were lost"),
                             RecvError::Closed => "the agent stopped".to_owned(),
                         };
-                        err(format_args!("error: {why}: the outcome of the pods is unknown"));
-                        return self.end(Ending::Lost).await;
+                        err(format_args!("error: {cause}: the outcome of the pods is unknown"));
+                        return self.end(Outcome::Lost).await;
                     }
                 },
-                passed = self.printer.pass(), if !self.deserted => match passed {
-                    Passed::On => {
+                passed = self.printer.forward_one(), if !self.reader_gone => match passed {
+                    Delivery::Queued => {
                         self.show_lines(None);
                     }
-                    Passed::Nowhere => self.desert(),
+                    Delivery::ReaderGone => self.on_reader_gone(),
                 },
                 () = self.grown.notified() => {
                     self.show_lines(None);
                 }
-                _ = tick.tick() => self.printer.tick(self.began.elapsed()),
+                _ = tick.tick() => self.printer.tick(self.started.elapsed()),
             }
         }
-        let ending = self.ending();
-        self.end(ending).await
+        let outcome = self.outcome();
+        self.end(outcome).await
     }
 
     /// Flushes the remaining output and shuts the node down. An interrupt or a timeout cuts the wait for the reader
     /// short.
-    async fn end(mut self, ending: Ending) -> Ending {
+    async fn end(mut self, outcome: Outcome) -> Outcome {
         let impatient = self.timed_out || self.interrupted > 0;
         let mut interrupts = std::mem::replace(&mut self.interrupts, Interrupts::none());
         let shown = async {
-            self.printer.empty().await;
+            self.printer.drain().await;
             while self.show_lines(None) {
-                self.printer.empty().await;
+                self.printer.drain().await;
             }
-            self.printer.finish(self.began.elapsed()).await;
+            self.printer.finish(self.started.elapsed()).await;
         };
-        let enough = async {
+        let give_up = async {
             match impatient {
-                true => tokio::time::sleep(LAST_WORDS).await,
+                true => tokio::time::sleep(FLUSH_TIMEOUT).await,
                 false => std::future::pending().await,
             }
         };
         tokio::select! {
             () = shown => {}
             _ = interrupts.next() => {}
-            () = enough => {}
+            () = give_up => {}
         }
         match self.node.shutdown().await {
-            Ok(()) => ending,
+            Ok(()) => outcome,
             Err(error) => {
                 err(format_args!("error: {error}"));
-                Ending::Lost
+                Outcome::Lost
             }
         }
     }
 
     /// Stops the pods because the reader has gone (`| head`). They must not keep running unobserved.
-    fn desert(&mut self) {
-        self.deserted = true;
+    fn on_reader_gone(&mut self) {
+        self.reader_gone = true;
         err("standard output was closed: stopping gracefully");
         self.delete_all(None);
     }
 
-    fn ending(&self) -> Ending {
+    fn outcome(&self) -> Outcome {
         if self.timed_out {
-            return Ending::TimedOut;
+            return Outcome::TimedOut;
         }
-        let well = self.pods.values().all(|pod| pod.phase == Phase::Succeeded);
-        if well { Ending::Succeeded } else { Ending::Failed }
+        let all_succeeded = self.pods.values().all(|pod| pod.phase == Phase::Succeeded);
+        if all_succeeded { Outcome::Succeeded } else { Outcome::Failed }
     }
 
-    fn notice(&mut self, notice: Notice) {
-        let (at, pod, what) = match notice {
-            Notice::Event { at, event } => (at, event.pod.clone(), What::Event(event)),
-            Notice::Status { at, pod, status, views, .. } => (at, pod, What::Status(status, views)),
-            Notice::Gone { at, pod } => (at, pod, What::Gone),
-            Notice::Moved { .. } | Notice::Forgotten { .. } | Notice::Node { .. } | Notice::ShutDown { .. } => return,
+    fn notice(&mut self, notice: NodeUpdate) {
+        let (at, pod, update) = match notice {
+            NodeUpdate::Event { at, event } => (at, event.pod.clone(), Update::Event(event)),
+            NodeUpdate::Status { at, pod, status, views, .. } => (at, pod, Update::Status(status, views)),
+            NodeUpdate::Gone { at, pod } => (at, pod, Update::Gone),
+            NodeUpdate::Moved { .. } | NodeUpdate::Forgotten { .. } | NodeUpdate::Node { .. } | NodeUpdate::ShutDown { .. } => return,
         };
         // Show a container's output before the status change that followed it.
         self.show_lines(Some(at.since_epoch()));
-        let Some(one) = self.pods.get_mut(&pod) else { return };
-        self.printer.happened(at.since_epoch().saturating_sub(self.offset), &one.who, what.clone());
-        match what {
-            What::Status(status, _) => {
-                one.phase = status.phase;
-                if status.phase.is_terminal() && !one.reaped {
+        let Some(state) = self.pods.get_mut(&pod) else { return };
+        self.printer.update(at.since_epoch().saturating_sub(self.offset), &state.pod_ref, update.clone());
+        match update {
+            Update::Status(status, _) => {
+                state.phase = status.phase;
+                if status.phase.is_terminal() && !state.reaped {
                     // Delete a finished pod at once, since it cannot be inspected later.
-                    one.reaped = true;
+                    state.reaped = true;
                     self.node.delete(&pod, None);
                 }
             }
-            What::Gone => one.gone = true,
-            What::Event(_) | What::Log(..) | What::Lost(..) => {}
+            Update::Gone => state.gone = true,
+            Update::Event(_) | Update::Log(..) | Update::Lost(..) => {}
         }
     }
 
@@ -256,24 +256,24 @@ impl Session {
     /// were any. Lines that are not read fast enough stay in their log, which drops the oldest.
     fn show_lines(&mut self, before: Option<Duration>) -> bool {
         // Share the capacity equally, so that a noisy container cannot crowd out the others.
-        let share = self.printer.room().saturating_sub(self.waiting.len()).div_ceil(self.logs.len().max(1));
+        let share = self.printer.log_capacity().saturating_sub(self.waiting.len()).div_ceil(self.logs.len().max(1));
         for log in &mut self.logs {
             for _ in 0..share {
                 let Some(line) = log.next() else { break };
                 let missed = log.follower.missed();
                 if missed > log.missed {
-                    let lost = What::Lost(Arc::clone(&log.container), missed - log.missed);
-                    self.printer.happened(self.began.elapsed(), &log.who, lost);
+                    let lost = Update::Lost(Arc::clone(&log.container), missed - log.missed);
+                    self.printer.update(self.started.elapsed(), &log.pod_ref, lost);
                     log.missed = missed;
                 }
                 let at = line.time.duration_since(self.node.epoch()).unwrap_or_default();
-                self.waiting.push((at, log.who.clone(), Arc::clone(&log.container), line));
+                self.waiting.push((at, log.pod_ref.clone(), Arc::clone(&log.container), line));
             }
         }
         self.waiting.sort_by_key(|(at, ..)| *at);
         let count = before.map_or(self.waiting.len(), |before| self.waiting.partition_point(|(at, ..)| *at <= before));
-        for (at, who, container, line) in self.waiting.drain(..count) {
-            self.printer.happened(at.saturating_sub(self.offset), &who, What::Log(container, line));
+        for (at, pod_ref, container, line) in self.waiting.drain(..count) {
+            self.printer.update(at.saturating_sub(self.offset), &pod_ref, Update::Log(container, line));
         }
         count > 0
     }
@@ -289,7 +289,7 @@ impl Session {
         self.delete_all(grace);
     }
 
-    fn time_is_up(&mut self) {
+    fn on_timeout(&mut self) {
         if self.pods.values().all(|pod| pod.phase.is_terminal()) {
             // The pods finished in time. Only cleanup remains.
             return;
@@ -309,12 +309,12 @@ impl Session {
     }
 
     fn note(&mut self, text: &str) {
-        self.printer.note(self.began.elapsed(), text);
+        self.printer.note(self.started.elapsed(), text);
     }
 }
 
 /// Spawns a task that notifies `grown` whenever the log grows.
-fn tell_growth(log: &Log, grown: &Arc<Notify>) {
+fn notify_on_growth(log: &Log, grown: &Arc<Notify>) {
     let (mut follower, grown) = (log.follow(), Arc::clone(grown));
     tokio::spawn(async move {
         while follower.next().await.is_some() {

@@ -14,13 +14,13 @@ use husk_sim::{Scenario, Subject};
 use husk_timeline::{Document, Timeline};
 
 use self::recorders::Recorders;
-use crate::manifest::{self, Found};
+use crate::manifest::{self, ManifestPod};
 use crate::out::{err, out};
 use crate::timeline::{Output, svg, table};
 use crate::{BAD_INPUT, INTERNAL, check, style};
 
 /// Simulated time if neither the command line nor the scenario specifies one.
-const UNTIL: HumanDuration = HumanDuration::secs(600);
+const DEFAULT_UNTIL: HumanDuration = HumanDuration::secs(600);
 
 /// Arguments of `husk simulate`.
 #[derive(Args)]
@@ -57,7 +57,7 @@ impl Simulate {
         }
         let pods =
             manifests.pods.iter().map(|found| (husk_api::core_meta(&found.pod), husk_api::core_spec(&found.pod)));
-        let subjects = Subject::cast(pods);
+        let subjects = Subject::from_pods(pods);
         let scenario = match &self.scenario {
             Some(path) => match Scenario::read(path, &subjects) {
                 Ok(scenario) => scenario,
@@ -68,7 +68,7 @@ impl Simulate {
             },
             None => Scenario::default(),
         };
-        let until = self.until.or(scenario.until).unwrap_or(UNTIL);
+        let until = self.until.or(scenario.until).unwrap_or(DEFAULT_UNTIL);
         let mut recorders = Recorders::new(&subjects);
         let (end, broken) = match husk_sim::play(&subjects, &scenario, until.0, &mut recorders) {
             Ok(end) => (end, None),
@@ -93,7 +93,7 @@ impl Simulate {
             Output::None => {}
         }
         if let (Some(path), [found], [timeline]) = (&self.svg, manifests.pods.as_slice(), timelines.as_slice()) {
-            let picture = svg::draw(timeline, &self.about(found, timeline));
+            let picture = svg::draw(timeline, &self.subtitle(found, timeline));
             std::fs::write(path, picture).with_context(|| format!("cannot write the diagram {}", path.display()))?;
         }
         let Some(broken) = broken else { return Ok(ExitCode::SUCCESS) };
@@ -103,7 +103,7 @@ impl Simulate {
     }
 
     /// Returns the diagram's subtitle.
-    fn about(&self, found: &Found, timeline: &Timeline) -> String {
+    fn subtitle(&self, found: &ManifestPod, timeline: &Timeline) -> String {
         let name = |path: &PathBuf| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let policy = found.pod.spec.as_ref().and_then(|spec| spec.restart_policy.clone()).unwrap_or_default();
         let mut parts = vec![name(&self.file), format!("restartPolicy {policy}")];

@@ -31,8 +31,8 @@ impl Recorders {
 
 impl Watch for Recorders {
     fn input(&mut self, now: Instant, input: &Input) {
-        let about = input.pod();
-        for (_, recorder) in self.0.iter_mut().filter(|(pod, _)| about.as_ref() == Some(pod)) {
+        let subject_uid = input.pod();
+        for (_, recorder) in self.0.iter_mut().filter(|(pod, _)| subject_uid.as_ref() == Some(pod)) {
             recorder.input(now, input);
         }
     }

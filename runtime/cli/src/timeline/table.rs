@@ -17,7 +17,7 @@ pub(crate) fn table(timeline: &Timeline) -> String {
     };
     let after = |row: &Row| HumanDuration(timeline.after(row.at)).to_string();
     let t = rows.iter().map(|row| after(row).len()).max().unwrap_or(0).max("AFTER".len());
-    let (w, x) = (width(who, "CONTAINER"), width(|row| &row.what, "WHAT"));
+    let (w, x) = (width(subject_name, "CONTAINER"), width(|row| &row.what, "WHAT"));
     let mut out = String::new();
     let mut line = |clock: &str, [after, who, kind, what, detail]: [&str; 5]| {
         let text = format!("{clock}{after:>t$}  {who:<w$}  {kind:<9}  {what:<x$}  {detail}");
@@ -42,13 +42,13 @@ pub(crate) fn table(timeline: &Timeline) -> String {
             Kind::Phase => "phase",
         };
         let clock = timeline.wall(row.at).map(|time| format!("{}  ", local(time))).unwrap_or_default();
-        line(&clock, [&after(row), who(row), kind, &row.what, &printable(&row.detail)]);
+        line(&clock, [&after(row), subject_name(row), kind, &row.what, &printable(&row.detail)]);
     }
     out.push_str(&summary(timeline));
     out
 }
 
-fn who(row: &Row) -> &str {
+fn subject_name(row: &Row) -> &str {
     match (row.kind, &row.container) {
         (Kind::Node, _) => "(node)",
         (_, Some(container)) => container,
@@ -60,8 +60,8 @@ fn who(row: &Row) -> &str {
 fn summary(timeline: &Timeline) -> String {
     let mut out = String::new();
     let end = HumanDuration(timeline.duration());
-    let verb = if timeline.gone.is_some() { "gone" } else { timeline.last_phase().as_str() };
-    let _ = write!(out, "\n{} is {verb} after {end}.", timeline.pod);
+    let state = if timeline.gone.is_some() { "gone" } else { timeline.last_phase().as_str() };
+    let _ = write!(out, "\n{} is {state} after {end}.", timeline.pod);
     let restarts: Vec<_> =
         timeline.lanes.iter().filter(|l| l.restarts > 0).map(|l| format!("{} {}", l.name, l.restarts)).collect();
     if !restarts.is_empty() {
@@ -69,13 +69,13 @@ fn summary(timeline: &Timeline) -> String {
     }
     out.push('\n');
     if let Some(since) = timeline.complete_since.filter(|since| *since > timeline.begin) {
-        let _ = writeln!(out, "{}", what_is_missing(timeline, since));
+        let _ = writeln!(out, "{}", incomplete_note(timeline, since));
     }
     out
 }
 
 /// Explains why the history before `since` is incomplete.
-fn what_is_missing(timeline: &Timeline, since: Instant) -> String {
+fn incomplete_note(timeline: &Timeline, since: Instant) -> String {
     let time = timeline.wall(since).map_or_else(|| HumanDuration(timeline.after(since)).to_string(), local);
     match timeline.interruptions.iter().any(|(at, _)| *at == since) {
         true => format!("The agent restarted at {time}: earlier history comes from the pod's checkpoint."),

@@ -40,7 +40,7 @@ pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
         if passed && !container.is_sidecar() {
             continue;
         }
-        match look_at(view, index, container, instance, actions, &mut start) {
+        match evaluate(view, index, container, instance, actions, &mut start) {
             Step::Stay => {}
             Step::Next if index + 1 == containers.len() => initialized = true,
             Step::Next if !passed => start.push(index + 1),
@@ -66,7 +66,7 @@ pub(super) fn any_regular_container_created(view: PodView<'_>) -> bool {
     view.spec.containers.iter().any(|c| view.runtime.newest(&c.name).is_some())
 }
 
-fn look_at(
+fn evaluate(
     view: PodView<'_>,
     index: usize,
     container: &ContainerSpec,

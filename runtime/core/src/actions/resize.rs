@@ -36,7 +36,7 @@ pub(super) fn keep(
 ) -> bool {
     let Some(current) = view.actuated.and_then(|all| all.get(&container.name)) else { return true };
     let wanted = &container.resources;
-    let change = |resource| Change::of(resource, wanted, current);
+    let change = |resource| Change::between(resource, wanted, current);
     let (cpu, memory) = (change(CPU), change(MEMORY));
     let needs_restart = |resource: &str, change: &Change| {
         let policy = container.resize_policy.get(resource).copied().unwrap_or_default();
@@ -48,8 +48,8 @@ pub(super) fn keep(
         actions.updates.pod = true;
         return false;
     }
-    memory.note(&container.name, &mut actions.updates.memory);
-    cpu.note(&container.name, &mut actions.updates.cpu);
+    memory.add_to(&container.name, &mut actions.updates.memory);
+    cpu.add_to(&container.name, &mut actions.updates.cpu);
     true
 }
 
@@ -60,7 +60,7 @@ struct Change {
 }
 
 impl Change {
-    fn of(resource: &str, wanted: &Resources, current: &Resources) -> Self {
+    fn between(resource: &str, wanted: &Resources, current: &Resources) -> Self {
         let amount = |list: &ResourceList| match list.get(resource) {
             None => 0,
             Some(quantity) if resource == CPU => quantity.milli_value(),
@@ -77,7 +77,7 @@ impl Change {
     }
 
     /// Adds the container to `updates`. Decreases come before increases, so that the sum never overshoots.
-    fn note(&self, name: &str, updates: &mut Vec<String>) {
+    fn add_to(&self, name: &str, updates: &mut Vec<String>) {
         let (wanted, current) = if self.limit.0 != self.limit.1 { self.limit } else { self.request };
         match wanted.cmp(&current) {
             core::cmp::Ordering::Greater => updates.push(name.into()),

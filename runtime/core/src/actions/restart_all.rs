@@ -13,10 +13,10 @@ const ALL_CONTAINERS_RESTARTING: &str = "AllContainersRestarting";
 /// Returns true if all containers are to be restarted: either the status shows a restart in progress, or the runtime or
 /// the status reports an exit code that matches a `RestartAllContainers` rule.
 pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bool {
-    let under_way = |condition: &Condition| {
+    let in_progress = |condition: &Condition| {
         condition.kind == ALL_CONTAINERS_RESTARTING && condition.status == ConditionStatus::True
     };
-    let known_to_ask = |container: &ContainerSpec| {
+    let triggered_in_status = |container: &ContainerSpec| {
         if !runtime.newest(&container.name).is_some_and(has_ended) {
             return false;
         }
@@ -27,17 +27,17 @@ pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bo
             ContainerState::Waiting { .. } | ContainerState::Running { .. } => false,
         })
     };
-    status.conditions.iter().any(under_way)
-        || asking(spec, runtime).is_some()
-        || restarted_containers(spec).any(known_to_ask)
+    status.conditions.iter().any(in_progress)
+        || find_trigger(spec, runtime).is_some()
+        || restarted_containers(spec).any(triggered_in_status)
 }
 
 /// Returns the container whose exit triggers a restart of all containers, and its exit code.
-pub(crate) fn asking<'a>(spec: &'a PodSpec, runtime: &RuntimeStatus) -> Option<(&'a ContainerSpec, i32)> {
+pub(crate) fn find_trigger<'a>(spec: &'a PodSpec, runtime: &RuntimeStatus) -> Option<(&'a ContainerSpec, i32)> {
     restarted_containers(spec).find_map(|container| {
         let newest = runtime.newest(&container.name)?;
-        let asks = has_ended(newest) && restart::asks_to_restart_all(container, newest.exit_code);
-        asks.then_some((container, newest.exit_code))
+        let triggers = has_ended(newest) && restart::asks_to_restart_all(container, newest.exit_code);
+        triggers.then_some((container, newest.exit_code))
     })
 }
 
@@ -51,13 +51,13 @@ pub fn cleaned_up(spec: &PodSpec, runtime: &RuntimeStatus) -> bool {
 pub(super) fn reset_list(view: PodView<'_>) -> Vec<ContainerToReset> {
     let containers = view.spec.containers.iter().chain(&view.spec.init_containers);
     let instances = containers.flat_map(|container| {
-        let instances = view.runtime.of(&container.name).enumerate();
+        let instances = view.runtime.instances_of(&container.name).enumerate();
         instances.map(move |(instance, found)| (container, instance, found))
     });
-    let asked = |container: &ContainerSpec, found: &Instance| {
+    let is_trigger = |container: &ContainerSpec, found: &Instance| {
         has_ended(found) && restart::asks_to_restart_all(container, found.exit_code)
     };
-    let (last, first): (Vec<_>, Vec<_>) = instances.partition(|(container, _, found)| asked(container, found));
+    let (last, first): (Vec<_>, Vec<_>) = instances.partition(|(container, _, found)| is_trigger(container, found));
     let reset = |(container, instance, found): (&ContainerSpec, usize, &Instance)| ContainerToReset {
         name: container.name.clone(),
         instance,

@@ -15,13 +15,13 @@ const CREDIT: VirtualTime = 20_000_000;
 
 /// A pod or container that competes for the CPU.
 #[derive(Clone, Debug)]
-pub(super) struct Competitor {
+pub(super) struct SchedEntity {
     weight: u64,
     used: VirtualTime,
     is_ready: bool,
 }
 
-impl Competitor {
+impl SchedEntity {
     pub(super) fn new(weight: u64) -> Self {
         Self { weight, used: 0, is_ready: false }
     }
@@ -42,7 +42,7 @@ impl Competitor {
     }
 
     /// Sets the weight.
-    pub(super) fn change(&mut self, weight: u64) {
+    pub(super) fn set_weight(&mut self, weight: u64) {
         self.weight = weight;
     }
 }
@@ -63,7 +63,7 @@ impl<K> Default for Order<K> {
 
 impl<K: Copy + Ord> Order<K> {
     /// Marks the entity as runnable.
-    pub(super) fn add(&mut self, key: K, competitor: &mut Competitor) {
+    pub(super) fn add(&mut self, key: K, competitor: &mut SchedEntity) {
         if !competitor.is_ready {
             competitor.is_ready = true;
             competitor.used = competitor.used.max(self.clock.saturating_sub(competitor.credit()));
@@ -72,7 +72,7 @@ impl<K: Copy + Ord> Order<K> {
     }
 
     /// Marks the entity as not runnable, because it is idle or throttled.
-    pub(super) fn remove(&mut self, key: K, competitor: &mut Competitor) {
+    pub(super) fn remove(&mut self, key: K, competitor: &mut SchedEntity) {
         if competitor.is_ready {
             competitor.is_ready = false;
             self.ready.remove(&(competitor.used, key));
@@ -92,13 +92,13 @@ impl<K: Copy + Ord> Order<K> {
 
     /// Returns true if a runnable entity had less virtual time than `competitor` at the start of the current time
     /// slice. `so_far` is the CPU time used in that slice.
-    pub(super) fn has_better(&self, competitor: &Competitor, so_far: Duration) -> bool {
+    pub(super) fn has_better(&self, competitor: &SchedEntity, so_far: Duration) -> bool {
         let began = competitor.used.saturating_sub(competitor.in_virtual_time(so_far));
         self.ready.first().is_some_and(|(used, _)| *used < began)
     }
 
     /// Charges `used` CPU time to the entity.
-    pub(super) fn spend(&mut self, key: K, competitor: &mut Competitor, used: Duration) {
+    pub(super) fn spend(&mut self, key: K, competitor: &mut SchedEntity, used: Duration) {
         let was_ready = competitor.is_ready;
         self.remove(key, competitor);
         competitor.used = competitor.used.saturating_add(competitor.in_virtual_time(used));

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::order::{Competitor, Order};
+use super::order::{SchedEntity, Order};
 use super::quota::Quota;
 use super::{CpuShare, QuotaStats};
 use crate::time::{Duration, Instant};
@@ -72,31 +72,31 @@ struct Container<T> {
 /// Scheduling state common to pods and containers.
 #[derive(Clone, Debug)]
 struct Account {
-    competitor: Competitor,
+    competitor: SchedEntity,
     quota: Option<Quota>,
     is_throttled: bool,
     used: Duration,
     /// Statistics of previous limits.
-    before: QuotaStats,
+    previous_stats: QuotaStats,
 }
 
 impl Account {
     fn new(now: Instant, share: CpuShare) -> Self {
         Self {
-            competitor: Competitor::new(share.weight()),
+            competitor: SchedEntity::new(share.weight()),
             quota: share.quota().map(|quota| Quota::new(now, quota)),
             is_throttled: false,
             used: Duration::ZERO,
-            before: QuotaStats::default(),
+            previous_stats: QuotaStats::default(),
         }
     }
 
     fn change(&mut self, now: Instant, share: CpuShare) {
-        self.competitor.change(share.weight());
+        self.competitor.set_weight(share.weight());
         match (&mut self.quota, share.quota()) {
             (Some(quota), Some(new)) => quota.change(now, new),
             (quota, new) => {
-                self.before = self.before + quota.as_ref().map(Quota::stats).unwrap_or_default();
+                self.previous_stats = self.previous_stats + quota.as_ref().map(Quota::stats).unwrap_or_default();
                 *quota = new.map(|new| Quota::new(now, new));
             }
         }
@@ -132,7 +132,7 @@ impl Account {
     }
 
     fn usage(&self) -> Usage {
-        Usage { cpu: self.used, quota: self.before + self.quota.as_ref().map(Quota::stats).unwrap_or_default() }
+        Usage { cpu: self.used, quota: self.previous_stats + self.quota.as_ref().map(Quota::stats).unwrap_or_default() }
     }
 }
 
@@ -195,7 +195,7 @@ impl<T> RunQueue<T> {
         container.waiting.push_back(task);
         container.account.wait_if_throttled(now);
         group.account.wait_if_throttled(now);
-        self.line_up(member.pod, member.number);
+        self.make_runnable(member.pod, member.number);
         true
     }
 
@@ -244,16 +244,16 @@ impl<T> RunQueue<T> {
 
     /// Returns true if the running task may continue without yielding. `so_far` is the CPU time used in this time
     /// slice.
-    pub fn may_go_on(&mut self, now: Instant, member: Member, so_far: Duration) -> bool {
+    pub fn may_continue(&mut self, now: Instant, member: Member, so_far: Duration) -> bool {
         self.release(now);
         let Some(group) = self.pods.get(&member.pod) else { return false };
         let Some(container) = group.members.get(&member.number) else { return false };
         if group.account.is_throttled || container.account.is_throttled {
             return false;
         }
-        let (of_pod, of_container) = (&group.account.competitor, &container.account.competitor);
-        let has_better = self.order.has_better(of_pod, so_far) || group.order.has_better(of_container, so_far);
-        let is_over = so_far >= of_pod.quantum().min(of_container.quantum());
+        let (pod_entity, container_entity) = (&group.account.competitor, &container.account.competitor);
+        let has_better = self.order.has_better(pod_entity, so_far) || group.order.has_better(container_entity, so_far);
+        let is_over = so_far >= pod_entity.quantum().min(container_entity.quantum());
         !has_better && (!is_over || self.order.is_empty())
     }
 
@@ -284,7 +284,7 @@ impl<T> RunQueue<T> {
             };
             match (until, number) {
                 (Some(until), _) => _ = self.throttled.insert((until, pod, number)),
-                (None, Some(number)) => self.line_up(pod, number),
+                (None, Some(number)) => self.make_runnable(pod, number),
                 (None, None) if !group.order.is_empty() => self.order.add(pod, &mut group.account.competitor),
                 (None, None) => {}
             }
@@ -292,7 +292,7 @@ impl<T> RunQueue<T> {
     }
 
     /// Makes a container runnable if it has a waiting task and is not throttled.
-    fn line_up(&mut self, pod: u64, number: u64) {
+    fn make_runnable(&mut self, pod: u64, number: u64) {
         let Some(group) = self.pods.get_mut(&pod) else { return };
         let Some(container) = group.members.get_mut(&number) else { return };
         if container.account.is_throttled || container.waiting.is_empty() {

@@ -12,8 +12,8 @@ use crate::quantity::Quantity;
 use crate::time::Duration;
 
 /// The default hard memory threshold is this many bytes or the percentage below, whichever is less.
-const LEAST_MEMORY: u64 = 100 << 20;
-const LEAST_PERCENT: f64 = 5.0;
+const DEFAULT_MEMORY_THRESHOLD: u64 = 100 << 20;
+const DEFAULT_MEMORY_THRESHOLD_PERCENT: f64 = 5.0;
 
 /// An eviction signal, as named in a `KubeletConfiguration`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,12 +79,12 @@ pub enum Amount {
 
 impl Amount {
     /// Returns the absolute amount for the given capacity.
-    pub fn of(self, capacity: u64) -> u64 {
+    pub fn resolve(self, capacity: u64) -> u64 {
         let part = |percent: f64| (capacity as f64 * percent / 100.0) as u64;
         match self {
             Self::Of(amount) => amount,
             Self::Percent(percent) => part(percent),
-            Self::PercentUpTo(percent, most) => part(percent).min(most),
+            Self::PercentUpTo(percent, max) => part(percent).min(max),
         }
     }
 
@@ -141,7 +141,7 @@ impl Default for EvictionConfig {
         Self {
             thresholds: vec![Threshold {
                 signal: Signal::MemoryAvailable,
-                least: Amount::PercentUpTo(LEAST_PERCENT, LEAST_MEMORY),
+                least: Amount::PercentUpTo(DEFAULT_MEMORY_THRESHOLD_PERCENT, DEFAULT_MEMORY_THRESHOLD),
                 grace_period: None,
                 reclaim: Amount::Of(0),
             }],
@@ -155,7 +155,7 @@ impl EvictionConfig {
     /// Returns the part of `capacity` that is not allocatable to pods: the hard threshold.
     pub fn reserved(&self, signal: Signal, capacity: u64) -> u64 {
         let hard = self.thresholds.iter().filter(|known| known.signal == signal && known.grace_period.is_none());
-        hard.map(|threshold| threshold.least.of(capacity)).max().unwrap_or(0)
+        hard.map(|threshold| threshold.least.resolve(capacity)).max().unwrap_or(0)
     }
 }
 
@@ -176,7 +176,7 @@ mod tests {
     fn amounts_are_quantities_or_percentages() {
         let read = |text: &str| text.parse::<Amount>();
         assert_eq!(read("100Mi"), Ok(Amount::Of(100 << 20)));
-        assert_eq!(read("12.5%").map(|amount| amount.of(1000)), Ok(125));
+        assert_eq!(read("12.5%").map(|amount| amount.resolve(1000)), Ok(125));
         assert!(["0%", "100%"].iter().all(|text| read(text).is_ok_and(Amount::is_no_threshold)));
         assert!(!read("0").expect("an amount").is_no_threshold());
         for wrong in ["", "%", "-1%", "101%", "NaN%", "-1", "some"] {

@@ -10,35 +10,35 @@ use crate::time::Instant;
 
 /// Terminal pods in deletion order: evicted pods first, then by age.
 #[derive(Debug, Default)]
-pub(super) struct Collection {
+pub(super) struct PodGc {
     terminal: BTreeSet<(bool, u64, PodUid)>,
 }
 
-impl Collection {
-    pub(super) fn note(&mut self, pod: &Pod) {
+impl PodGc {
+    pub(super) fn track(&mut self, pod: &Pod) {
         // A pod that a shutdown terminated is needed to create its replacement.
         let is_kept = pod.meta.is_static || pod.awaits_recreation();
         if pod.status.phase.is_terminal() && pod.deletion.is_none() && !is_kept {
-            self.terminal.insert(place(pod));
+            self.terminal.insert(sort_key(pod));
         }
     }
 
     pub(super) fn remove(&mut self, pod: &Pod) {
-        self.terminal.remove(&place(pod));
+        self.terminal.remove(&sort_key(pod));
     }
 }
 
-fn place(pod: &Pod) -> (bool, u64, PodUid) {
+fn sort_key(pod: &Pod) -> (bool, u64, PodUid) {
     (pod.status.reason != reasons::EVICTED, pod.accepted, pod.uid.clone())
 }
 
 impl Node {
     /// Deletes the terminal pods that exceed the threshold.
-    pub(super) fn collect(&mut self, now: Instant) {
+    pub(super) fn collect_terminal_pods(&mut self, now: Instant) {
         let threshold = self.config.terminated_pod_gc_threshold;
         while threshold != 0
-            && self.collection.terminal.len() > threshold
-            && let Some((.., uid)) = self.collection.terminal.pop_first()
+            && self.gc.terminal.len() > threshold
+            && let Some((.., uid)) = self.gc.terminal.pop_first()
         {
             self.with_pod(now, &uid, |pod, out| pod.delete(Some(0), out));
         }

@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Node;
-use super::seats::{Obstacle, charge_of};
+use super::allocations::{UnschedulableReason, charge_of};
 use crate::admission;
 use crate::group::{Group, GroupKind, GroupName};
 use crate::io::PodUid;
@@ -89,9 +89,9 @@ fn parent_of(group: &Group) -> Option<GroupName> {
 /// The tentative admission result for the pending members of a group.
 struct Plan {
     /// Pods that would be admitted.
-    seated: Vec<PodUid>,
+    admitted: Vec<PodUid>,
     /// Pods that would not be admitted, with the reason.
-    left: Vec<(PodUid, Obstacle)>,
+    unschedulable: Vec<(PodUid, UnschedulableReason)>,
     /// Whether the group would reach its minimum size.
     enough: bool,
     /// The number of admitted members that the group would have, and the number it needs.
@@ -101,11 +101,11 @@ struct Plan {
 impl Node {
     pub(super) fn apply_group(&mut self, _now: Instant, group: Group) {
         self.groups.remember(group);
-        self.seats.make_room();
+        self.allocations.request_retry();
     }
 
     /// Admits the pending pods of a pod's group, if enough of them fit.
-    pub(super) fn try_seat_group_of(&mut self, now: Instant, uid: &PodUid) {
+    pub(super) fn try_admit_group_of(&mut self, now: Instant, uid: &PodUid) {
         let Some(name) = self.pods.get(uid).and_then(group_of) else { return };
         if let Some(missing) = self.groups.missing(&name) {
             let kind = match missing.kind {
@@ -113,7 +113,7 @@ impl Node {
                 GroupKind::Groups => "CompositePodGroup",
             };
             let message = format!("waiting for {kind} {:?} to be created", missing.name);
-            return self.wait(now, uid, reasons::UNSCHEDULABLE, message);
+            return self.mark_pending(now, uid, reasons::UNSCHEDULABLE, message);
         }
         let parent = self.groups.known.get(&name).and_then(parent_of);
         let gang_of_groups = parent.and_then(|parent| {
@@ -125,16 +125,16 @@ impl Node {
                 let plan = self.plan(&name, &mut ResourceList::new(), &mut Vec::new());
                 let message =
                     format!("{} of the {} pods that PodGroup {:?} needs", plan.count.0, plan.count.1, name.name);
-                self.carry_out(now, plan, true, &message);
+                self.apply_plan(now, plan, true, &message);
             }
             Some((min, children)) => {
-                let (mut taken, mut company) = (ResourceList::new(), Vec::new());
+                let (mut taken, mut planned) = (ResourceList::new(), Vec::new());
                 let plans: Vec<Plan> =
-                    children.iter().map(|child| self.plan(child, &mut taken, &mut company)).collect();
+                    children.iter().map(|child| self.plan(child, &mut taken, &mut planned)).collect();
                 let enough = plans.iter().filter(|plan| plan.enough).count();
                 let message = format!("{enough} of the {min} groups that have to be placed together");
                 for plan in plans {
-                    self.carry_out(now, plan, enough >= min, &message);
+                    self.apply_plan(now, plan, enough >= min, &message);
                 }
             }
         }
@@ -142,55 +142,55 @@ impl Node {
 
     /// Plans which members of a group can be admitted, given the resources and pods that the same plan already
     /// includes.
-    fn plan(&self, name: &GroupName, taken: &mut ResourceList, company: &mut Vec<PodUid>) -> Plan {
+    fn plan(&self, name: &GroupName, taken: &mut ResourceList, planned: &mut Vec<PodUid>) -> Plan {
         let gang = self.groups.known.get(name).and_then(|group| group.gang);
-        let (taken_before, company_before) = (taken.clone(), company.len());
-        let (mut have, mut seated, mut left) = (0, Vec::new(), Vec::new());
+        let (taken_before, planned_before) = (taken.clone(), planned.len());
+        let (mut have, mut admitted, mut unschedulable) = (0, Vec::new(), Vec::new());
         for pod in self.groups.members(name).filter_map(|uid| self.pods.get(uid)) {
-            if pod.is_seated() {
+            if pod.is_admitted() {
                 have += 1;
-            } else if pod.is_waiting() && !pod.is_ending() {
-                let mut used = self.seats.used_or_kept(pod);
+            } else if pod.is_waiting() && !pod.is_terminating() {
+                let mut used = self.allocations.used_or_reserved(pod);
                 admission::charge(&mut used, taken);
-                match self.obstacle(pod, &used, company) {
-                    Some(obstacle) => left.push((pod.uid.clone(), obstacle)),
+                match self.unschedulable_reason(pod, &used, planned) {
+                    Some(obstacle) => unschedulable.push((pod.uid.clone(), obstacle)),
                     None => {
                         admission::charge(taken, &charge_of(pod));
-                        company.push(pod.uid.clone());
-                        seated.push(pod.uid.clone());
+                        planned.push(pod.uid.clone());
+                        admitted.push(pod.uid.clone());
                     }
                 }
             }
         }
         // Under the `basic` policy each pod is admitted independently.
         let need = gang.unwrap_or(1);
-        let count = (have + seated.len(), need);
+        let count = (have + admitted.len(), need);
         let enough = count.0 >= need;
         if !enough {
             *taken = taken_before;
-            company.truncate(company_before);
+            planned.truncate(planned_before);
         }
-        Plan { seated, left, enough, count }
+        Plan { admitted, unschedulable, enough, count }
     }
 
-    fn carry_out(&mut self, now: Instant, plan: Plan, parent_agrees: bool, message: &String) {
-        let go = plan.enough && parent_agrees;
-        for uid in plan.seated {
+    fn apply_plan(&mut self, now: Instant, plan: Plan, parent_satisfied: bool, message: &String) {
+        let go = plan.enough && parent_satisfied;
+        for uid in plan.admitted {
             if go {
-                self.seat(now, &uid);
+                self.admit(now, &uid);
             } else {
                 let message = admission::unschedulable(Vec::from([format!("node(s) had room for only {message}")]));
-                self.wait(now, &uid, reasons::UNSCHEDULABLE, message);
+                self.mark_pending(now, &uid, reasons::UNSCHEDULABLE, message);
             }
         }
-        for (uid, obstacle) in plan.left {
+        for (uid, obstacle) in plan.unschedulable {
             match obstacle {
                 // There is no preemption for part of a group.
-                Obstacle::NoRoom(lacking) => {
+                UnschedulableReason::InsufficientResources(lacking) => {
                     let reasons: Vec<String> = lacking.iter().map(admission::Insufficient::reason).collect();
-                    self.wait(now, &uid, reasons::UNSCHEDULABLE, admission::unschedulable(reasons));
+                    self.mark_pending(now, &uid, reasons::UNSCHEDULABLE, admission::unschedulable(reasons));
                 }
-                other => self.keep_waiting(now, &uid, other),
+                other => self.handle_unschedulable(now, &uid, other),
             }
         }
     }

@@ -14,7 +14,7 @@ pub(super) struct Pods {
     all: BTreeMap<PodUid, Box<Pod>>,
     /// Number of pod accesses.
     #[cfg(test)]
-    looks: core::cell::Cell<u64>,
+    accesses: core::cell::Cell<u64>,
 }
 
 impl Pods {
@@ -50,7 +50,7 @@ impl Pods {
 
     fn count(&self) {
         #[cfg(test)]
-        self.looks.set(self.looks.get() + 1);
+        self.accesses.set(self.accesses.get() + 1);
     }
 }
 
@@ -65,8 +65,8 @@ mod tests {
     use crate::quantity::{Notation, Quantity};
     use crate::tests_fleet::{EVENTS, Fleet};
 
-    fn looks(node: &Node) -> u64 {
-        node.pods.looks.get()
+    fn accesses(node: &Node) -> u64 {
+        node.pods.accesses.get()
     }
 
     #[test]
@@ -74,29 +74,29 @@ mod tests {
         let [few, many] = [3, 1000].map(|idle| {
             let mut fleet = Fleet::new(idle);
             EVENTS.map(|event| {
-                let before = looks(&fleet.node);
-                (event.happen)(&mut fleet);
-                (event.name, looks(&fleet.node) - before)
+                let before = accesses(&fleet.node);
+                (event.run)(&mut fleet);
+                (event.name, accesses(&fleet.node) - before)
             })
         });
         assert_eq!(few, many);
-        for (name, looks) in few {
+        for (name, accesses) in few {
             // Each action and each response costs a few accesses, none of them to other pods.
-            assert!(looks <= 60, "{name}: {looks}");
+            assert!(accesses <= 60, "{name}: {accesses}");
         }
     }
 
     /// Returns a node whose pod capacity is fully used, with `waiting` pending pods.
     fn full(waiting: usize) -> Fleet {
         let mut fleet = Fleet::new(100);
-        has_places(&mut fleet, 101);
+        set_pod_capacity(&mut fleet, 101);
         for n in 0..waiting {
             fleet.idle_pod(100 + n);
         }
         fleet
     }
 
-    fn has_places(fleet: &mut Fleet, count: i64) {
+    fn set_pod_capacity(fleet: &mut Fleet, count: i64) {
         let allocatable = [("pods".to_owned(), Quantity::new(count, Notation::Decimal))].into();
         let state = Box::new(NodeState { allocatable: Some(allocatable), ..NodeState::default() });
         fleet.node.handle(fleet.now, Input::NodeChanged { state });
@@ -112,14 +112,14 @@ mod tests {
             let mut fleet = full(waiting);
             assert_eq!(running(&fleet), 101);
             let events = EVENTS.map(|event| {
-                let before = looks(&fleet.node);
-                (event.happen)(&mut fleet);
-                (event.name, looks(&fleet.node) - before)
+                let before = accesses(&fleet.node);
+                (event.run)(&mut fleet);
+                (event.name, accesses(&fleet.node) - before)
             });
             assert_eq!(running(&fleet), 101, "the pod is still pending");
-            let before = looks(&fleet.node);
-            has_places(&mut fleet, 102);
-            (events, looks(&fleet.node) - before, running(&fleet))
+            let before = accesses(&fleet.node);
+            set_pod_capacity(&mut fleet, 102);
+            (events, accesses(&fleet.node) - before, running(&fleet))
         });
         assert_eq!(without.0, with.0);
         assert!(without.1 < with.1, "{} accesses, {} with a pending pod", without.1, with.1);

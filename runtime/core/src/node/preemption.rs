@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use super::Node;
-use super::seats::charge_of;
+use super::allocations::charge_of;
 use crate::admission;
 use crate::io::PodUid;
 use crate::pod::Pod;
@@ -15,23 +15,23 @@ use crate::time::Instant;
 
 impl Node {
     /// Preempts lower-priority pods if that lets the pod fit. Returns true if enough resources are being freed.
-    pub(super) fn make_room_for(&mut self, now: Instant, uid: &PodUid) -> bool {
-        let leaves = |uid: &PodUid| self.pods.get(uid).is_some_and(Pod::holds_resources);
+    pub(super) fn preempt_for(&mut self, now: Instant, uid: &PodUid) -> bool {
+        let holds_resources = |uid: &PodUid| self.pods.get(uid).is_some_and(Pod::holds_resources);
         let Some(pod) = self.pods.get(uid) else { return false };
-        if pod.nomination.as_ref().is_some_and(|leaving| leaving.iter().any(leaves)) {
+        if pod.nomination.as_ref().is_some_and(|terminating| terminating.iter().any(holds_resources)) {
             return true;
         }
-        let (chosen, leaving) = match self.victims(pod) {
-            Some(Victims { chosen, leaving }) => (chosen, Some(leaving)),
+        let (chosen, terminating) = match self.victims(pod) {
+            Some(Victims { chosen, terminating }) => (chosen, Some(terminating)),
             None => (Vec::new(), None),
         };
-        let coming = leaving.is_some();
-        self.with_pod(now, uid, |pod, _| pod.nomination = leaving);
+        let is_freeing = terminating.is_some();
+        self.with_pod(now, uid, |pod, _| pod.nomination = terminating);
         let preemptor = uid.to_string();
         for victim in chosen {
             self.with_pod(now, &victim, |pod, out| pod.preempt(&preemptor, out));
         }
-        coming
+        is_freeing
     }
 
     /// Selects a minimal set of victims: assumes that all lower-priority pods are removed, then keeps as many as fit,
@@ -41,15 +41,15 @@ impl Node {
             return None;
         }
         let priority = pod.spec.priority();
-        let mut used = self.seats.used_or_kept(pod);
+        let mut used = self.allocations.used_or_reserved(pod);
         let charge = charge_of(pod);
         let fits = |used: &ResourceList| admission::insufficient(&self.state, used, &charge).is_empty();
-        let holders = self.seats.that_may_go(priority).filter_map(|uid| self.pods.get(uid));
-        let mut leaving = BTreeSet::new();
+        let holders = self.allocations.preemption_candidates(priority).filter_map(|uid| self.pods.get(uid));
+        let mut terminating = BTreeSet::new();
         let mut candidates: Vec<&Pod> = Vec::new();
         for holder in holders {
-            if holder.is_ending() {
-                leaving.insert(holder.uid.clone());
+            if holder.is_terminating() {
+                terminating.insert(holder.uid.clone());
             } else if !holder.meta.is_static {
                 candidates.push(holder);
             } else {
@@ -74,8 +74,8 @@ impl Node {
                 chosen.push(candidate.uid.clone());
             }
         }
-        leaving.extend(chosen.iter().cloned());
-        (!leaving.is_empty()).then_some(Victims { chosen, leaving })
+        terminating.extend(chosen.iter().cloned());
+        (!terminating.is_empty()).then_some(Victims { chosen, terminating })
     }
 }
 
@@ -83,5 +83,5 @@ struct Victims {
     /// Pods to preempt.
     chosen: Vec<PodUid>,
     /// All pods that must terminate, including those that are already terminating.
-    leaving: BTreeSet<PodUid>,
+    terminating: BTreeSet<PodUid>,
 }

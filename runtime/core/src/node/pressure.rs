@@ -11,25 +11,25 @@ use crate::io::PodUid;
 use crate::pod::{NodeVerdict, Pod};
 use crate::reasons;
 use crate::resources;
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::Instant;
 
 impl Node {
     /// Handles a pressure report. Pods are evicted one at a time, and the next one only on a measurement taken after
     /// the previous one released all its resources.
-    pub(super) fn feel_pressure(&mut self, now: Instant, pressure: Pressure, shortage: Option<&Shortage>) {
+    pub(super) fn handle_pressure(&mut self, now: Instant, pressure: Pressure, shortage: Option<&Shortage>) {
         let Some(shortage) = shortage else {
-            if self.short_of.remove(&pressure) {
-                self.seats.make_room();
+            if self.pressures.remove(&pressure) {
+                self.allocations.request_retry();
             }
             return;
         };
-        self.short_of.insert(pressure);
+        self.pressures.insert(pressure);
         let Some(grace) = shortage.grace_seconds else { return };
-        if self.somebody_goes(now, pressure, grace) || shortage.as_of < self.freed_at || self.somebody_comes_back(now) {
+        if self.is_reclaim_in_progress(now, pressure, grace) || shortage.as_of < self.freed_at || self.any_pod_recovering(now) {
             return;
         }
-        let Some(uid) = self.first_to_go(pressure, shortage) else { return };
+        let Some(uid) = self.select_victim(pressure, shortage) else { return };
         self.victim = Some(uid.clone());
         let usage = shortage.usage.iter().find(|usage| usage.pod == uid);
         self.with_pod(now, &uid, |pod, out| {
@@ -37,7 +37,7 @@ impl Node {
             let own = pod.spec.termination_grace_period_seconds.unwrap_or(0);
             pod.event(out, None, EventKind::Warning, reasons::EVICTED, message.clone());
             let verdict = NodeVerdict {
-                reason: Word::Borrowed(reasons::EVICTED),
+                reason: CowStr::Borrowed(reasons::EVICTED),
                 message,
                 disruption: Some(Disruption::TerminationByKubelet),
                 grace_seconds: Some(own.min(grace)),
@@ -48,23 +48,23 @@ impl Node {
 
     /// Returns true if a pod that is already terminating, by eviction or deletion, will relieve the pressure, so no
     /// other pod is evicted yet. Also caps the grace period of terminating pods at `grace_seconds`.
-    fn somebody_goes(&mut self, now: Instant, pressure: Pressure, grace_seconds: i64) -> bool {
-        let may_go = |uid: &&PodUid| self.pods.get(uid).is_some_and(|pod| !pod.spec.is_critical(&pod.meta));
-        let going: Vec<PodUid> = self.seats.that_leave().filter(may_go).cloned().collect();
-        for uid in &going {
-            self.with_pod(now, uid, |pod, out| pod.cut_grace(grace_seconds, out));
+    fn is_reclaim_in_progress(&mut self, now: Instant, pressure: Pressure, grace_seconds: i64) -> bool {
+        let is_evictable = |uid: &&PodUid| self.pods.get(uid).is_some_and(|pod| !pod.spec.is_critical(&pod.meta));
+        let terminating: Vec<PodUid> = self.allocations.terminating_pods().filter(is_evictable).cloned().collect();
+        for uid in &terminating {
+            self.with_pod(now, uid, |pod, out| pod.shorten_grace(grace_seconds, out));
         }
-        going.iter().any(|uid| self.pods.get(uid).is_some_and(|pod| pod.will_set_free(now, pressure)))
+        terminating.iter().any(|uid| self.pods.get(uid).is_some_and(|pod| pod.will_reclaim(now, pressure)))
     }
 
     /// Returns true if a pod was interrupted by an agent restart and has not restarted yet. Its usage is unknown, and
     /// pods that have restarted must not be evicted in its place.
-    fn somebody_comes_back(&self, now: Instant) -> bool {
-        self.pods.iter().any(|pod| pod.comes_back(now))
+    fn any_pod_recovering(&self, now: Instant) -> bool {
+        self.pods.iter().any(|pod| pod.is_recovering(now))
     }
 
     /// Records the time at which an evicted pod released its resources.
-    pub(super) fn note_relief(&mut self, now: Instant, uid: &PodUid) {
+    pub(super) fn record_reclaim(&mut self, now: Instant, uid: &PodUid) {
         if self.pods.get(uid).is_some_and(|pod| pod.ended_by_node() == Some(reasons::EVICTED)) {
             self.freed_at = now;
         }
@@ -72,13 +72,13 @@ impl Node {
 
     /// Returns the pod to evict first. A pod that uses none of the resource is skipped, because evicting it would
     /// reclaim nothing.
-    fn first_to_go(&self, pressure: Pressure, shortage: &Shortage) -> Option<PodUid> {
+    fn select_victim(&self, pressure: Pressure, shortage: &Shortage) -> Option<PodUid> {
         let usages: BTreeMap<&PodUid, &PodUsage> = shortage.usage.iter().map(|usage| (&usage.pod, usage)).collect();
-        let may_go = |pod: &&Pod| pod.is_seated() && !pod.is_ending() && !pod.spec.is_critical(&pod.meta);
+        let is_evictable = |pod: &&Pod| pod.is_admitted() && !pod.is_terminating() && !pod.spec.is_critical(&pod.meta);
         let mut candidates: Vec<Candidate<&PodUid>> = self
             .pods
             .iter()
-            .filter(may_go)
+            .filter(is_evictable)
             .map(|pod| {
                 let usage = usages.get(&pod.uid);
                 let request = resources::pod_requests(&pod.spec).remove(pressure.resource()).unwrap_or_default();

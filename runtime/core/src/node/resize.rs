@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Node;
-use super::seats::with_itself;
+use super::allocations::with_pod_count;
 use crate::admission;
 use crate::io::PodUid;
 use crate::pod::{Pending, Pod};
@@ -17,12 +17,12 @@ impl Node {
     pub(super) fn try_resize(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get(uid) else { return };
         let Some(wanted) = pod.resize_wanted() else { return };
-        match self.against_resize(pod, wanted) {
-            Some((pending, message)) => self.with_pod(now, uid, |pod, out| pod.refuse_resize(pending, message, out)),
+        match self.resize_rejection(pod, wanted) {
+            Some((pending, message)) => self.with_pod(now, uid, |pod, out| pod.reject_resize(pending, message, out)),
             None => {
                 self.with_pod(now, uid, |pod, out| pod.grant_resize(out));
                 if let Some(pod) = self.pods.get_mut(uid) {
-                    self.seats.recharge(pod);
+                    self.allocations.recharge(pod);
                 }
             }
         }
@@ -36,32 +36,32 @@ impl Node {
         }
     }
 
-    fn against_resize(&self, pod: &Pod, wanted: ResourceList) -> Option<(Pending, String)> {
+    fn resize_rejection(&self, pod: &Pod, wanted: ResourceList) -> Option<(Pending, String)> {
         if pod.meta.is_static {
             return Some((Pending::Infeasible, String::from("In-place resize of static-pods is not supported")));
         }
         let allocatable = self.state.allocatable.as_ref()?;
         for resource in ["memory", "cpu"] {
-            let (Some(asked), Some(capacity)) = (wanted.get(resource), admission::capacity(allocatable, resource))
+            let (Some(requested), Some(capacity)) = (wanted.get(resource), admission::capacity(allocatable, resource))
             else {
                 continue;
             };
-            if *asked > capacity {
+            if *requested > capacity {
                 let amount = |amount: &crate::quantity::Quantity| match resource {
                     "cpu" => amount.milli_value(),
                     _ => amount.value(),
                 };
-                let (asked, capacity) = (amount(asked), amount(&capacity));
+                let (requested, capacity) = (amount(requested), amount(&capacity));
                 let message =
-                    format!("Node didn't have enough capacity: {resource}, requested: {asked}, capacity: {capacity}");
+                    format!("Node didn't have enough capacity: {resource}, requested: {requested}, capacity: {capacity}");
                 return Some((Pending::Infeasible, message));
             }
         }
-        let mut used = self.seats.used().clone();
+        let mut used = self.allocations.used().clone();
         if let Some(charged) = &pod.charged {
             admission::release(&mut used, charged);
         }
-        let lacking = admission::insufficient(&self.state, &used, &with_itself(wanted));
+        let lacking = admission::insufficient(&self.state, &used, &with_pod_count(wanted));
         lacking.first().map(|lacking| (Pending::Deferred, lacking.message()))
     }
 }

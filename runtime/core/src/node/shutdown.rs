@@ -7,13 +7,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::Node;
-use super::seats::Seats;
+use super::allocations::Allocations;
 use crate::disruption::Disruption;
 use crate::io::PodUid;
 use crate::pod::NodeVerdict;
 use crate::reasons;
 use crate::spec::SYSTEM_CRITICAL_PRIORITY;
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::{Duration, Instant};
 
 /// Maximum time for each of the two priority groups to be suspended. It is systemd's default stop timeout.
@@ -38,10 +38,10 @@ pub(super) struct Shutdown {
 
 impl Shutdown {
     /// Returns when the next step that stops any pod is due, or when the last step ends.
-    pub(super) fn next_wake(&self, seats: &Seats) -> Option<Instant> {
+    pub(super) fn next_wake(&self, allocations: &Allocations) -> Option<Instant> {
         let (mut due, mut steps) = (self.until, self.steps.iter().rev().peekable());
         while let Some((from, period)) = steps.next() {
-            if seats.any_stays(*from, steps.peek().map(|(next, _)| *next)) {
+            if allocations.any_active_in_range(*from, steps.peek().map(|(next, _)| *next)) {
                 break;
             }
             due = due + *period;
@@ -68,11 +68,11 @@ impl Node {
             if suspends { (MAX_SUSPEND_DURATION, MAX_SUSPEND_STEP) } else { (grace, critical.min(grace)) };
         let steps = Vec::from([(SYSTEM_CRITICAL_PRIORITY, critical), (i32::MIN, grace - critical)]);
         self.shutdown = Some(Shutdown { steps, waits_for: BTreeSet::new(), until: now, suspends, over: false });
-        self.go_on_shutting_down(now);
+        self.advance_shutdown(now);
     }
 
     /// Starts the next step once all pods of the current step have stopped or its deadline has passed.
-    pub(super) fn go_on_shutting_down(&mut self, now: Instant) {
+    pub(super) fn advance_shutdown(&mut self, now: Instant) {
         while let Some(shutdown) = &mut self.shutdown
             && !shutdown.over
             && (shutdown.waits_for.is_empty() || shutdown.until <= now)
@@ -83,8 +83,8 @@ impl Node {
             };
             let below = shutdown.steps.last().map(|(next, _)| *next);
             // A step without pods sets no timer, so it may be processed after it was due.
-            let begun = if self.seats.any_stays(from, below) { now } else { shutdown.until.min(now) };
-            shutdown.until = begun + period;
+            let start = if self.allocations.any_active_in_range(from, below) { now } else { shutdown.until.min(now) };
+            shutdown.until = start + period;
             let in_step = |priority: i32| priority >= from && below.is_none_or(|below| priority < below);
             let all: Vec<PodUid> = self
                 .pods
@@ -108,7 +108,7 @@ impl Node {
             }
             let own = pod.spec.termination_grace_period_seconds.unwrap_or(period);
             let verdict = NodeVerdict {
-                reason: Word::Borrowed(reasons::TERMINATED),
+                reason: CowStr::Borrowed(reasons::TERMINATED),
                 message: reasons::TERMINATED_MESSAGE.into(),
                 disruption: Some(Disruption::TerminationByKubelet),
                 grace_seconds: Some(own.min(period)),

@@ -2,25 +2,25 @@
 
 use alloc::string::String;
 
-use super::ending::{Cause, NodeVerdict};
+use super::termination::{Cause, NodeVerdict};
 use super::slot::StopStep;
-use super::{Out, Pod, SandboxState};
+use super::{SyncContext, Pod, SandboxState};
 use crate::disruption::Disruption;
 use crate::event::EventKind;
 use crate::eviction::Pressure;
 use crate::reasons;
 use crate::scheduling::{self, Taint};
-use crate::status::{Condition, ConditionStatus, Word};
+use crate::status::{Condition, ConditionStatus, CowStr};
 use crate::time::{Duration, Instant};
 
 /// How long to wait for a stopped pod's resources to be freed before evicting another pod, as upstream.
-const CLEANUP: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long usage-based eviction waits for a pod that was interrupted by an agent restart.
-const COMING_BACK: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Pod {
     /// Sets the `DisruptionTarget` condition and deletes the pod, with the given grace period or its own.
-    pub(crate) fn disrupt(&mut self, disruption: Disruption, grace_seconds: Option<i64>, out: &mut Out<'_>) {
+    pub(crate) fn disrupt(&mut self, disruption: Disruption, grace_seconds: Option<i64>, out: &mut SyncContext<'_>) {
         if !self.status.phase.is_terminal() {
             self.set_condition(self.disruption_target(disruption, disruption.message().into()), out);
         }
@@ -30,18 +30,18 @@ impl Pod {
     /// Terminates the pod on the node's behalf. The object remains, in phase Failed.
     ///
     /// If the pod is already terminating, only its grace period is shortened (edge case 19).
-    pub(crate) fn terminate(&mut self, verdict: NodeVerdict, out: &mut Out<'_>) {
+    pub(crate) fn terminate(&mut self, verdict: NodeVerdict, out: &mut SyncContext<'_>) {
         let grace = verdict.grace_seconds;
         if self.ending.is_none() {
-            self.end(Cause::Node(verdict), out);
+            self.start_termination(Cause::Node(verdict), out);
         }
         if let Some(grace) = grace {
-            self.cut_grace(grace, out);
+            self.shorten_grace(grace, out);
         }
     }
 
     /// Limits the remaining grace period of stopping containers to `seconds`.
-    pub(crate) fn cut_grace(&mut self, seconds: i64, out: &mut Out<'_>) {
+    pub(crate) fn shorten_grace(&mut self, seconds: i64, out: &mut SyncContext<'_>) {
         let Ok(grace) = u64::try_from(seconds) else { return };
         for index in 0..self.slots.len() {
             self.shrink_stop(index, out.now + Duration::from_secs(grace), out);
@@ -53,7 +53,7 @@ impl Pod {
     ///
     /// Under memory pressure the wait is limited, because a teardown stalled by a hung disk holds only disk space.
     /// Under disk pressure it is unlimited, because no other pod could be removed from that disk either.
-    pub(crate) fn will_set_free(&self, now: Instant, pressure: Pressure) -> bool {
+    pub(crate) fn will_reclaim(&self, now: Instant, pressure: Pressure) -> bool {
         if matches!(self.sandbox, SandboxState::TearingDown { .. })
             && matches!(pressure, Pressure::Disk | Pressure::Inodes)
         {
@@ -64,33 +64,33 @@ impl Pod {
             StopStep::PreStop | StopStep::Turn | StopStep::Killed => stop.deadline,
         });
         let ends = self.runtime.instances.iter().filter_map(|instance| instance.finished_at);
-        stops.chain(ends).max().is_some_and(|last| now < last + CLEANUP)
+        stops.chain(ends).max().is_some_and(|last| now < last + CLEANUP_TIMEOUT)
     }
 
     /// Returns true if a container was recently interrupted by an agent restart or a reboot and has not restarted yet.
-    pub(crate) fn comes_back(&self, now: Instant) -> bool {
-        self.is_seated()
+    pub(crate) fn is_recovering(&self, now: Instant) -> bool {
+        self.is_admitted()
             && self.ending.is_none()
             && self.slots.iter().any(|slot| {
                 let ended = self.interrupted(slot).and_then(|newest| newest.finished_at);
-                ended.is_some_and(|ended| now < ended + COMING_BACK) && self.restarts(slot)
+                ended.is_some_and(|ended| now < ended + RECOVERY_TIMEOUT) && self.restarts(slot)
             })
     }
 
     /// Evicts the pod for exceeding one of its own limits, which is not a disruption.
-    pub(super) fn limit_exceeded(&mut self, message: String, out: &mut Out<'_>) {
-        if self.ending.is_some() || !self.is_seated() {
+    pub(super) fn limit_exceeded(&mut self, message: String, out: &mut SyncContext<'_>) {
+        if self.ending.is_some() || !self.is_admitted() {
             return;
         }
         self.event(out, None, EventKind::Warning, reasons::EVICTED, message.clone());
-        let reason = Word::Borrowed(reasons::EVICTED);
+        let reason = CowStr::Borrowed(reasons::EVICTED);
         self.terminate(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }, out);
     }
 
     /// Updates the eviction deadline for `NoExecute` taints. Called on admission and when the taints change (DISR-05).
-    pub(crate) fn mind_taints(&mut self, taints: &[Taint], out: &mut Out<'_>) {
+    pub(crate) fn apply_taints(&mut self, taints: &[Taint], out: &mut SyncContext<'_>) {
         // Static pods are never evicted for taints.
-        if self.meta.is_static || !self.is_seated() || self.ending.is_some() {
+        if self.meta.is_static || !self.is_admitted() || self.ending.is_some() {
             return;
         }
         let due = match scheduling::tolerated_seconds(taints, &self.spec.placement.tolerations) {
@@ -109,7 +109,7 @@ impl Pod {
     }
 
     /// Deletes the pod if its toleration of a `NoExecute` taint has expired.
-    pub(super) fn leave_tainted_node(&mut self, out: &mut Out<'_>) {
+    pub(super) fn evict_if_toleration_expired(&mut self, out: &mut SyncContext<'_>) {
         if self.ending.is_some() || self.taint_deadline.is_none_or(|due| due > out.now) {
             return;
         }
@@ -121,9 +121,9 @@ impl Pod {
 
     pub(super) fn disruption_target(&self, disruption: Disruption, message: String) -> Condition {
         Condition {
-            kind: Word::Borrowed(reasons::DISRUPTION_TARGET),
+            kind: CowStr::Borrowed(reasons::DISRUPTION_TARGET),
             status: ConditionStatus::True,
-            reason: Word::Borrowed(disruption.as_str()),
+            reason: CowStr::Borrowed(disruption.as_str()),
             message,
             last_transition_time: None,
             observed_generation: self.meta.generation,
@@ -131,7 +131,7 @@ impl Pod {
     }
 
     /// Preempts the pod in favour of a pod with higher priority (RES-08).
-    pub(crate) fn preempt(&mut self, preemptor: &str, out: &mut Out<'_>) {
+    pub(crate) fn preempt(&mut self, preemptor: &str, out: &mut SyncContext<'_>) {
         let message = alloc::format!("Preempted by pod {preemptor} on node {}", out.config.node_name);
         self.event(out, None, EventKind::Normal, "Preempted", message);
         self.disrupt(Disruption::PreemptionByScheduler, None, out);

@@ -15,7 +15,7 @@ pub(crate) struct Generation {
 }
 
 impl Pod {
-    pub(super) fn begin_generation(&mut self) {
+    pub(super) fn init_generation(&mut self) {
         if self.meta.generation == 0 {
             self.generation.counted_here = true;
             self.meta.generation = 1;
@@ -25,19 +25,19 @@ impl Pod {
 
     /// Applies the metadata of an update. A direct change is observed immediately. One that needs a container restart
     /// or resize is observed once that is done.
-    pub(super) fn number_generation(&mut self, mut meta: PodMeta, spec: &PodSpec) {
+    pub(super) fn update_generation(&mut self, mut meta: PodMeta, spec: &PodSpec) {
         let wanted = self.wanted_spec();
         if self.generation.counted_here && meta.generation == 0 {
             meta.generation = self.meta.generation.saturating_add(i64::from(wanted != *spec));
         }
         self.meta = meta;
-        if direct(&wanted) != direct(spec) {
+        if direct_fields(&wanted) != direct_fields(spec) {
             self.generation.observed = self.meta.generation;
         }
     }
 
     /// Increments the generation for a deletion, which counts as a change.
-    pub(super) fn raise_generation(&mut self) {
+    pub(super) fn increment_generation(&mut self) {
         if self.generation.counted_here {
             self.meta.generation = self.meta.generation.saturating_add(1);
             self.generation.observed = self.meta.generation;
@@ -60,7 +60,7 @@ impl Pod {
 }
 
 /// Returns the spec without the fields that take effect through a container restart or resize.
-fn direct(spec: &PodSpec) -> PodSpec {
+fn direct_fields(spec: &PodSpec) -> PodSpec {
     let mut spec = spec.clone();
     spec.resources = None;
     let PodSpec { init_containers, containers, ephemeral_containers, .. } = &mut spec;

@@ -3,30 +3,30 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::ending::Cause;
+use super::termination::Cause;
 use super::slot::{Hold, HookRun, Live, SlotState, Stop};
-use super::{Out, Pod, SandboxState};
+use super::{SyncContext, Pod, SandboxState};
 use crate::event::EventKind;
 use crate::io::{Action, Hook, Input, InstanceRef, Outcome, Trap};
 use crate::reasons;
 use crate::restart;
 use crate::runtime::{Instance, InstanceState, Sandbox, StopReason};
 use crate::spec::Handler;
-use crate::status::{Condition, Word};
+use crate::status::{Condition, CowStr};
 use crate::time::{Duration, Instant};
 
 /// Delay between attempts to set up a sandbox.
 const SANDBOX_RETRY: Duration = Duration::from_secs(10);
 
 /// Number of instances kept per container: the current and the previous one (STATE-04).
-const REMEMBERED: usize = 2;
+const MAX_INSTANCES_KEPT: usize = 2;
 
 /// Exit code of a container that was created but failed to start.
 const START_ERROR_CODE: i32 = 128;
 
 impl Pod {
     /// Applies an input for this pod. Stale inputs are ignored.
-    pub(crate) fn observe(&mut self, input: Input, out: &mut Out<'_>) {
+    pub(crate) fn observe(&mut self, input: Input, out: &mut SyncContext<'_>) {
         match input {
             // Handled by the node.
             Input::Applied { .. }
@@ -86,13 +86,13 @@ impl Pod {
         self.runtime.ips = ips;
     }
 
-    fn sandbox_failed(&mut self, attempt: u32, reason: Word, message: String, out: &mut Out<'_>) {
+    fn sandbox_failed(&mut self, attempt: u32, reason: CowStr, message: String, out: &mut SyncContext<'_>) {
         if self.sandbox != (SandboxState::SettingUp { attempt }) {
             return;
         }
         self.sandbox = SandboxState::None { retry_at: Some(out.now + SANDBOX_RETRY) };
         let event = self.recorder.record(&self.uid, out, String::new(), EventKind::Warning, reason, message);
-        out.order(Action::Record { event });
+        out.emit(Action::Record { event });
     }
 
     fn try_again(&mut self, now: Instant) {
@@ -105,7 +105,7 @@ impl Pod {
         }
     }
 
-    fn started(&mut self, at: &InstanceRef, id: String, ended: bool, out: &mut Out<'_>) {
+    fn started(&mut self, at: &InstanceRef, id: String, ended: bool, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let SlotState::Starting { attempt, image_id, hash, unwanted } = &mut self.slots[index].state else { return };
         if *attempt != at.attempt {
@@ -123,7 +123,7 @@ impl Pod {
                 HookRun::Sleeping { until: out.now + Duration::from_secs(u64::from(seconds)) }
             }
             Some(_) => {
-                out.order(Action::RunHook { instance: at.clone(), hook: Hook::PostStart });
+                out.emit(Action::RunHook { instance: at.clone(), hook: Hook::PostStart });
                 HookRun::Running
             }
         };
@@ -137,7 +137,7 @@ impl Pod {
         slot.state = SlotState::Live(Live { attempt: at.attempt, post_start, stop });
         // The container is Running only after `postStart` has finished (HOOK-01).
         let state = if post_start == HookRun::Over { InstanceState::Running } else { InstanceState::Created };
-        self.remember(Instance {
+        self.push_instance(Instance {
             name: String::from(&*at.container),
             id,
             state,
@@ -153,7 +153,7 @@ impl Pod {
         }
     }
 
-    fn remember(&mut self, instance: Instance) {
+    fn push_instance(&mut self, instance: Instance) {
         let instances = &mut self.runtime.instances;
         instances.reserve_exact(1);
         instances.insert(0, instance);
@@ -161,11 +161,11 @@ impl Pod {
         let name = instances[0].name.clone();
         instances.retain(|i| {
             seen += usize::from(i.name == name);
-            i.name != name || seen <= REMEMBERED
+            i.name != name || seen <= MAX_INSTANCES_KEPT
         });
     }
 
-    fn start_failed(&mut self, at: &InstanceRef, reason: Word, message: String, out: &mut Out<'_>) {
+    fn start_failed(&mut self, at: &InstanceRef, reason: CowStr, message: String, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let SlotState::Starting { attempt, image_id, hash, unwanted } = &mut self.slots[index].state else { return };
         if *attempt != at.attempt {
@@ -184,7 +184,7 @@ impl Pod {
             let restart_count = slot.restarts;
             slot.restarts = slot.restarts.saturating_add(1);
             slot.last_exit = Some(out.now);
-            self.remember(Instance {
+            self.push_instance(Instance {
                 name: String::from(&*at.container),
                 id: format!("{}-{}-{}", self.uid, at.container, at.attempt),
                 state: InstanceState::Exited,
@@ -192,7 +192,7 @@ impl Pod {
                 created_at: Some(out.now),
                 finished_at: Some(out.now),
                 exit_code: START_ERROR_CODE,
-                reason: Word::Borrowed(reasons::START_ERROR),
+                reason: CowStr::Borrowed(reasons::START_ERROR),
                 message: message.clone(),
                 image_id,
                 changed: hash != self.container(index).hash,
@@ -203,10 +203,10 @@ impl Pod {
                 return;
             }
         }
-        self.hold_back(index, reason, message, out);
+        self.schedule_retry(index, reason, message, out);
     }
 
-    fn exited(&mut self, at: &InstanceRef, outcome: Outcome, message: String, out: &mut Out<'_>) {
+    fn exited(&mut self, at: &InstanceRef, outcome: Outcome, message: String, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         if matches!(&self.slots[index].state, SlotState::Starting { attempt, .. } if *attempt == at.attempt) {
             // An exit also serves as the response to the start.
@@ -229,7 +229,7 @@ impl Pod {
         slot.last_exit = (stopped_for != Some(StopReason::Interrupted)).then_some(out.now);
         for (hook, run) in [(Hook::PostStart, post_start), (Hook::PreStop, pre_stop)] {
             if run == HookRun::Running {
-                out.order(Action::CancelHook { instance: at.clone(), hook });
+                out.emit(Action::CancelHook { instance: at.clone(), hook });
             }
         }
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *at.container) {
@@ -237,7 +237,7 @@ impl Pod {
             newest.finished_at = Some(out.now);
             newest.exit_code = outcome.exit_code();
             newest.signal = outcome.signal();
-            newest.reason = Word::Borrowed(reason);
+            newest.reason = CowStr::Borrowed(reason);
             newest.message = message;
             newest.stopped_for = stopped_for;
         }
@@ -246,13 +246,13 @@ impl Pod {
             self.event(out, Some(index), EventKind::Warning, "OOMKilling", message);
         }
         if stopped_for.is_none() {
-            self.ended_by_itself(index, outcome, out);
+            self.record_exit_event(index, outcome, out);
         }
         self.disarm_probes(index, out);
     }
 
     /// Records an event for an exit that the node did not request (PHASE-06).
-    fn ended_by_itself(&mut self, index: usize, outcome: Outcome, out: &mut Out<'_>) {
+    fn record_exit_event(&mut self, index: usize, outcome: Outcome, out: &mut SyncContext<'_>) {
         let (name, code, reason) = (self.slots[index].name.clone(), outcome.exit_code(), outcome.reason());
         match code {
             0 => self.event(out, Some(index), EventKind::Normal, "Completed", format!("Container {name} completed")),
@@ -263,19 +263,19 @@ impl Pod {
         }
     }
 
-    fn hook_done(&mut self, at: &InstanceRef, hook: Hook, result: Result<(), String>, out: &mut Out<'_>) {
+    fn hook_done(&mut self, at: &InstanceRef, hook: Hook, result: Result<(), String>, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let Some(live) = self.slots[index].current(at.attempt) else { return };
         match hook {
             Hook::PostStart if live.post_start == HookRun::Running => {
                 live.post_start = HookRun::Over;
                 match result {
-                    Ok(()) => self.post_start_over(index, out),
+                    Ok(()) => self.post_start_finished(index, out),
                     Err(error) => {
                         // The error may contain secrets, and events are widely readable.
                         let message = "PostStartHook failed";
                         self.event(out, Some(index), EventKind::Warning, "FailedPostStartHook", message);
-                        let reason = Word::Borrowed(reasons::POST_START_HOOK_ERROR);
+                        let reason = CowStr::Borrowed(reasons::POST_START_HOOK_ERROR);
                         self.slots[index].hold = Some(Hold { reason, message: error, retry_at: None, then: None });
                         self.stop_failed_hook(index, out);
                     }
@@ -294,7 +294,7 @@ impl Pod {
     }
 
     /// Marks the container as Running and starts its probes (HOOK-01).
-    pub(super) fn post_start_over(&mut self, index: usize, out: &mut Out<'_>) {
+    pub(super) fn post_start_finished(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let name = self.slots[index].name.clone();
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *name) {
             newest.state = InstanceState::Running;
@@ -302,14 +302,14 @@ impl Pod {
         self.arm_probes(index, out);
     }
 
-    fn condition_set(&mut self, condition: Condition, out: &mut Out<'_>) {
+    fn condition_set(&mut self, condition: Condition, out: &mut SyncContext<'_>) {
         if !reasons::BUILT_IN_CONDITIONS.contains(&&*condition.kind) {
             self.set_condition(condition, out);
         }
     }
 
     /// Sets a condition and publishes the status if the condition changed.
-    pub(super) fn set_condition(&mut self, condition: Condition, out: &mut Out<'_>) {
+    pub(super) fn set_condition(&mut self, condition: Condition, out: &mut SyncContext<'_>) {
         let conditions = &mut self.status.conditions;
         let known = conditions.iter_mut().find(|known| known.kind == condition.kind);
         let since =
@@ -321,7 +321,7 @@ impl Pod {
             None => conditions.push(condition),
         }
         if !self.gone {
-            out.order(Action::StatusChanged { pod: self.uid.clone() });
+            out.emit(Action::StatusChanged { pod: self.uid.clone() });
         }
     }
 }

@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 
 use super::generation::Generation;
 use super::resize::Resize;
-use super::seat::Seat;
+use super::admission_state::AdmissionState;
 use super::slot::{Slot, SlotState};
 use super::{Pod, SandboxState};
 use crate::backoff::Backoff;
@@ -23,11 +23,11 @@ use crate::time::Instant;
 
 impl Pod {
     /// Returns how urgently the pod must be persisted, or `None` if its durable state is unchanged since the last call.
-    pub(crate) fn has_to_be_persisted(&mut self) -> Option<Urgency> {
+    pub(crate) fn take_persist_urgency(&mut self) -> Option<Urgency> {
         let digest = self.digest();
         match self.persisted.replace(digest) {
             Some(before) if before == digest => None,
-            Some(before) if before.kept == digest.kept => Some(Urgency::Calm),
+            Some(before) if before.essential == digest.essential => Some(Urgency::Calm),
             _ => Some(Urgency::Soon),
         }
     }
@@ -38,7 +38,7 @@ impl Pod {
     }
 
     /// Marks the current state as persisted.
-    pub(crate) fn go_on(&mut self) {
+    pub(crate) fn mark_persisted(&mut self) {
         self.persisted = Some(self.digest());
     }
 
@@ -67,12 +67,12 @@ impl Pod {
             generation: self.generation,
         };
         // This cannot fail: the sequences have known lengths and the hasher accepts any input.
-        let kept = postcard::serialize_with_flavor(&durable, Fnv::default()).unwrap_or_default();
+        let essential = postcard::serialize_with_flavor(&durable, Fnv::default()).unwrap_or_default();
         let readiness = Readiness {
             conditions: Conditions { status: &self.status, of_readiness: true },
             verdicts: Verdicts(&self.runtime.instances),
         };
-        Digest { kept, readiness: postcard::serialize_with_flavor(&readiness, Fnv::default()).unwrap_or_default() }
+        Digest { essential, readiness: postcard::serialize_with_flavor(&readiness, Fnv::default()).unwrap_or_default() }
     }
 }
 
@@ -80,7 +80,7 @@ impl Pod {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Digest {
     /// Hash of the state that must not be lost.
-    kept: u64,
+    essential: u64,
     /// Hash of the state that probes can rediscover.
     readiness: u64,
 }
@@ -100,7 +100,7 @@ struct Durable<'a> {
     start_time: Option<Instant>,
     conditions: Conditions<'a>,
     slots: Slots<'a>,
-    seat: &'a Seat,
+    seat: &'a AdmissionState,
     nomination: Option<&'a BTreeSet<PodUid>>,
     taint_deadline: Option<Instant>,
     resize: &'a Resize,
@@ -147,8 +147,8 @@ impl Serialize for Instances<'_> {
                 stopped_for,
                 verdicts: crate::runtime::Verdicts { liveness, startup, readiness: _ },
             } = instance;
-            let life = (created_at, started_at, finished_at, exit_code, signal, reason, message, stopped_for);
-            (name, id, state, changed, restart_count, image_id, life, liveness, startup)
+            let lifecycle = (created_at, started_at, finished_at, exit_code, signal, reason, message, stopped_for);
+            (name, id, state, changed, restart_count, image_id, lifecycle, liveness, startup)
         }))
     }
 }
@@ -161,11 +161,11 @@ struct Conditions<'a> {
 
 impl Serialize for Conditions<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let of_readiness = |kind: &str| kind == reasons::READY || kind == reasons::CONTAINERS_READY;
-        let mut those = self.status.conditions.iter().filter(|c| of_readiness(&c.kind) == self.of_readiness);
+        let is_readiness = |kind: &str| kind == reasons::READY || kind == reasons::CONTAINERS_READY;
+        let mut selected = self.status.conditions.iter().filter(|c| is_readiness(&c.kind) == self.of_readiness);
         // The count is not known in advance, and the hash does not need it.
         let mut tuple = serializer.serialize_tuple(0)?;
-        those.try_for_each(|c| tuple.serialize_element(&(&*c.kind, c.status, c.last_transition_time)))?;
+        selected.try_for_each(|c| tuple.serialize_element(&(&*c.kind, c.status, c.last_transition_time)))?;
         tuple.end()
     }
 }

@@ -6,7 +6,7 @@ use core::hash::Hasher as _;
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 
-use super::{Out, Pod};
+use super::{SyncContext, Pod};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef, ProbeOutcome};
 use crate::prober::{Finished, InstanceState as Seen, InstanceView, Next, Prober, View};
@@ -39,7 +39,7 @@ pub(crate) struct ProbeResult<'a> {
 
 impl Pod {
     /// Starts the probes of a running container. Those without an initial delay are due immediately.
-    pub(super) fn arm_probes(&mut self, index: usize, out: &Out<'_>) {
+    pub(super) fn arm_probes(&mut self, index: usize, out: &SyncContext<'_>) {
         if self.gone {
             return;
         }
@@ -60,14 +60,14 @@ impl Pod {
     }
 
     /// Resets the probes of an exited container: runs in flight become stale and published results are withdrawn.
-    pub(super) fn disarm_probes(&mut self, index: usize, out: &Out<'_>) {
+    pub(super) fn disarm_probes(&mut self, index: usize, out: &SyncContext<'_>) {
         for task in &mut self.slots[index].probes {
             (task.due, task.asked) = (Some(out.now), None);
         }
     }
 
     /// Stops all but the readiness probes of a terminating pod (PROBE-05). Their runs in flight become stale.
-    pub(super) fn retire_probes(&mut self, out: &Out<'_>) {
+    pub(super) fn retire_probes(&mut self, out: &SyncContext<'_>) {
         let tasks = self.slots.iter_mut().flat_map(|slot| &mut slot.probes);
         for task in tasks.filter(|task| task.prober.kind() != ProbeKind::Readiness) {
             (task.due, task.asked) = (Some(out.now), None);
@@ -75,12 +75,12 @@ impl Pod {
     }
 
     /// Resets the probe counters after a restore, because those in the record may be outdated.
-    pub(super) fn forget_probe_counts(&mut self, index: usize) {
+    pub(super) fn reset_probe_counts(&mut self, index: usize) {
         self.slots[index].probes.iter_mut().for_each(|task| task.prober.forget_counts());
     }
 
     /// Stops the probes of an instance that is being killed.
-    pub(super) fn silence_probes(&mut self, index: usize) {
+    pub(super) fn stop_probes(&mut self, index: usize) {
         for task in &mut self.slots[index].probes {
             (task.due, task.asked) = (None, None);
         }
@@ -88,28 +88,28 @@ impl Pod {
 
     /// Runs the due probes if nothing else is due. Returns true if the pod needs a full sync, because something else is
     /// due or, rarely, a verdict changed.
-    pub(crate) fn tend_probes(&mut self, due: Instant, out: &mut Out<'_>) -> bool {
+    pub(crate) fn run_due_probes(&mut self, due: Instant, out: &mut SyncContext<'_>) -> bool {
         let just_before = Instant::from_nanos(due.as_nanos().saturating_sub(1));
-        let others = self.next_wake_but_probes(just_before);
+        let others = self.next_wake_except_probes(just_before);
         others.is_some_and(|at| at <= out.now) || self.drive_probes(out)
     }
 
     /// Applies a probe result. Returns true if the pod needs a full sync.
-    pub(crate) fn hear_probe(&mut self, result: ProbeResult<'_>, out: &mut Out<'_>) -> bool {
+    pub(crate) fn handle_probe_result(&mut self, result: ProbeResult<'_>, out: &mut SyncContext<'_>) -> bool {
         let overdue = self.wake.is_some_and(|due| due <= out.now);
-        let changed = self.probed(result, out);
+        let changed = self.record_probe_result(result, out);
         overdue || changed || self.drive_probes(out)
     }
 
     /// Stops the probes of all containers.
-    pub(super) fn forget_probes(&mut self) {
+    pub(super) fn stop_all_probes(&mut self) {
         for index in 0..self.slots.len() {
-            self.silence_probes(index);
+            self.stop_probes(index);
         }
     }
 
     /// Evaluates every probe that is due. Returns true if a verdict changed.
-    pub(super) fn drive_probes(&mut self, out: &mut Out<'_>) -> bool {
+    pub(super) fn drive_probes(&mut self, out: &mut SyncContext<'_>) -> bool {
         let mut changed = false;
         for index in 0..self.slots.len() {
             for task in 0..self.slots[index].probes.len() {
@@ -121,7 +121,7 @@ impl Pod {
         changed
     }
 
-    fn drive_probe(&mut self, index: usize, task: usize, out: &mut Out<'_>) -> bool {
+    fn drive_probe(&mut self, index: usize, task: usize, out: &mut SyncContext<'_>) -> bool {
         let kind = self.slots[index].probes[task].prober.kind();
         let name = self.slots[index].name.clone();
         let Some(probe) = self.container(index).probe(kind).cloned() else {
@@ -132,11 +132,11 @@ impl Pod {
         // (PROBE-03).
         let started_up = self.slots[index].started_up;
         let period = Duration::from_secs(u64::from(probe.period_seconds));
-        let began = out.config.spread_probes_after;
+        let spread_start = out.config.spread_probes_after;
         let since = |instance: &Instance| {
             let since = started_up.or(instance.started_at)?;
-            let spreads = began.is_some_and(|began| since.saturating_since(began) < period);
-            Some(if spreads { since + part_of(period, &[&self.uid.0, &name, kind.as_str()]) } else { since })
+            let spreads = spread_start.is_some_and(|spread_start| since.saturating_since(spread_start) < period);
+            Some(if spreads { since + jitter(period, &[&self.uid.0, &name, kind.as_str()]) } else { since })
         };
         let newest = self.runtime.newest(&name);
         let view = View {
@@ -167,9 +167,9 @@ impl Pod {
         let task = &mut self.slots[index].probes[task];
         // Measure from the due time. The driver wakes slightly late, which would otherwise lengthen every period.
         let tick = task.due.unwrap_or(out.now);
-        let begun = task.prober.begin(&view, &probe, out.now);
-        task.due = if begun.next == Next::Wait && !task.prober.is_on_hold() { later } else { None };
-        let order = (begun.next == Next::Probe).then(|| {
+        let decision = task.prober.begin(&view, &probe, out.now);
+        task.due = if decision.next == Next::Wait && !task.prober.is_on_hold() { later } else { None };
+        let next_run = (decision.next == Next::Probe).then(|| {
             let run = task.next_run;
             task.next_run = task.next_run.wrapping_add(1);
             (task.asked, task.tick) = (Some(run), tick);
@@ -177,16 +177,16 @@ impl Pod {
         });
         let published = task.prober.published();
         let changed = self.publish(index, kind, published);
-        if let (Some(run), Some(live)) = (order, self.slots[index].live()) {
+        if let (Some(run), Some(live)) = (next_run, self.slots[index].live()) {
             let instance = self.instance_ref(index, live.attempt);
             let timeout = Duration::from_secs(u64::from(probe.timeout_seconds));
-            out.order(Action::RunProbe { instance, kind, run, timeout });
+            out.emit(Action::RunProbe { instance, kind, run, timeout });
         }
         changed
     }
 
     /// Records a probe result. Returns true if the verdict changed.
-    fn probed(&mut self, result: ProbeResult<'_>, out: &mut Out<'_>) -> bool {
+    fn record_probe_result(&mut self, result: ProbeResult<'_>, out: &mut SyncContext<'_>) -> bool {
         let ProbeResult { instance: at, kind, run, outcome, message } = result;
         let Some(index) = self.slot_named(&at.container) else { return false };
         if self.slots[index].current(at.attempt).is_none() {
@@ -247,7 +247,7 @@ impl Pod {
 }
 
 /// Returns a fraction of `period` that is deterministic for `names` and evenly distributed across different names.
-fn part_of(period: Duration, names: &[&str]) -> Duration {
+fn jitter(period: Duration, names: &[&str]) -> Duration {
     let mut hasher = FnvHasher::default();
     for name in names {
         hasher.write(name.as_bytes());

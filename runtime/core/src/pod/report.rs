@@ -3,46 +3,46 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::ending::Cause;
+use super::termination::Cause;
 use super::slot::{HookRun, Slot, SlotState};
-use super::{Out, Pod};
+use super::{SyncContext, Pod};
 use crate::api_status::{self, StartFailure, StatusInput};
 use crate::conditions;
 use crate::io::Action;
 use crate::reasons;
 use crate::spec::PodSpec;
-use crate::status::{Condition, ContainerStatus, Phase, PodStatus, Word};
+use crate::status::{Condition, ContainerStatus, Phase, PodStatus, CowStr};
 use crate::statuses::Statuses;
 use crate::{status_manager, termination_message};
 
 /// Maximum number of regeneration passes. A status converges in two or three, but convergence is not proven for every
 /// record.
-const MOST_LOOKS: usize = 8;
+const MAX_STATUS_PASSES: usize = 8;
 
 impl Pod {
     /// Regenerates the status and publishes it if it changed.
     ///
     /// A status depends on the previous one, so upstream's converges over several syncs. This one is iterated until it
     /// converges.
-    pub(super) fn report(&mut self, out: &mut Out<'_>) {
+    pub(super) fn report(&mut self, out: &mut SyncContext<'_>) {
         let mut changed = false;
-        for _ in 0..MOST_LOOKS {
-            if !self.renew_status(out) {
+        for _ in 0..MAX_STATUS_PASSES {
+            if !self.regenerate_status(out) {
                 break;
             }
             changed = true;
         }
         if changed && !self.gone {
-            out.order(Action::StatusChanged { pod: self.uid.clone() });
+            out.emit(Action::StatusChanged { pod: self.uid.clone() });
         }
     }
 
     /// Regenerates the status once. Returns true if it changed.
-    fn renew_status(&mut self, out: &Out<'_>) -> bool {
+    fn regenerate_status(&mut self, out: &SyncContext<'_>) -> bool {
         self.observe_generation();
         let over = self.ending.is_some() && self.all_down();
-        if !self.is_seated() {
-            let merged = status_manager::merge(&self.status, self.unseated_status(), false, out.now);
+        if !self.is_admitted() {
+            let merged = status_manager::merge(&self.status, self.unadmitted_status(), false, out.now);
             let changed = merged != self.status;
             self.status = merged;
             return changed;
@@ -61,7 +61,7 @@ impl Pod {
             now: out.now,
         });
         self.keep_pinned_images(&mut new);
-        termination_message::share(&mut new, self.spec.all_containers().count());
+        termination_message::truncate_to_pod_limit(&mut new, self.spec.all_containers().count());
         if let Some((reason, message)) = &failed_by_node
             && new.phase == Phase::Failed
         {
@@ -132,7 +132,7 @@ impl Pod {
             (None, Some(live)) if live.post_start != HookRun::Over => {
                 let plain = self.spec.init_containers.is_empty();
                 let reason = if plain { reasons::CONTAINER_CREATING } else { reasons::POD_INITIALIZING };
-                (Word::Borrowed(reason), String::new())
+                (CowStr::Borrowed(reason), String::new())
             }
             (None, _) => return None,
         };
@@ -149,7 +149,7 @@ fn status_mut<'a>(status: &'a mut PodStatus, name: &str) -> Option<&'a mut Conta
 /// (RESTART-09).
 fn add_restart_in_place(status: &mut PodStatus) {
     let conditions = &mut status.conditions;
-    if let Some(upstreams) = conditions::find(conditions, reasons::ALL_CONTAINERS_RESTARTING).cloned() {
-        conditions.push(Condition { kind: Word::Borrowed(reasons::POD_RESTART_IN_PLACE), ..upstreams });
+    if let Some(original) = conditions::find(conditions, reasons::ALL_CONTAINERS_RESTARTING).cloned() {
+        conditions.push(Condition { kind: CowStr::Borrowed(reasons::POD_RESTART_IN_PLACE), ..original });
     }
 }

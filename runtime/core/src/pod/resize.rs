@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::slot::{Slot, SlotState};
-use super::{Out, Pod};
+use super::{SyncContext, Pod};
 use crate::actions::{Actuated, ResizeUpdates};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef};
@@ -20,21 +20,21 @@ use crate::reasons;
 use crate::resources;
 use crate::runtime::{InstanceState, StopReason};
 use crate::spec::{ContainerSpec, PodSpec, ResourceList, Resources};
-use crate::status::{Condition, ConditionStatus, ContainerStatus, PodStatus, Word};
+use crate::status::{Condition, ConditionStatus, ContainerStatus, PodStatus, CowStr};
 use crate::time::{Duration, Instant};
 
 /// Delay between attempts to apply resources to an instance.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The state of a pod's resize.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Resize {
     /// The desired resources, if they have not been granted.
-    asked: Option<Asked>,
+    asked: Option<ResizeRequest>,
     /// The resources that each instance was last started with or resized to.
     pub(super) actuated: Actuated,
     /// Updates in flight, by container.
-    orders: BTreeMap<String, Order>,
+    orders: BTreeMap<String, PendingUpdate>,
     next_revision: u32,
     /// The error of the last attempt, and the time of the retry unless one is already in progress.
     error: Option<(String, Option<Instant>)>,
@@ -44,7 +44,7 @@ pub(crate) struct Resize {
 
 /// A requested resize.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Asked {
+struct ResizeRequest {
     wanted: Allocation,
     since: Instant,
     pending: Option<(Pending, String)>,
@@ -60,7 +60,7 @@ pub(crate) enum Pending {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Order {
+struct PendingUpdate {
     revision: u32,
     resources: Resources,
 }
@@ -73,13 +73,13 @@ struct Allocation {
 }
 
 impl Allocation {
-    fn of(spec: &PodSpec) -> Self {
+    fn from_spec(spec: &PodSpec) -> Self {
         let containers = spec.all_containers().map(|(_, c)| (c.name.clone(), c.resources.clone())).collect();
         Self { pod: spec.resources.clone(), containers }
     }
 
     /// Writes the resources into a spec. Containers without an entry are unchanged.
-    fn put_into(&self, spec: &mut PodSpec) {
+    fn apply_to(&self, spec: &mut PodSpec) {
         spec.resources.clone_from(&self.pod);
         let PodSpec { init_containers, containers, ephemeral_containers, .. } = spec;
         for container in init_containers.iter_mut().chain(containers).chain(ephemeral_containers) {
@@ -92,25 +92,25 @@ impl Allocation {
 
 impl Pod {
     /// Applies a changed spec, but keeps the allocated resources until the resize is granted.
-    pub(super) fn take_spec(&mut self, mut spec: PodSpec, now: Instant) {
-        if !self.is_seated() {
+    pub(super) fn apply_spec(&mut self, mut spec: PodSpec, now: Instant) {
+        if !self.is_admitted() {
             self.spec = spec;
             return;
         }
-        let wanted = Allocation::of(&spec);
-        Allocation::of(&self.spec).put_into(&mut spec);
-        let granted = Allocation::of(&spec);
+        let wanted = Allocation::from_spec(&spec);
+        Allocation::from_spec(&self.spec).apply_to(&mut spec);
+        let granted = Allocation::from_spec(&spec);
         if wanted == granted {
             self.resize.asked = None;
         } else if self.resize.asked.as_ref().is_none_or(|asked| asked.wanted != wanted) {
-            self.resize.asked = Some(Asked { wanted, since: now, pending: None });
+            self.resize.asked = Some(ResizeRequest { wanted, since: now, pending: None });
         }
         self.spec = spec;
     }
 
     /// Returns the pod's requests after the pending resize, if there is one that is undecided or deferred.
     pub(crate) fn resize_wanted(&self) -> Option<ResourceList> {
-        let asked = self.resize.asked.as_ref().filter(|_| self.ending.is_none() && self.is_seated())?;
+        let asked = self.resize.asked.as_ref().filter(|_| self.ending.is_none() && self.is_admitted())?;
         let infeasible = matches!(asked.pending, Some((Pending::Infeasible, _)));
         (!infeasible).then(|| resources::pod_requests(&self.spec_after(asked)))
     }
@@ -120,25 +120,25 @@ impl Pod {
         self.resize.asked.as_ref().map_or_else(|| self.spec.clone(), |asked| self.spec_after(asked))
     }
 
-    fn spec_after(&self, asked: &Asked) -> PodSpec {
+    fn spec_after(&self, asked: &ResizeRequest) -> PodSpec {
         let mut spec = self.spec.clone();
-        asked.wanted.put_into(&mut spec);
+        asked.wanted.apply_to(&mut spec);
         spec
     }
 
     /// Grants the pending resize, which makes it part of the pod's spec.
-    pub(crate) fn grant_resize(&mut self, out: &mut Out<'_>) {
+    pub(crate) fn grant_resize(&mut self, out: &mut SyncContext<'_>) {
         let Some(asked) = self.resize.asked.take() else { return };
-        asked.wanted.put_into(&mut self.spec);
+        asked.wanted.apply_to(&mut self.spec);
         self.resize.error = None;
         self.resize.announced = true;
         self.event(out, None, EventKind::Normal, "ResizeStarted", "Pod resize started");
     }
 
     /// Marks the pending resize as deferred or infeasible.
-    pub(crate) fn refuse_resize(&mut self, pending: Pending, message: String, out: &mut Out<'_>) {
+    pub(crate) fn reject_resize(&mut self, pending: Pending, message: String, out: &mut SyncContext<'_>) {
         let Some(asked) = &mut self.resize.asked else { return };
-        let (reason, event) = pending.words();
+        let (reason, event) = pending.reasons();
         let before = asked.pending.replace((pending, message.clone()));
         if before.is_none_or(|(kind, _)| kind != pending) {
             self.event(out, None, EventKind::Warning, event, format!("Pod resize {reason}: {message}"));
@@ -147,7 +147,7 @@ impl Pod {
 
     /// Returns the sort key of a deferred resize. Those that do not grow are retried first, then by priority, class and
     /// age.
-    pub(crate) fn deferred_place(&self) -> Option<DeferredPlace> {
+    pub(crate) fn deferred_key(&self) -> Option<DeferredKey> {
         let asked = self.resize.asked.as_ref().filter(|_| self.ending.is_none())?;
         if !matches!(asked.pending, Some((Pending::Deferred, _))) {
             return None;
@@ -155,7 +155,7 @@ impl Pod {
         let after = resources::pod_requests(&self.spec_after(asked));
         let now = resources::pod_requests(&self.spec);
         let grows = after.iter().any(|(name, amount)| now.get(name).is_none_or(|now| amount > now));
-        Some(DeferredPlace {
+        Some(DeferredKey {
             grows,
             priority: core::cmp::Reverse(self.spec.priority()),
             class: core::cmp::Reverse(self.status.qos_class),
@@ -170,14 +170,14 @@ impl Pod {
     }
 
     /// Records that an instance is about to start with the currently allocated resources.
-    pub(super) fn starts_with(&mut self, index: usize) {
+    pub(super) fn actuate_at_start(&mut self, index: usize) {
         let ContainerSpec { name, resources, .. } = self.container(index).clone();
         self.resize.orders.remove(&name);
         self.resize.actuated.insert(name, resources);
     }
 
     /// Applies the allocated resources to running instances.
-    pub(super) fn update_resources(&mut self, updates: &ResizeUpdates, out: &mut Out<'_>) {
+    pub(super) fn update_resources(&mut self, updates: &ResizeUpdates, out: &mut SyncContext<'_>) {
         if self.resize.error.as_ref().is_some_and(|(_, retry_at)| retry_at.is_some_and(|at| at > out.now)) {
             return;
         }
@@ -199,27 +199,27 @@ impl Pod {
             let resources = self.container(index).resources.clone();
             let revision = self.resize.next_revision;
             self.resize.next_revision = revision.wrapping_add(1);
-            self.resize.orders.insert(name.clone(), Order { revision, resources: resources.clone() });
-            out.order(Action::UpdateResources { instance, revision, resources });
+            self.resize.orders.insert(name.clone(), PendingUpdate { revision, resources: resources.clone() });
+            out.emit(Action::UpdateResources { instance, revision, resources });
         }
     }
 
     pub(super) fn resources_updated(&mut self, at: &InstanceRef, revision: u32) {
-        let Some(order) = self.answered(at, revision) else { return };
+        let Some(update) = self.take_pending_update(at, revision) else { return };
         self.resize.error = None;
-        self.resize.actuated.insert(String::from(&*at.container), order.resources);
+        self.resize.actuated.insert(String::from(&*at.container), update.resources);
     }
 
-    pub(super) fn resources_failed(&mut self, at: &InstanceRef, revision: u32, message: String, out: &mut Out<'_>) {
-        if self.answered(at, revision).is_none() {
+    pub(super) fn resources_failed(&mut self, at: &InstanceRef, revision: u32, message: String, out: &mut SyncContext<'_>) {
+        if self.take_pending_update(at, revision).is_none() {
             return;
         }
         self.event(out, None, EventKind::Warning, "ResizeError", format!("Pod resize error: {message}"));
-        self.resize.error = Some((message, Some(out.now + RETRY)));
+        self.resize.error = Some((message, Some(out.now + RETRY_DELAY)));
     }
 
     /// Removes and returns the update that a response belongs to, or `None` if the response is stale.
-    fn answered(&mut self, at: &InstanceRef, revision: u32) -> Option<Order> {
+    fn take_pending_update(&mut self, at: &InstanceRef, revision: u32) -> Option<PendingUpdate> {
         let index = self.slot_named(&at.container)?;
         self.slots[index].current(at.attempt)?;
         if self.resize.orders.get(&*at.container)?.revision != revision {
@@ -232,8 +232,8 @@ impl Pod {
     pub(super) fn next_resize(&self, now: Instant) -> Option<Instant> {
         let (_, retry_at) = self.resize.error.as_ref()?;
         // An instance that is being stopped is not resized.
-        let gets_more = |slot: &Slot| slot.live().is_some_and(|live| live.stop.is_none()) && self.lacks(&slot.name);
-        retry_at.filter(|at| *at > now && self.ending.is_none() && self.slots.iter().any(gets_more))
+        let needs_update = |slot: &Slot| slot.live().is_some_and(|live| live.stop.is_none()) && self.is_unactuated(&slot.name);
+        retry_at.filter(|at| *at > now && self.ending.is_none() && self.slots.iter().any(needs_update))
     }
 
     /// Returns true if an instance does not have its allocated resources yet or is being restarted for a resize. A
@@ -249,19 +249,19 @@ impl Pod {
                         newest.state == InstanceState::Exited && newest.stopped_for == Some(StopReason::Resize)
                     })
                 };
-                let differs = || self.lacks(name);
+                let differs = || self.is_unactuated(name);
                 slot.is_live() && (self.resize.orders.contains_key(name) || differs()) || differs() && restarting()
             })
     }
 
     /// Returns true if a container's actuated resources differ from its allocated ones.
-    fn lacks(&self, container: &str) -> bool {
+    fn is_unactuated(&self, container: &str) -> bool {
         let granted = self.allocated(container);
         self.resize.actuated.get(container).is_some_and(|has| granted.is_some_and(|granted| granted != has))
     }
 
     /// Records the `ResizeCompleted` event once a resize is done.
-    pub(super) fn announce_resize(&mut self, out: &mut Out<'_>) {
+    pub(super) fn announce_resize(&mut self, out: &mut SyncContext<'_>) {
         if self.resize.announced && !self.resize_in_progress() {
             self.resize.announced = false;
             self.resize.error = None;
@@ -273,13 +273,13 @@ impl Pod {
     pub(super) fn add_resources(&self, status: &mut PodStatus) {
         let PodStatus { init_container_statuses, container_statuses, conditions, .. } = status;
         for status in init_container_statuses.iter_mut().chain(container_statuses) {
-            self.add_resources_of(status);
+            self.add_container_resources(status);
         }
         let mut push = |kind: &'static str, reason: &'static str, message: &str| {
             conditions.push(Condition {
-                kind: Word::Borrowed(kind),
+                kind: CowStr::Borrowed(kind),
                 status: ConditionStatus::True,
-                reason: Word::Borrowed(reason),
+                reason: CowStr::Borrowed(reason),
                 message: message.into(),
                 last_transition_time: None,
                 observed_generation: self.meta.generation,
@@ -289,7 +289,7 @@ impl Pod {
             return;
         }
         if let Some((pending, message)) = self.resize.asked.as_ref().and_then(|asked| asked.pending.as_ref()) {
-            push(reasons::POD_RESIZE_PENDING, pending.words().0, message);
+            push(reasons::POD_RESIZE_PENDING, pending.reasons().0, message);
         }
         if self.resize_in_progress() {
             match &self.resize.error {
@@ -299,18 +299,18 @@ impl Pod {
         }
     }
 
-    fn add_resources_of(&self, status: &mut ContainerStatus) {
+    fn add_container_resources(&self, status: &mut ContainerStatus) {
         let Some(granted) = self.allocated(&status.name) else { return };
         status.allocated_resources.clone_from(&granted.requests);
         let has = self.resize.actuated.get(&status.name).unwrap_or(granted);
-        let says_something = !has.requests.is_empty() || !has.limits.is_empty();
-        status.resources = says_something.then(|| has.clone());
+        let is_set = !has.requests.is_empty() || !has.limits.is_empty();
+        status.resources = is_set.then(|| has.clone());
     }
 }
 
 impl Pending {
     /// Returns the condition reason and the event reason.
-    const fn words(self) -> (&'static str, &'static str) {
+    const fn reasons(self) -> (&'static str, &'static str) {
         match self {
             Self::Infeasible => ("Infeasible", "ResizeInfeasible"),
             Self::Deferred => ("Deferred", "ResizeDeferred"),
@@ -320,7 +320,7 @@ impl Pending {
 
 /// The sort key of a deferred resize. The smallest is retried first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DeferredPlace {
+pub(crate) struct DeferredKey {
     grows: bool,
     priority: core::cmp::Reverse<i32>,
     class: core::cmp::Reverse<Option<crate::qos::QosClass>>,

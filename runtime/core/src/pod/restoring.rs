@@ -2,10 +2,10 @@
 
 use alloc::string::String;
 
-use super::ending::Cause;
+use super::termination::Cause;
 use super::probing::has_started;
 use super::slot::{Hold, Slot, SlotState};
-use super::{Out, Pod, SandboxState};
+use super::{SyncContext, Pod, SandboxState};
 use crate::actions;
 use crate::event::EventKind;
 use crate::io::Action;
@@ -14,7 +14,7 @@ use crate::record::Interruption;
 use crate::restart;
 use crate::runtime::{Instance, InstanceState, StopReason};
 use crate::spec::{ContainerKind, ContainerSpec, RestartPolicy};
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::Instant;
 
 impl Pod {
@@ -26,13 +26,13 @@ impl Pod {
         if self.slots.len() != self.spec.all_containers().count() {
             return Err("containers do not match the spec");
         }
-        let mut place = [0; 3];
+        let mut position = [0; 3];
         for (slot, (kind, container)) in self.slots.iter().zip(self.spec.all_containers()) {
-            let place = &mut place[kind as usize];
-            if (slot.kind, slot.index, &*slot.name) != (kind, *place, &*container.name) {
+            let position = &mut position[kind as usize];
+            if (slot.kind, slot.index, &*slot.name) != (kind, *position, &*container.name) {
                 return Err("containers do not match the spec");
             }
-            *place += 1;
+            *position += 1;
             let waits_for = slot.live().and_then(|live| live.stop.as_ref()).map(|stop| &*stop.waits_for);
             if waits_for.unwrap_or_default().iter().any(|&other| other >= self.slots.len()) {
                 return Err("a container waits for one that does not exist");
@@ -46,31 +46,31 @@ impl Pod {
     }
 
     /// Resumes the pod after its instances were lost. Restart policies and rules decide which containers start again.
-    pub(crate) fn begin_again(&mut self, after: Interruption, out: &mut Out<'_>) {
-        self.distrust_the_future(out);
+    pub(crate) fn resume(&mut self, after: Interruption, out: &mut SyncContext<'_>) {
+        self.clamp_times(out);
         let had_sandbox = self.had_sandbox();
-        let revived = self.ending.is_none();
-        let fails_with_sandbox = revived && after == Interruption::Reboot && self.fails_with_lost_sandbox();
+        let is_resumable = self.ending.is_none();
+        let fails_with_sandbox = is_resumable && after == Interruption::Reboot && self.fails_with_lost_sandbox();
         for index in 0..self.slots.len() {
             self.lose_instance(index, after, fails_with_sandbox, out);
-            self.forget_probe_counts(index);
+            self.reset_probe_counts(index);
         }
-        let fails = fails_with_sandbox || (revived && self.has_nothing_to_resume());
+        let fails = fails_with_sandbox || (is_resumable && self.has_nothing_to_resume());
         self.lose_sandbox(after, fails, out.now);
-        if revived && had_sandbox && (fails_with_sandbox || !fails) {
+        if is_resumable && had_sandbox && (fails_with_sandbox || !fails) {
             let message = "Pod sandbox changed, it will be killed and re-created.";
             self.event(out, None, EventKind::Normal, "SandboxChanged", message);
         }
         // Publish how the containers exited before their instances are dropped.
         self.report(out);
         if fails {
-            self.end(Cause::Finished, out);
-        } else if revived && after == Interruption::Reboot {
+            self.start_termination(Cause::Finished, out);
+        } else if is_resumable && after == Interruption::Reboot {
             self.forget_init_containers();
         }
         if self.gone {
             // The driver may not have performed the earlier action.
-            out.order(Action::Gone { pod: self.uid.clone() });
+            out.emit(Action::Gone { pod: self.uid.clone() });
         }
     }
 
@@ -123,7 +123,7 @@ impl Pod {
     }
 
     /// Clamps restored times: past events to now, and retry times to the maximum back-off.
-    fn distrust_the_future(&mut self, out: &Out<'_>) {
+    fn clamp_times(&mut self, out: &SyncContext<'_>) {
         let now = out.now;
         let latest = now + out.config.crash_loop.max.max(out.config.image_pull.max);
         let past = |at: &mut Option<Instant>| *at = at.map(|at| at.min(now));
@@ -137,7 +137,7 @@ impl Pod {
     }
 
     /// Drops a container's pending action and marks its running instance as exited.
-    fn lose_instance(&mut self, index: usize, after: Interruption, fails: bool, out: &mut Out<'_>) {
+    fn lose_instance(&mut self, index: usize, after: Interruption, fails: bool, out: &mut SyncContext<'_>) {
         let slot = &mut self.slots[index];
         let SlotState::Live(live) = core::mem::take(&mut slot.state) else { return };
         let stopped_for = match live.stop {
@@ -161,7 +161,7 @@ impl Pod {
                 state: InstanceState::Exited,
                 finished_at: Some(out.now),
                 exit_code: reasons::EXIT_CODE_UNKNOWN,
-                reason: Word::Borrowed(reason),
+                reason: CowStr::Borrowed(reason),
                 message: String::from(message),
                 stopped_for: Some(stopped_for),
                 ..core::mem::take(newest)
@@ -180,7 +180,7 @@ impl Pod {
         }
         if self.sandbox != SandboxState::TornDown {
             // `retry_at` ensures that the volumes are torn down if the pod terminates before the next setup.
-            self.sandbox = SandboxState::None { retry_at: (self.is_seated() && !self.blocked).then_some(now) };
+            self.sandbox = SandboxState::None { retry_at: (self.is_admitted() && !self.blocked).then_some(now) };
         }
         if after == Interruption::Reboot && self.spec.restart_policy != RestartPolicy::Never {
             self.runtime.sandboxes.iter_mut().for_each(|sandbox| sandbox.ready = false);
@@ -195,9 +195,9 @@ impl Pod {
     /// handled like any other crash.
     pub(super) fn waits_for_lost_sidecars(&self, index: usize) -> bool {
         let own = &self.slots[index];
-        let comes_back = |slot: &Slot| {
+        let is_recovering = |slot: &Slot| {
             let container = self.container_of(slot);
-            let mut instances = self.runtime.of(&slot.name);
+            let mut instances = self.runtime.instances_of(&slot.name);
             let lost = |instance: Option<&Instance>| {
                 instance.is_some_and(|instance| instance.stopped_for == Some(StopReason::Interrupted))
             };
@@ -214,7 +214,7 @@ impl Pod {
             ContainerKind::App => slot.kind == ContainerKind::Init,
             ContainerKind::Ephemeral => false,
         });
-        before.filter(|slot| self.container_of(slot).is_sidecar()).any(comes_back)
+        before.filter(|slot| self.container_of(slot).is_sidecar()).any(is_recovering)
     }
 
     /// Drops the instances of init containers so that they run again, because a reboot loses their effects unless those

@@ -11,7 +11,7 @@ use super::probing::ProbeTask;
 use crate::backoff::Backoff;
 use crate::runtime::StopReason;
 use crate::spec::ContainerKind;
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::Instant;
 
 /// One container of a pod.
@@ -113,12 +113,12 @@ pub(super) enum StopStep {
 /// The reason why a container is not being started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Hold {
-    pub(super) reason: Word,
+    pub(super) reason: CowStr,
     pub(super) message: String,
     /// When the start is retried.
     pub(super) retry_at: Option<Instant>,
     /// The time at which the reason changes, with the new reason and message.
-    pub(super) then: Option<(Instant, Word, String)>,
+    pub(super) then: Option<(Instant, CowStr, String)>,
 }
 
 impl Slot {
@@ -195,7 +195,7 @@ impl Slot {
     }
 
     /// Resets the back-offs. Called when the container's definition changes.
-    pub(super) fn forget_failures(&mut self) {
+    pub(super) fn reset_backoff(&mut self) {
         self.hold = None;
         self.last_exit = None;
         self.backoff.reset();

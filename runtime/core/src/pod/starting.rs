@@ -4,24 +4,24 @@ use alloc::format;
 use alloc::string::String;
 
 use super::slot::{Hold, Pulling, SlotState};
-use super::{Out, Pod};
-use crate::backoff::{self, Spoken};
+use super::{SyncContext, Pod};
+use crate::backoff::{self, GoDuration};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef};
 use crate::reasons;
 use crate::spec::{ContainerSpec, PullPolicy};
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::Duration;
 
 /// Delay before retrying a container whose configuration or creation failed: upstream's pod back-off.
-const CREATE_RETRY: Duration = Duration::from_secs(10);
+const CREATE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How long a failed pull is reported as `ErrImagePull` before it becomes `ImagePullBackOff`: upstream's sync period.
-const SETTLE: Duration = Duration::from_secs(1);
+const PULL_ERROR_DURATION: Duration = Duration::from_secs(1);
 
 impl Pod {
     /// Starts a container, unless it has a pending action or an instance or is waiting for a retry.
-    pub(super) fn try_start(&mut self, index: usize, out: &mut Out<'_>) {
+    pub(super) fn try_start(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let slot = &mut self.slots[index];
         if !matches!(slot.state, SlotState::Idle) {
             return;
@@ -37,18 +37,18 @@ impl Pod {
         slot.state = SlotState::Pulling { attempt, since: out.now };
         let instance = self.instance_ref(index, attempt);
         if self.container(index).image_pull_policy == PullPolicy::Always {
-            self.pulling(index, out);
+            self.record_pulling_event(index, out);
         }
-        out.order(Action::PullImage { instance });
+        out.emit(Action::PullImage { instance });
     }
 
-    fn pulling(&mut self, index: usize, out: &mut Out<'_>) {
+    fn record_pulling_event(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let message = format!("Pulling image \"{}\"", self.container(index).image);
         self.event(out, Some(index), EventKind::Normal, "Pulling", message);
     }
 
     /// Applies the crash-loop back-off. Returns true if the container must wait.
-    fn crash_loop(&mut self, index: usize, out: &mut Out<'_>) -> bool {
+    fn crash_loop(&mut self, index: usize, out: &mut SyncContext<'_>) -> bool {
         let slot = &mut self.slots[index];
         let Some(finished_at) = slot.last_exit else { return false };
         let Some(release_at) = slot.backoff.release_at(finished_at).filter(|release| *release > out.now) else {
@@ -59,7 +59,7 @@ impl Pod {
         };
         let delay = release_at.saturating_since(finished_at);
         let message = backoff::message(delay, &slot.name, &self.meta.name, &self.meta.namespace, &self.meta.uid);
-        let reason = Word::Borrowed(reasons::CRASH_LOOP_BACK_OFF);
+        let reason = CowStr::Borrowed(reasons::CRASH_LOOP_BACK_OFF);
         slot.hold = Some(Hold { reason, message, retry_at: Some(release_at), then: None });
         let name = slot.name.clone();
         let message = format!("Back-off restarting failed container {name} in pod {}", self.full_name());
@@ -69,7 +69,7 @@ impl Pod {
 
     /// Handles the start of a download. The `Pulling` event is recorded here unless the policy is Always, which already
     /// recorded it.
-    pub(super) fn image_pulling(&mut self, at: &InstanceRef, out: &mut Out<'_>) {
+    pub(super) fn image_pulling(&mut self, at: &InstanceRef, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let slot = &mut self.slots[index];
         match slot.state {
@@ -79,11 +79,11 @@ impl Pod {
             _ => return,
         }
         if self.container(index).image_pull_policy != PullPolicy::Always {
-            self.pulling(index, out);
+            self.record_pulling_event(index, out);
         }
     }
 
-    pub(super) fn image_ready(&mut self, at: &InstanceRef, image_id: String, pulled: Option<u64>, out: &mut Out<'_>) {
+    pub(super) fn image_ready(&mut self, at: &InstanceRef, image_id: String, pulled: Option<u64>, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let Some(Pulling { attempt, since, fetched_since }) = self.slots[index].pulling() else { return };
         if attempt != at.attempt {
@@ -92,12 +92,12 @@ impl Pod {
         let policy = self.container(index).image_pull_policy;
         if policy == PullPolicy::IfNotPresent && pulled.is_some() && fetched_since.is_none() {
             // The driver did not report the download earlier, so record the `Pulling` event now.
-            self.pulling(index, out);
+            self.record_pulling_event(index, out);
         }
         let ContainerSpec { image, hash, .. } = self.container(index);
         let hash = *hash;
         let [took, waiting] =
-            [fetched_since.unwrap_or(since), since].map(|since| Spoken(out.now.saturating_since(since)));
+            [fetched_since.unwrap_or(since), since].map(|since| GoDuration(out.now.saturating_since(since)));
         let fetched = format!("Successfully pulled image \"{image}\" in {took} ({waiting} including waiting)");
         let message = match pulled {
             None => format!("Container image \"{image}\" already present on machine and can be accessed by the pod"),
@@ -109,20 +109,20 @@ impl Pod {
         slot.image_backoff.reset();
         slot.hold = None;
         slot.state = SlotState::Starting { attempt, image_id, hash, unwanted: None };
-        self.starts_with(index);
-        out.order(Action::Start { instance: at.clone() });
+        self.actuate_at_start(index);
+        out.emit(Action::Start { instance: at.clone() });
     }
 
-    pub(super) fn image_failed(&mut self, at: &InstanceRef, reason: Word, message: String, out: &mut Out<'_>) {
+    pub(super) fn image_failed(&mut self, at: &InstanceRef, reason: CowStr, message: String, out: &mut SyncContext<'_>) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let Some(Pulling { attempt, fetched_since, .. }) = self.slots[index].pulling() else { return };
         if attempt != at.attempt {
             return;
         }
         let image = self.container(index).image.clone();
-        let is_told = fetched_since.is_some() || self.container(index).image_pull_policy != PullPolicy::IfNotPresent;
-        if reason == reasons::ERR_IMAGE_PULL && !is_told {
-            self.pulling(index, out);
+        let is_recorded = fetched_since.is_some() || self.container(index).image_pull_policy != PullPolicy::IfNotPresent;
+        if reason == reasons::ERR_IMAGE_PULL && !is_recorded {
+            self.record_pulling_event(index, out);
         }
         // As upstream, a pull error is shown verbatim, and other failures show the event message.
         let (event, text, message) = match &*reason {
@@ -149,19 +149,19 @@ impl Pod {
         // Permanent errors keep their reason. A failed pull turns into a back-off.
         let then = (reason == reasons::ERR_IMAGE_PULL).then(|| {
             let message = format!("Back-off pulling image \"{image}\": {reason}: {message}");
-            (out.now + SETTLE, Word::Borrowed(reasons::IMAGE_PULL_BACK_OFF), message)
+            (out.now + PULL_ERROR_DURATION, CowStr::Borrowed(reasons::IMAGE_PULL_BACK_OFF), message)
         });
         slot.hold = Some(Hold { reason, message, retry_at: Some(out.now + delay), then });
     }
 
     /// Schedules a retry for a container that could not be created or started.
-    pub(super) fn hold_back(&mut self, index: usize, reason: Word, message: String, out: &Out<'_>) {
-        let retry_at = Some(out.now + CREATE_RETRY);
+    pub(super) fn schedule_retry(&mut self, index: usize, reason: CowStr, message: String, out: &SyncContext<'_>) {
+        let retry_at = Some(out.now + CREATE_RETRY_DELAY);
         self.slots[index].hold = Some(Hold { reason, message, retry_at, then: None });
     }
 
     /// Changes `ErrImagePull` to `ImagePullBackOff` once its time has passed.
-    pub(super) fn settle_hold(&mut self, index: usize, out: &mut Out<'_>) {
+    pub(super) fn advance_hold(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let Some(hold) = &mut self.slots[index].hold else { return };
         if hold.then.as_ref().is_none_or(|(at, ..)| *at > out.now) {
             return;

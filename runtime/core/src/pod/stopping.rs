@@ -4,12 +4,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::slot::{HookRun, SlotState, Stop, StopStep};
-use super::{Out, Pod};
+use super::{SyncContext, Pod};
 use crate::event::EventKind;
 use crate::io::{Action, Hook};
 use crate::runtime::{InstanceState, StopReason};
 use crate::spec::Handler;
-use crate::status::Word;
+use crate::status::CowStr;
 use crate::time::{Duration, Instant};
 
 /// Minimum time between the stop signal and KILL, regardless of the remaining grace period.
@@ -24,7 +24,7 @@ impl Pod {
         message: String,
         grace: Duration,
         waits_for: Vec<usize>,
-        out: &mut Out<'_>,
+        out: &mut SyncContext<'_>,
     ) {
         match &self.slots[index].state {
             SlotState::Live(live) if live.stop.is_none() => {}
@@ -49,13 +49,13 @@ impl Pod {
         live.stop = Some(Stop { reason, deadline, pre_stop, waits_for, step: StopStep::PreStop });
         if pre_stop == HookRun::Running {
             let instance = self.instance_ref(index, attempt);
-            out.order(Action::RunHook { instance, hook: Hook::PreStop });
+            out.emit(Action::RunHook { instance, hook: Hook::PreStop });
         }
         self.drive_stop(index, out);
     }
 
     /// Kills a container that is running or starting, without a grace period.
-    pub(super) fn kill_now(&mut self, index: usize, reason: StopReason, message: String, out: &mut Out<'_>) {
+    pub(super) fn kill_now(&mut self, index: usize, reason: StopReason, message: String, out: &mut SyncContext<'_>) {
         if self.slots[index].live().is_some_and(|live| live.stop.is_none()) {
             self.event(out, Some(index), EventKind::Normal, "Killing", message);
             self.abandon_post_start(index, out);
@@ -81,13 +81,13 @@ impl Pod {
                 live.attempt
             }
         };
-        self.silence_probes(index);
+        self.stop_probes(index);
         let instance = self.instance_ref(index, attempt);
-        out.order(Action::Kill { instance });
+        out.emit(Action::Kill { instance });
     }
 
     /// Cancels the `postStart` hook of an instance that is being stopped, and marks the instance as running.
-    fn abandon_post_start(&mut self, index: usize, out: &mut Out<'_>) {
+    fn abandon_post_start(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let Some(live) = self.slots[index].live_mut() else { return };
         let (attempt, was) = (live.attempt, core::mem::replace(&mut live.post_start, HookRun::Over));
         if was == HookRun::Over {
@@ -98,19 +98,19 @@ impl Pod {
             newest.state = InstanceState::Running;
         }
         if was == HookRun::Running {
-            out.order(Action::CancelHook { instance, hook: Hook::PostStart });
+            out.emit(Action::CancelHook { instance, hook: Hook::PostStart });
         }
     }
 
     /// Stops a container whose `postStart` hook failed. Its restart policy then applies (HOOK-01).
-    pub(super) fn stop_failed_hook(&mut self, index: usize, out: &mut Out<'_>) {
+    pub(super) fn stop_failed_hook(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let grace = self.kill_grace(index, StopReason::PostStartHook);
         let message = String::from("FailedPostStartHook");
         self.begin_stop(index, StopReason::PostStartHook, message, grace, Vec::new(), out);
     }
 
     /// Shortens the stop deadline to `deadline`, if that is earlier (TERM-05).
-    pub(super) fn shrink_stop(&mut self, index: usize, deadline: Instant, out: &mut Out<'_>) {
+    pub(super) fn shrink_stop(&mut self, index: usize, deadline: Instant, out: &mut SyncContext<'_>) {
         let Some(stop) = self.slots[index].live_mut().and_then(|live| live.stop.as_mut()) else { return };
         stop.deadline = stop.deadline.min(deadline);
         if let StopStep::Signalled { kill_at } = &mut stop.step {
@@ -119,7 +119,7 @@ impl Pod {
     }
 
     /// Advances a stop as far as the time and the other containers allow.
-    pub(super) fn drive_stop(&mut self, index: usize, out: &mut Out<'_>) {
+    pub(super) fn drive_stop(&mut self, index: usize, out: &mut SyncContext<'_>) {
         let waits = self.waits(index);
         let Some(live) = self.slots[index].live_mut() else { return };
         let attempt = live.attempt;
@@ -138,13 +138,13 @@ impl Pod {
                 stop.step = StopStep::Signalled { kill_at: stop.deadline.max(out.now + MINIMUM_GRACE) };
                 let signal = self.stop_signal(index);
                 let instance = self.instance_ref(index, attempt);
-                out.order(Action::Signal { instance, signal });
+                out.emit(Action::Signal { instance, signal });
             }
             StopStep::Signalled { kill_at } if kill_at <= out.now => {
                 stop.step = StopStep::Killed;
-                self.silence_probes(index);
+                self.stop_probes(index);
                 let instance = self.instance_ref(index, attempt);
-                out.order(Action::Kill { instance });
+                out.emit(Action::Kill { instance });
             }
             StopStep::PreStop | StopStep::Turn | StopStep::Signalled { .. } | StopStep::Killed => {}
         }
@@ -156,10 +156,10 @@ impl Pod {
         stop.is_some_and(|stop| stop.waits_for.iter().any(|&other| !matches!(self.slots[other].state, SlotState::Idle)))
     }
 
-    fn stop_signal(&self, index: usize) -> Word {
+    fn stop_signal(&self, index: usize) -> CowStr {
         match &self.container(index).stop_signal {
-            None => Word::Borrowed("SIGTERM"),
-            Some(signal) => Word::Owned(signal.clone()),
+            None => CowStr::Borrowed("SIGTERM"),
+            Some(signal) => CowStr::Owned(signal.clone()),
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Stops the containers of a pod for a node shutdown that the pod outlives (TERM-10).
 
-use super::{Out, Pod};
+use super::{SyncContext, Pod};
 use crate::runtime::StopReason;
 
 impl Pod {
     /// Stops all containers within the pod's grace period, at most `max_grace_seconds`, and starts none until the pod
     /// is restored. The sandbox and its volumes are kept.
-    pub(crate) fn suspend(&mut self, max_grace_seconds: i64, out: &mut Out<'_>) {
+    pub(crate) fn suspend(&mut self, max_grace_seconds: i64, out: &mut SyncContext<'_>) {
         if self.may_start_containers() {
             self.suspended = true;
             self.stop_containers(StopReason::Interrupted, out);
         }
-        self.cut_grace(max_grace_seconds, out);
+        self.shorten_grace(max_grace_seconds, out);
     }
 
     /// Returns true if the pod is neither terminating nor suspended.

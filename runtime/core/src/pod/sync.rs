@@ -3,9 +3,9 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::ending::Cause;
+use super::termination::Cause;
 use super::slot::{HookRun, Slot};
-use super::{Out, Pod, SandboxState};
+use super::{SyncContext, Pod, SandboxState};
 use crate::actions::{self, PodActions, PodView};
 use crate::io::Action;
 use crate::restart;
@@ -15,61 +15,61 @@ use crate::time::Instant;
 
 impl Pod {
     /// Syncs the pod. It does only what is due, so it can be called at any time.
-    pub(crate) fn sync(&mut self, out: &mut Out<'_>) {
+    pub(crate) fn sync(&mut self, out: &mut SyncContext<'_>) {
         if self.is_waiting() && self.ending.is_none() {
             return self.report(out);
         }
         self.drive_hooks(out);
-        self.leave_tainted_node(out);
+        self.evict_if_toleration_expired(out);
         if self.ending.is_none() && self.active_deadline().is_some_and(|at| at <= out.now) {
-            self.end(Cause::DeadlineExceeded, out);
+            self.start_termination(Cause::DeadlineExceeded, out);
         }
         if self.ending.is_none() && self.phase_is_final() {
             // Sidecars do not keep the pod alive, whatever their state (SIDE-06).
-            self.end(Cause::Finished, out);
+            self.start_termination(Cause::Finished, out);
         }
         if self.may_start_containers() && !self.blocked {
             self.decide(out);
         }
         for index in 0..self.slots.len() {
             if self.ending.is_none() {
-                self.settle_hold(index, out);
+                self.advance_hold(index, out);
             }
             self.drive_stop(index, out);
         }
         self.drive_probes(out);
         if self.ending.is_some() {
-            self.drive_ending(out);
+            self.drive_termination(out);
         }
         self.announce_resize(out);
         self.report(out);
-        self.vanish_if_over(out);
+        self.remove_object_if_torn_down(out);
     }
 
     /// Returns when the pod next needs a sync if no input arrives first.
     pub(crate) fn next_wake(&self, now: Instant) -> Option<Instant> {
-        self.next_wake_but_probes(now).into_iter().chain(self.next_probe()).min()
+        self.next_wake_except_probes(now).into_iter().chain(self.next_probe()).min()
     }
 
     /// Returns the next deadline other than a probe's. Retries that were due by `now` count as handled.
-    pub(super) fn next_wake_but_probes(&self, now: Instant) -> Option<Instant> {
-        let tried_again = self.tried_again(now);
+    pub(super) fn next_wake_except_probes(&self, now: Instant) -> Option<Instant> {
+        let next_retry = self.next_retry(now);
         let slots = self.slots.iter().enumerate().filter_map(|(index, slot)| slot.live()?.next_wake(self.waits(index)));
-        let shown = self.slots.iter().filter_map(|slot| slot.hold.as_ref()?.then.as_ref().map(|(at, ..)| *at));
+        let reason_changes = self.slots.iter().filter_map(|slot| slot.hold.as_ref()?.then.as_ref().map(|(at, ..)| *at));
         // A terminating pod starts no containers.
-        let shown = shown.filter(|_| self.ending.is_none());
+        let reason_changes = reason_changes.filter(|_| self.ending.is_none());
         let sandbox = match self.sandbox {
             SandboxState::None { retry_at } if self.may_start_containers() => retry_at,
             _ => None,
         };
         let deadline = self.active_deadline().into_iter().chain(self.taint_deadline).chain(self.next_resize(now));
         let deadline = deadline.filter(|_| self.ending.is_none());
-        slots.chain(shown).chain(tried_again).chain(sandbox).chain(deadline).min()
+        slots.chain(reason_changes).chain(next_retry).chain(sandbox).chain(deadline).min()
     }
 
     /// Returns the next retry time of a container that waits only for its retry. A container that is past its retry
     /// time and has not started is blocked by its policy or by the start order.
-    fn tried_again(&self, now: Instant) -> Option<Instant> {
+    fn next_retry(&self, now: Instant) -> Option<Instant> {
         let retry_at = |slot: &Slot| slot.hold.as_ref()?.retry_at.filter(|at| *at > now && slot.is_idle());
         if !self.may_start_containers() || self.blocked || self.slots.iter().all(|slot| retry_at(slot).is_none()) {
             return None;
@@ -84,16 +84,16 @@ impl Pod {
     /// Returns true if all app containers have exited and none will restart.
     pub(super) fn phase_is_final(&self) -> bool {
         let policy = self.spec.restart_policy;
-        let ended_for_good = |container: &ContainerSpec| {
+        let has_finished = |container: &ContainerSpec| {
             let newest = self.runtime.newest(&container.name);
             newest.is_some_and(|newest| {
                 newest.state == InstanceState::Exited && !restart::should_restart_exited(container, policy, newest)
             })
         };
-        !self.spec.containers.is_empty() && self.spec.containers.iter().all(ended_for_good)
+        !self.spec.containers.is_empty() && self.spec.containers.iter().all(has_finished)
     }
 
-    fn decide(&mut self, out: &mut Out<'_>) {
+    fn decide(&mut self, out: &mut SyncContext<'_>) {
         if !self.restart_all && actions::restart_all_wanted(&self.spec, &self.runtime, &self.status) {
             self.restart_all = true;
             // Publish the container states before removing the instances. Otherwise the restart would look like lost
@@ -107,12 +107,12 @@ impl Pod {
         if actions.create_sandbox {
             return self.set_up(actions.attempt, out);
         }
-        self.stop_some(&actions, out);
+        self.stop_selected(&actions, out);
         if actions.kill_pod && !self.waits_for_exit_codes(&actions) {
-            return self.end(Cause::Finished, out);
+            return self.start_termination(Cause::Finished, out);
         }
         self.update_resources(&actions.updates, out);
-        self.start_some(&actions, out);
+        self.start_selected(&actions, out);
     }
 
     fn view(&self) -> PodView<'_> {
@@ -134,27 +134,27 @@ impl Pod {
         })
     }
 
-    fn set_up(&mut self, attempt: u32, out: &mut Out<'_>) {
+    fn set_up(&mut self, attempt: u32, out: &mut SyncContext<'_>) {
         let SandboxState::None { retry_at } = self.sandbox else { return };
         if retry_at.is_some_and(|at| at > out.now) {
             return;
         }
         self.sandbox = SandboxState::SettingUp { attempt };
-        out.order(Action::SetUp { pod: self.uid.clone(), attempt });
+        out.emit(Action::SetUp { pod: self.uid.clone(), attempt });
     }
 
-    fn stop_some(&mut self, actions: &PodActions, out: &mut Out<'_>) {
+    fn stop_selected(&mut self, actions: &PodActions, out: &mut SyncContext<'_>) {
         for kill in &actions.containers_to_kill {
             let Some(index) = self.slot_of(kill.kind, kill.index) else { continue };
             let grace = self.kill_grace(index, kill.reason);
             if kill.reason == StopReason::Changed {
-                self.slots[index].forget_failures();
+                self.slots[index].reset_backoff();
             }
             self.begin_stop(index, kill.reason, kill.message.clone(), grace, Vec::new(), out);
         }
     }
 
-    fn start_some(&mut self, actions: &PodActions, out: &mut Out<'_>) {
+    fn start_selected(&mut self, actions: &PodActions, out: &mut SyncContext<'_>) {
         for index in self.to_start(actions).collect::<Vec<_>>() {
             // The containers that waited for a failed hook start now. They do not wait for its retry as well.
             let is_retry = self.has_just_failed(index, out.now);
@@ -172,14 +172,14 @@ impl Pod {
             (ContainerKind::Init, &actions.init_containers_to_start),
             (ContainerKind::App, &actions.containers_to_start),
         ];
-        let places = lists.into_iter().flat_map(|(kind, list)| list.iter().map(move |&place| (kind, place)));
-        let slots = places.filter_map(|(kind, place)| self.slot_of(kind, place));
+        let positions = lists.into_iter().flat_map(|(kind, list)| list.iter().map(move |&position| (kind, position)));
+        let slots = positions.filter_map(|(kind, position)| self.slot_of(kind, position));
         slots.filter(|&index| !self.waits_for_lost_sidecars(index) && !self.waits_for_post_start(index))
     }
 
     /// Performs `RestartAllContainers`: kills and removes all instances, then restarts the pod in its sandbox
     /// (RESTART-09).
-    fn reset(&mut self, out: &mut Out<'_>) {
+    fn reset(&mut self, out: &mut SyncContext<'_>) {
         for index in 0..self.slots.len() {
             if self.slots[index].kind != ContainerKind::Ephemeral {
                 let message = format!("Container {} is restarted with all containers", self.slots[index].name);
@@ -195,9 +195,9 @@ impl Pod {
     }
 
     /// Removes the stopped instances of all but ephemeral containers, so that the pod starts from the beginning.
-    fn forget_for_restart(&mut self, out: &mut Out<'_>) {
+    fn forget_for_restart(&mut self, out: &mut SyncContext<'_>) {
         for index in 0..self.slots.len() {
-            let waits = self.asked_to_restart_all(index) || self.waits_since_it_asked(index);
+            let waits = self.triggered_restart_all(index) || self.in_restart_all_backoff(index);
             if self.slots[index].kind != ContainerKind::Ephemeral && !waits {
                 (self.slots[index].hold, self.slots[index].last_exit) = (None, None);
             }
@@ -210,7 +210,7 @@ impl Pod {
 
     /// Returns true if this container's exit triggered the restart of all containers. It then keeps its back-off, so
     /// that restarts cannot loop without a delay.
-    fn asked_to_restart_all(&self, index: usize) -> bool {
+    fn triggered_restart_all(&self, index: usize) -> bool {
         let newest = self.runtime.newest(&self.slots[index].name);
         newest.is_some_and(|instance| {
             let by_itself = matches!(
@@ -224,19 +224,19 @@ impl Pod {
     /// Returns true if the container triggered an earlier restart of all containers and is still in back-off for it. A
     /// later trigger by another container does not clear the back-off, or two containers could alternate without a
     /// delay.
-    fn waits_since_it_asked(&self, index: usize) -> bool {
+    fn in_restart_all_backoff(&self, index: usize) -> bool {
         // Any other exited container still has an instance.
         let slot = &self.slots[index];
         slot.last_exit.is_some() && self.runtime.newest(&slot.name).is_none()
     }
 
     /// Completes `sleep` hooks, which the core times itself.
-    fn drive_hooks(&mut self, out: &mut Out<'_>) {
+    fn drive_hooks(&mut self, out: &mut SyncContext<'_>) {
         for index in 0..self.slots.len() {
             let Some(live) = self.slots[index].live_mut() else { continue };
             if live.post_start.wake().is_some_and(|until| until <= out.now) {
                 live.post_start = HookRun::Over;
-                self.post_start_over(index, out);
+                self.post_start_finished(index, out);
             }
         }
     }

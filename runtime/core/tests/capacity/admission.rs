@@ -8,7 +8,7 @@ use husk_core::status::Phase;
 use husk_core::{Action, memory};
 
 use crate::support::{
-    amounts, asking, asking_pod, change, important, limited, node, static_meta, waits, why, world_with,
+    amounts, requesting, pod_requesting, set_node_state, with_priority, limited, node, static_meta, waits, pending_message, world_with,
 };
 use crate::world::{Life, OnSignal, Script, World, container, exits, meta, pod, secs, sidecar};
 
@@ -20,8 +20,8 @@ fn unschedulable(what: &str) -> Option<(String, String)> {
 #[test]
 fn pending_pod_starts_when_resources_are_freed() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
-    world.apply("p", "u1", asking_pod(&[("cpu", "800m"), ("memory", "512Mi")]));
-    world.apply("q", "u2", asking_pod(&[("cpu", "300m"), ("memory", "768Mi")]));
+    world.apply("p", "u1", pod_requesting(&[("cpu", "800m"), ("memory", "512Mi")]));
+    world.apply("q", "u2", pod_requesting(&[("cpu", "300m"), ("memory", "768Mi")]));
     world.run_until(10.0);
     assert_eq!(world.status_of("u1").phase, Phase::Running);
     let status = world.status_of("u2");
@@ -41,7 +41,7 @@ fn pending_pod_starts_when_resources_are_freed() {
 #[test]
 fn terminated_pod_releases_its_resources() {
     let mut world = world_with(&[("cpu", "1")]);
-    let spec = PodSpec { restart_policy: Never, ..asking_pod(&[("cpu", "1")]) };
+    let spec = PodSpec { restart_policy: Never, ..pod_requesting(&[("cpu", "1")]) };
     world.script("a0", exits(5, 0));
     world.apply("p", "u1", spec.clone());
     world.apply("q", "u2", spec);
@@ -59,8 +59,8 @@ fn static_pod_that_does_not_fit_is_rejected() {
         (("memory", "2Gi"), "memory", "requested: 2147483648, used: 1024, capacity: 1073741824"),
     ] {
         let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
-        world.apply("p", "u1", asking_pod(&[("cpu", "400m"), ("memory", "1Ki")]));
-        world.apply_as(static_meta("q", "u2"), asking_pod(&[what]));
+        world.apply("p", "u1", pod_requesting(&[("cpu", "400m"), ("memory", "1Ki")]));
+        world.apply_as(static_meta("q", "u2"), pod_requesting(&[what]));
         world.run_until(1.0);
         let status = world.status_of("u2");
         assert_eq!((status.phase, &*status.reason), (Phase::Failed, &*format!("OutOf{resource}")));
@@ -76,12 +76,12 @@ fn static_pod_that_does_not_fit_is_rejected() {
 fn preemption_picks_fewest_lower_priority_pods() {
     let mut world = world_with(&[("cpu", "1")]);
     world.script("a0", Script { on_signal: OnSignal::Ends(secs(3), Outcome::Code(0)), ..Script::default() });
-    world.apply("p", "u1", important(10, asking_pod(&[("cpu", "500m")])));
-    world.apply("q", "u2", important(5, asking_pod(&[("cpu", "200m")])));
-    world.apply("r", "u3", important(5, asking_pod(&[("cpu", "300m")])));
+    world.apply("p", "u1", with_priority(10, pod_requesting(&[("cpu", "500m")])));
+    world.apply("q", "u2", with_priority(5, pod_requesting(&[("cpu", "200m")])));
+    world.apply("r", "u3", with_priority(5, pod_requesting(&[("cpu", "300m")])));
     world.run_until(10.0);
-    world.apply("s", "u4", important(100, asking_pod(&[("cpu", "300m")])));
-    world.apply("t", "u5", important(1, asking_pod(&[("cpu", "300m")])));
+    world.apply("s", "u4", with_priority(100, pod_requesting(&[("cpu", "300m")])));
+    world.apply("t", "u5", with_priority(1, pod_requesting(&[("cpu", "300m")])));
     world.run_until(11.0);
     let target = world.condition_of("u3", "DisruptionTarget").expect("the pod is preempted");
     assert_eq!(&*target.reason, "PreemptionByScheduler");
@@ -99,12 +99,12 @@ fn preemption_picks_fewest_lower_priority_pods() {
 #[test]
 fn no_preemption_if_useless_or_disabled() {
     let mut world = world_with(&[("cpu", "1")]);
-    world.apply("p", "u1", important(10, asking_pod(&[("cpu", "500m")])));
-    world.apply("q", "u2", important(100, asking_pod(&[("cpu", "2")])));
-    world.apply("r", "u3", important(10, asking_pod(&[("cpu", "600m")])));
-    let mut peaceful = important(100, asking_pod(&[("cpu", "600m")]));
-    peaceful.placement.never_preempts = true;
-    world.apply("s", "u4", peaceful);
+    world.apply("p", "u1", with_priority(10, pod_requesting(&[("cpu", "500m")])));
+    world.apply("q", "u2", with_priority(100, pod_requesting(&[("cpu", "2")])));
+    world.apply("r", "u3", with_priority(10, pod_requesting(&[("cpu", "600m")])));
+    let mut non_preempting = with_priority(100, pod_requesting(&[("cpu", "600m")]));
+    non_preempting.placement.never_preempts = true;
+    world.apply("s", "u4", non_preempting);
     world.run_until(100.0);
     assert_eq!(world.status_of("u1").phase, Phase::Running);
     for uid in ["u2", "u3", "u4"] {
@@ -116,7 +116,7 @@ fn no_preemption_if_useless_or_disabled() {
 #[test]
 fn deleted_pending_pod_is_removed_immediately() {
     let mut world = world_with(&[("cpu", "1")]);
-    world.apply("p", "u1", asking_pod(&[("cpu", "2")]));
+    world.apply("p", "u1", pod_requesting(&[("cpu", "2")]));
     world.delete(None);
     assert!(world.is_gone());
     assert!(world.ordered(|action| matches!(action, Action::SetUp { .. })).is_empty());
@@ -125,20 +125,20 @@ fn deleted_pending_pod_is_removed_immediately() {
 // spec: INIT-07
 #[test]
 fn effective_request_is_max_of_init_and_running() {
-    let init = vec![asking("i0", &[("cpu", "900m")]), sidecar_asking("s0", "200m")];
-    let apps = vec![asking("a0", &[("cpu", "300m")]), asking("a1", &[("cpu", "300m")])];
+    let init = vec![requesting("i0", &[("cpu", "900m")]), sidecar_requesting("s0", "200m")];
+    let apps = vec![requesting("a0", &[("cpu", "300m")]), requesting("a1", &[("cpu", "300m")])];
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", pod(Always, init.clone(), apps.clone()));
     assert_eq!(world.node.used()["cpu"].to_string(), "900m", "init: 900m, running: 800m");
     let init = init.into_iter().rev().collect();
     world.apply("q", "u2", pod(Always, init, apps));
-    assert!(why(&world, "u2").contains("Insufficient cpu"));
-    change(&mut world, node(&[("cpu", "2")]));
+    assert!(pending_message(&world, "u2").contains("Insufficient cpu"));
+    set_node_state(&mut world, node(&[("cpu", "2")]));
     assert_eq!(world.node.used()["cpu"].to_string(), "2", "init needs 1100m together with the earlier sidecar");
 }
 
-fn sidecar_asking(name: &str, cpu: &str) -> husk_core::spec::ContainerSpec {
-    husk_core::spec::ContainerSpec { resources: asking(name, &[("cpu", cpu)]).resources, ..sidecar(name) }
+fn sidecar_requesting(name: &str, cpu: &str) -> husk_core::spec::ContainerSpec {
+    husk_core::spec::ContainerSpec { resources: requesting(name, &[("cpu", cpu)]).resources, ..sidecar(name) }
 }
 
 // spec: RES-12
@@ -146,7 +146,7 @@ fn sidecar_asking(name: &str, cpu: &str) -> husk_core::spec::ContainerSpec {
 fn pod_level_requests_are_used_for_admission() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
     let whole = Resources { requests: amounts(&[("cpu", "700m"), ("memory", "64Mi")]), ..Resources::default() };
-    let spec = PodSpec { resources: Some(whole), ..asking_pod(&[("cpu", "100m")]) };
+    let spec = PodSpec { resources: Some(whole), ..pod_requesting(&[("cpu", "100m")]) };
     world.apply("p", "u1", spec.clone());
     assert_eq!(world.node.used()["cpu"].to_string(), "700m");
     assert_eq!(world.status_of("u1").qos_class, Some(QosClass::Burstable));
@@ -159,15 +159,15 @@ fn pod_level_requests_are_used_for_admission() {
 fn qos_class_is_fixed_at_creation() {
     let mut world = world_with(&[]);
     let both = [("cpu", "100m"), ("memory", "64Mi")];
-    world.apply("p", "u1", limited(asking_pod(&both)));
-    world.apply("q", "u2", asking_pod(&both[..1]));
-    world.apply("r", "u3", asking_pod(&[]));
+    world.apply("p", "u1", limited(pod_requesting(&both)));
+    world.apply("q", "u2", pod_requesting(&both[..1]));
+    world.apply("r", "u3", pod_requesting(&[]));
     world.run_until(1.0);
     let class = |world: &World, uid| world.status_of(uid).qos_class;
     assert_eq!(class(&world, "u1"), Some(QosClass::Guaranteed));
     assert_eq!(class(&world, "u2"), Some(QosClass::Burstable));
     assert_eq!(class(&world, "u3"), Some(QosClass::BestEffort));
-    world.apply("r", "u3", limited(asking_pod(&both)));
+    world.apply("r", "u3", limited(pod_requesting(&both)));
     world.run_until(2.0);
     assert_eq!(class(&world, "u3"), Some(QosClass::BestEffort));
 }
@@ -178,9 +178,9 @@ fn peripheral_is_exclusive_until_teardown() {
     const PIN: &str = "gpio.husk.dev/relay-1";
     let mut world = world_with(&[("cpu", "4"), (PIN, "1")]);
     world.teardown_delay = secs(2);
-    world.apply("p", "u1", asking_pod(&[(PIN, "1")]));
-    world.apply("q", "u2", asking_pod(&[(PIN, "1")]));
-    world.apply("r", "u3", asking_pod(&[("spi.husk.dev/bus-0", "1")]));
+    world.apply("p", "u1", pod_requesting(&[(PIN, "1")]));
+    world.apply("q", "u2", pod_requesting(&[(PIN, "1")]));
+    world.apply("r", "u3", pod_requesting(&[("spi.husk.dev/bus-0", "1")]));
     world.run_until(10.0);
     assert_eq!(waits(&world, "u2"), unschedulable("1 Insufficient gpio.husk.dev/relay-1"));
     assert_eq!(waits(&world, "u3"), unschedulable("1 Insufficient spi.husk.dev/bus-0"), "the node has none");
@@ -194,7 +194,7 @@ fn peripheral_is_exclusive_until_teardown() {
 // spec: RES-05
 #[test]
 fn exhausted_fuel_exits_with_152() {
-    let spec = PodSpec { restart_policy: Never, ..asking_pod(&[("husk.dev/fuel", "1M")]) };
+    let spec = PodSpec { restart_policy: Never, ..pod_requesting(&[("husk.dev/fuel", "1M")]) };
     let mut world = world_with(&[("cpu", "1")]);
     world
         .script("a0", Script { lives: vec![Life::Exit(secs(3), Outcome::Trap(Trap::OutOfFuel))], ..Script::default() });
@@ -210,7 +210,7 @@ fn exhausted_fuel_exits_with_152() {
 #[test]
 fn pod_for_other_os_is_rejected() {
     let mut world = world_with(&[]);
-    let for_os = |os: &str| PodSpec { os: Some(os.into()), ..asking_pod(&[]) };
+    let for_os = |os: &str| PodSpec { os: Some(os.into()), ..pod_requesting(&[]) };
     world.apply("p", "u1", for_os("windows"));
     world.apply("q", "u2", for_os("linux"));
     world.run_until(5.0);
@@ -227,7 +227,7 @@ fn pod_for_other_os_is_rejected() {
 #[test]
 fn generation_is_observed_when_change_takes_effect() {
     let spec = pod(Always, vec![], vec![container("a0")]);
-    let mut world = World::with(spec.clone(), &[("a0", stubborn())]);
+    let mut world = World::with(spec.clone(), &[("a0", ignores_signal())]);
     world.run_until(5.0);
     let at = |generation| PodMeta { generation, ..meta("p", "u1") };
     world.apply_as(at(2), PodSpec { active_deadline_seconds: Some(1000), ..spec.clone() });
@@ -249,22 +249,22 @@ fn generation_is_observed_when_change_takes_effect() {
 #[test]
 fn node_maintains_missing_generation() {
     let spec = pod(Always, vec![], vec![container("a0")]);
-    let unnumbered = || PodMeta { generation: 0, ..static_meta("p", "u1") };
+    let without_generation = || PodMeta { generation: 0, ..static_meta("p", "u1") };
     let mut world = world_with(&[]);
     let generation = |world: &World| world.node.meta(&"u1".into()).expect("the pod exists").generation;
-    world.apply_as(unnumbered(), spec.clone());
+    world.apply_as(without_generation(), spec.clone());
     assert_eq!(generation(&world), 1);
-    world.apply_as(unnumbered(), spec.clone());
+    world.apply_as(without_generation(), spec.clone());
     assert_eq!(generation(&world), 1, "nothing changed");
-    world.apply_as(unnumbered(), PodSpec { active_deadline_seconds: Some(9), ..spec });
+    world.apply_as(without_generation(), PodSpec { active_deadline_seconds: Some(9), ..spec });
     assert_eq!((generation(&world), world.status().observed_generation), (2, 2));
-    world.script("a0", stubborn());
+    world.script("a0", ignores_signal());
     world.run_until(1.0);
     world.delete(Some(20));
     assert_eq!(generation(&world), 3, "a deletion is a change");
 }
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
@@ -302,23 +302,23 @@ fn growth_delay_increases_towards_limit() {
 #[test]
 fn tiered_reservation_keeps_requests_by_class() {
     use memory::ReservationPolicy::{None, TieredReservation};
-    let kept = |policy, class| {
+    let reserved = |policy, class| {
         let reservation = memory::reservation(policy, class, 64);
         (reservation.hard, reservation.soft)
     };
-    assert_eq!(kept(TieredReservation, QosClass::Guaranteed), (64, 0));
-    assert_eq!(kept(TieredReservation, QosClass::Burstable), (0, 64));
-    assert_eq!(kept(TieredReservation, QosClass::BestEffort), (0, 0));
-    assert_eq!(kept(None, QosClass::Guaranteed), (0, 0));
+    assert_eq!(reserved(TieredReservation, QosClass::Guaranteed), (64, 0));
+    assert_eq!(reserved(TieredReservation, QosClass::Burstable), (0, 64));
+    assert_eq!(reserved(TieredReservation, QosClass::BestEffort), (0, 0));
+    assert_eq!(reserved(None, QosClass::Guaranteed), (0, 0));
 }
 
 #[test]
 fn every_pod_fits_without_allocatable() {
-    let mut world = World::with(asking_pod(&[("cpu", "1000"), ("gpio.husk.dev/any", "7"), ("memory", "9Pi")]), &[]);
+    let mut world = World::with(pod_requesting(&[("cpu", "1000"), ("gpio.husk.dev/any", "7"), ("memory", "9Pi")]), &[]);
     world.run_until(1.0);
     assert_eq!(world.phase(), Phase::Running);
     world.input(Input::NodeChanged { state: Box::new(node(&[("pods", "1")])) });
-    world.apply("q", "u2", asking_pod(&[]));
+    world.apply("q", "u2", pod_requesting(&[]));
     assert_eq!(waits(&world, "u2"), unschedulable("1 Too many pods"));
 }
 
@@ -327,9 +327,9 @@ fn every_pod_fits_without_allocatable() {
 fn victim_without_grace_period_is_removed() {
     let mut world = world_with(&[("cpu", "1")]);
     let brief = |spec: PodSpec| PodSpec { termination_grace_period_seconds: Some(0), ..spec };
-    world.apply("p", "u1", brief(asking_pod(&[("cpu", "800m")])));
+    world.apply("p", "u1", brief(pod_requesting(&[("cpu", "800m")])));
     world.run_until(5.0);
-    world.apply("q", "u2", important(100, asking_pod(&[("cpu", "800m")])));
+    world.apply("q", "u2", with_priority(100, pod_requesting(&[("cpu", "800m")])));
     world.run_until(10.0);
     assert!(world.gone.contains(&PodUid::from("u1")));
     assert_eq!(world.status_of("u2").phase, Phase::Running);

@@ -8,10 +8,10 @@ use husk_core::spec::RestartPolicy::Never;
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::{ConditionStatus, Phase};
 
-use crate::support::{asking_pod, change, important, node, static_meta, waits, why, world_with};
+use crate::support::{pod_requesting, set_node_state, with_priority, node, static_meta, waits, pending_message, world_with};
 use crate::world::{OnSignal, Script, World, exits, secs};
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
@@ -22,12 +22,12 @@ fn evict(disruption: Disruption, grace_seconds: Option<i64>) -> Input {
 // spec: DISR-04
 #[test]
 fn evicted_pod_gets_its_grace_period() {
-    for (asked, killed) in [(None, 35.0), (Some(3), 8.0)] {
+    for (requested, killed) in [(None, 35.0), (Some(3), 8.0)] {
         let mut world = world_with(&[]);
-        world.script("a0", stubborn());
-        world.apply("p", "u1", asking_pod(&[]));
+        world.script("a0", ignores_signal());
+        world.apply("p", "u1", pod_requesting(&[]));
         world.run_until(5.0);
-        world.input(evict(Disruption::EvictionByEvictionApi, asked));
+        world.input(evict(Disruption::EvictionByEvictionApi, requested));
         world.run_until(6.0);
         let target = world.condition("DisruptionTarget");
         assert_eq!((target.status, &*target.reason), (ConditionStatus::True, "EvictionByEvictionAPI"));
@@ -50,8 +50,8 @@ fn disruption_target_reports_the_cause() {
         (Disruption::TerminationByKubelet, "TerminationByKubelet"),
     ] {
         let mut world = world_with(&[]);
-        world.script("a0", stubborn());
-        world.apply("p", "u1", asking_pod(&[]));
+        world.script("a0", ignores_signal());
+        world.apply("p", "u1", pod_requesting(&[]));
         world.run_until(1.0);
         world.input(evict(disruption, None));
         world.run_until(40.0);
@@ -60,7 +60,7 @@ fn disruption_target_reports_the_cause() {
             Some(target.reason.to_string())
         });
         let said: Vec<String> = said.collect();
-        assert!(!said.is_empty() && said.iter().all(|said| said == reason), "{said:?}");
+        assert!(!said.is_empty() && said.iter().all(|found| found == reason), "{found:?}");
     }
 }
 
@@ -69,8 +69,8 @@ fn disruption_target_reports_the_cause() {
 fn self_terminated_pod_is_not_a_disruption_target() {
     let mut world = world_with(&[]);
     world.script("a0", exits(1, 1));
-    world.apply("p", "u1", PodSpec { restart_policy: Never, ..asking_pod(&[]) });
-    world.apply("q", "u2", PodSpec { active_deadline_seconds: Some(2), ..asking_pod(&[]) });
+    world.apply("p", "u1", PodSpec { restart_policy: Never, ..pod_requesting(&[]) });
+    world.apply("q", "u2", PodSpec { active_deadline_seconds: Some(2), ..pod_requesting(&[]) });
     world.run_until(10.0);
     world.input(evict(Disruption::EvictionByEvictionApi, None));
     assert!(world.statuses.iter().all(|(_, s)| s.conditions.iter().all(|c| c.kind != "DisruptionTarget")));
@@ -84,7 +84,7 @@ fn tainted(effect: &str) -> NodeState {
 }
 
 fn tolerating(effect: &str, seconds: Option<i64>) -> PodSpec {
-    let mut spec = asking_pod(&[]);
+    let mut spec = pod_requesting(&[]);
     let (key, operator, effect) = ("gas".into(), TolerationOperator::Exists, effect.into());
     spec.placement.tolerations = vec![Toleration { key, operator, effect, seconds, ..Toleration::default() }];
     spec
@@ -94,15 +94,15 @@ fn tolerating(effect: &str, seconds: Option<i64>) -> PodSpec {
 #[test]
 fn no_schedule_blocks_new_pods() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", asking_pod(&[]));
-    change(&mut world, tainted("NoSchedule"));
-    world.apply("q", "u2", asking_pod(&[]));
+    world.apply("p", "u1", pod_requesting(&[]));
+    set_node_state(&mut world, tainted("NoSchedule"));
+    world.apply("q", "u2", pod_requesting(&[]));
     world.apply("r", "u3", tolerating("NoSchedule", None));
     world.run_until(10.0);
     assert_eq!(world.status_of("u1").phase, Phase::Running, "admitted pods keep running");
-    assert_eq!(why(&world, "u2"), "0/1 nodes are available: 1 node(s) had untolerated taint {gas: leak}.");
+    assert_eq!(pending_message(&world, "u2"), "0/1 nodes are available: 1 node(s) had untolerated taint {gas: leak}.");
     assert_eq!(world.status_of("u3").phase, Phase::Running);
-    change(&mut world, tainted("PreferNoSchedule"));
+    set_node_state(&mut world, tainted("PreferNoSchedule"));
     assert_eq!(waits(&world, "u2"), None);
 }
 
@@ -110,12 +110,12 @@ fn no_schedule_blocks_new_pods() {
 #[test]
 fn no_execute_evicts_when_toleration_expires() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", asking_pod(&[]));
+    world.apply("p", "u1", pod_requesting(&[]));
     world.apply("q", "u2", tolerating("NoExecute", Some(60)));
     world.apply("r", "u3", tolerating("", None));
-    world.apply_as(static_meta("s", "u4"), asking_pod(&[]));
+    world.apply_as(static_meta("s", "u4"), pod_requesting(&[]));
     world.run_until(10.0);
-    change(&mut world, tainted("NoExecute"));
+    set_node_state(&mut world, tainted("NoExecute"));
     world.run_until(69.0);
     let gone = |world: &World| world.gone.iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(gone(&world), ["u1"]);
@@ -134,12 +134,12 @@ fn no_execute_evicts_when_toleration_expires() {
 fn removing_taint_cancels_eviction() {
     let mut world = world_with(&[]);
     world.apply("p", "u1", tolerating("NoExecute", Some(60)));
-    change(&mut world, tainted("NoExecute"));
+    set_node_state(&mut world, tainted("NoExecute"));
     world.run_until(40.0);
-    change(&mut world, node(&[]));
+    set_node_state(&mut world, node(&[]));
     assert_eq!(world.events("TaintManagerEviction"), ["Cancelling deletion of Pod d/p"]);
     world.run_until(100.0);
-    change(&mut world, tainted("NoExecute"));
+    set_node_state(&mut world, tainted("NoExecute"));
     world.run_until(159.0);
     assert_eq!(world.phase(), Phase::Running, "it counts from the new taint");
     world.run_until(170.0);
@@ -150,15 +150,15 @@ fn removing_taint_cancels_eviction() {
 #[test]
 fn shutdown_terminates_critical_pods_last() {
     let mut world = world_with(&[]);
-    world.script("a0", stubborn());
-    world.apply("p", "u1", asking_pod(&[]));
-    world.apply("q", "u2", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
-    world.apply("r", "u3", important(5, PodSpec { termination_grace_period_seconds: Some(3), ..asking_pod(&[]) }));
+    world.script("a0", ignores_signal());
+    world.apply("p", "u1", pod_requesting(&[]));
+    world.apply("q", "u2", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
+    world.apply("r", "u3", with_priority(5, PodSpec { termination_grace_period_seconds: Some(3), ..pod_requesting(&[]) }));
     world.run_until(10.0);
-    world.without_heir();
+    world.without_replica();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
-    world.apply("s", "u4", asking_pod(&[]));
-    world.apply_as(static_meta("t", "u5"), asking_pod(&[]));
+    world.apply("s", "u4", pod_requesting(&[]));
+    world.apply_as(static_meta("t", "u5"), pod_requesting(&[]));
     assert!(waits(&world, "u4").is_some(), "no new pod is admitted");
     let refused = world.status_of("u5");
     assert_eq!((refused.phase, &*refused.reason), (Phase::Failed, "NodeShutdown"));
@@ -184,10 +184,10 @@ fn shutdown_terminates_critical_pods_last() {
 #[test]
 fn shutdown_does_not_wait_for_stopped_pods() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", asking_pod(&[]));
-    world.apply("q", "u2", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
+    world.apply("p", "u1", pod_requesting(&[]));
+    world.apply("q", "u2", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
     world.run_until(1.0);
-    world.without_heir();
+    world.without_replica();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
     world.run_until(2.0);
     assert!(world.node.is_shut_down(), "the pods exit immediately on the signal");
@@ -198,10 +198,10 @@ fn shutdown_does_not_wait_for_stopped_pods() {
 #[test]
 fn shutdown_advances_when_last_pod_is_removed() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", asking_pod(&[]));
-    world.apply("q", "u2", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
+    world.apply("p", "u1", pod_requesting(&[]));
+    world.apply("q", "u2", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
     world.run_until(1.0);
-    world.without_heir();
+    world.without_replica();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
     // The pod object is removed in the same step in which its teardown finishes.
     world.input(Input::DeleteRequested { pod: "u1".into(), grace_seconds: None });
@@ -216,13 +216,13 @@ fn shutdown_advances_when_last_pod_is_removed() {
 fn shutdown_sets_no_timer_for_empty_step() {
     let mut world = world_with(&[]);
     world.teardown_delay = secs(20);
-    world.apply("p", "u1", asking_pod(&[]));
+    world.apply("p", "u1", pod_requesting(&[]));
     world.run_until(1.0);
-    world.without_heir();
-    let begun = world.now;
+    world.without_replica();
+    let start = world.now;
     world.input(Input::Shutdown { grace: secs(5), critical: secs(2) });
     world.run_until(1.5);
-    assert_eq!(world.node.next_wake(), Some(begun + secs(5)), "no wake-up for the empty step at 3 s");
+    assert_eq!(world.node.next_wake(), Some(start + secs(5)), "no wake-up for the empty step at 3 s");
     world.run_until(5.9);
     assert!(!world.node.is_shut_down());
     world.run_until(6.0);
@@ -234,16 +234,16 @@ fn shutdown_sets_no_timer_for_empty_step() {
 fn shutdown_sets_no_timer_for_terminating_pods() {
     let mut world = world_with(&[]);
     world.teardown_delay = secs(20);
-    world.apply("p", "u1", asking_pod(&[]));
-    world.apply("q", "u2", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
+    world.apply("p", "u1", pod_requesting(&[]));
+    world.apply("q", "u2", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
     world.run_until(1.0);
     world.input(Input::DeleteRequested { pod: "u2".into(), grace_seconds: None });
     world.run_until(2.0);
-    world.without_heir();
-    let begun = world.now;
+    world.without_replica();
+    let start = world.now;
     world.input(Input::Shutdown { grace: secs(5), critical: secs(2) });
     world.run_until(2.5);
-    assert_eq!(world.node.next_wake(), Some(begun + secs(5)), "the critical pod is already terminating");
+    assert_eq!(world.node.next_wake(), Some(start + secs(5)), "the critical pod is already terminating");
     world.run_until(7.0);
     assert!(world.node.is_shut_down());
 }

@@ -11,7 +11,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, SYSTEM_CRITICAL_PRIORITY}
 use husk_core::status::Phase;
 use husk_core::time::Instant;
 
-use crate::support::{asking_pod, important, limited, static_meta, waits, why, world_with};
+use crate::support::{pod_requesting, with_priority, limited, static_meta, waits, pending_message, world_with};
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs};
 
 fn amount(text: &str) -> Quantity {
@@ -19,12 +19,12 @@ fn amount(text: &str) -> Quantity {
 }
 
 /// Reports pressure with the given usage per pod. Each pod has one container, `a0`.
-fn press(world: &mut World, pressure: Pressure, usage: &[(&str, &str)], grace_seconds: i64) {
-    let shortage = short_of(usage, Some(grace_seconds), world.now);
+fn report_pressure(world: &mut World, pressure: Pressure, usage: &[(&str, &str)], grace_seconds: i64) {
+    let shortage = shortage_with(usage, Some(grace_seconds), world.now);
     world.input(Input::Pressure { resource: pressure, shortage: Some(Box::new(shortage)) });
 }
 
-fn short_of(usage: &[(&str, &str)], grace_seconds: Option<i64>, as_of: Instant) -> Shortage {
+fn shortage_with(usage: &[(&str, &str)], grace_seconds: Option<i64>, as_of: Instant) -> Shortage {
     let usage = usage
         .iter()
         .map(|(uid, used)| PodUsage {
@@ -37,7 +37,7 @@ fn short_of(usage: &[(&str, &str)], grace_seconds: Option<i64>, as_of: Instant) 
     Shortage { threshold, available, grace_seconds, as_of, usage }
 }
 
-fn over(pressure: Pressure) -> Input {
+fn pressure_ended(pressure: Pressure) -> Input {
     Input::Pressure { resource: pressure, shortage: None }
 }
 
@@ -53,15 +53,15 @@ fn evicted(world: &World) -> Vec<String> {
 fn evicts_one_at_a_time_best_effort_first() {
     let mut world = world_with(&[]);
     let both = [("cpu", "100m"), ("memory", "64Mi")];
-    world.apply("guaranteed", "u1", limited(asking_pod(&both)));
-    world.apply("modest", "u2", asking_pod(&[("memory", "64Mi")]));
-    world.apply("greedy", "u3", asking_pod(&[("memory", "32Mi")]));
-    world.apply("careless", "u4", asking_pod(&[]));
+    world.apply("guaranteed", "u1", limited(pod_requesting(&both)));
+    world.apply("modest", "u2", pod_requesting(&[("memory", "64Mi")]));
+    world.apply("greedy", "u3", pod_requesting(&[("memory", "32Mi")]));
+    world.apply("careless", "u4", pod_requesting(&[]));
     world.run_until(1.0);
     let usage = [("u1", "60Mi"), ("u2", "60Mi"), ("u3", "90Mi"), ("u4", "70Mi")];
     let order = ["u4", "u3", "u1", "u2"];
     for count in 1..=order.len() {
-        press(&mut world, Pressure::Memory, &usage, 0);
+        report_pressure(&mut world, Pressure::Memory, &usage, 0);
         world.run_for(10.0);
         let mut expected = order[..count].to_vec();
         expected.sort_unstable();
@@ -74,9 +74,9 @@ fn evicts_one_at_a_time_best_effort_first() {
 fn evicted_pod_fails_with_usage_in_message() {
     let mut world = world_with(&[]);
     world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
-    world.apply("p", "u1", asking_pod(&[("memory", "10Mi")]));
+    world.apply("p", "u1", pod_requesting(&[("memory", "10Mi")]));
     world.run_until(5.0);
-    press(&mut world, Pressure::Memory, &[("u1", "80Mi")], 0);
+    report_pressure(&mut world, Pressure::Memory, &[("u1", "80Mi")], 0);
     assert_eq!(world.phase(), Phase::Running, "a container is still running");
     world.run_until(30.0);
     assert_eq!(world.kills("a0"), [7.0], "no grace period");
@@ -99,9 +99,9 @@ fn soft_eviction_grace_is_capped_by_pods_own() {
     for (offered, ends) in [(10, 15.0), (60, 35.0)] {
         let mut world = world_with(&[]);
         world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
-        world.apply("p", "u1", asking_pod(&[]));
+        world.apply("p", "u1", pod_requesting(&[]));
         world.run_until(5.0);
-        press(&mut world, Pressure::Memory, &[("u1", "80Mi")], offered);
+        report_pressure(&mut world, Pressure::Memory, &[("u1", "80Mi")], offered);
         world.run_until(100.0);
         assert_eq!(world.kills("a0"), [ends]);
     }
@@ -111,11 +111,11 @@ fn soft_eviction_grace_is_capped_by_pods_own() {
 #[test]
 fn edge_30_critical_and_static_pods_are_never_evicted() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
-    world.apply_as(static_meta("q", "u2"), asking_pod(&[]));
+    world.apply("p", "u1", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
+    world.apply_as(static_meta("q", "u2"), pod_requesting(&[]));
     world.run_until(1.0);
     for pressure in [Pressure::Memory, Pressure::Disk, Pressure::Pid] {
-        press(&mut world, pressure, &[("u1", "900Mi"), ("u2", "900Mi")], 0);
+        report_pressure(&mut world, pressure, &[("u1", "900Mi"), ("u2", "900Mi")], 0);
     }
     world.run_until(100.0);
     assert!(["u1", "u2"].iter().all(|uid| world.status_of(uid).phase == Phase::Running));
@@ -125,27 +125,27 @@ fn edge_30_critical_and_static_pods_are_never_evicted() {
 #[test]
 fn pressure_restricts_admission() {
     let mut world = world_with(&[]);
-    let patient = {
-        let mut spec = asking_pod(&[]);
+    let tolerant = {
+        let mut spec = pod_requesting(&[]);
         let key = "node.kubernetes.io/memory-pressure".into();
         let operator = TolerationOperator::Exists;
         spec.placement.tolerations = vec![Toleration { key, operator, ..Toleration::default() }];
         spec
     };
-    press(&mut world, Pressure::Memory, &[], 0);
-    world.apply("p", "u1", asking_pod(&[]));
-    world.apply("q", "u2", asking_pod(&[("memory", "1Mi")]));
-    world.apply("r", "u3", patient);
+    report_pressure(&mut world, Pressure::Memory, &[], 0);
+    world.apply("p", "u1", pod_requesting(&[]));
+    world.apply("q", "u2", pod_requesting(&[("memory", "1Mi")]));
+    world.apply("r", "u3", tolerant);
     let taint = "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/memory-pressure: }.";
-    assert_eq!(why(&world, "u1"), taint);
+    assert_eq!(pending_message(&world, "u1"), taint);
     assert_eq!((waits(&world, "u2"), waits(&world, "u3")), (None, None));
 
-    world.input(over(Pressure::Memory));
+    world.input(pressure_ended(Pressure::Memory));
     assert_eq!(waits(&world, "u1"), None);
-    press(&mut world, Pressure::Disk, &[], 0);
-    world.apply("s", "u4", asking_pod(&[("memory", "1Mi")]));
-    world.apply("t", "u5", important(SYSTEM_CRITICAL_PRIORITY, asking_pod(&[])));
-    assert!(why(&world, "u4").contains("disk-pressure"));
+    report_pressure(&mut world, Pressure::Disk, &[], 0);
+    world.apply("s", "u4", pod_requesting(&[("memory", "1Mi")]));
+    world.apply("t", "u5", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
+    assert!(pending_message(&world, "u4").contains("disk-pressure"));
     assert_eq!(waits(&world, "u5"), None, "critical pods are admitted under any pressure");
 }
 
@@ -154,11 +154,11 @@ fn pressure_restricts_admission() {
 fn edge_19_eviction_shortens_long_grace_period() {
     let mut world = world_with(&[]);
     world.script("a0", Script { on_signal: OnSignal::Ignores, ..Script::default() });
-    world.apply("p", "u1", PodSpec { termination_grace_period_seconds: Some(3600), ..asking_pod(&[]) });
+    world.apply("p", "u1", PodSpec { termination_grace_period_seconds: Some(3600), ..pod_requesting(&[]) });
     world.run_until(1.0);
     world.delete(None);
     world.run_until(10.0);
-    world.without_heir();
+    world.without_replica();
     world.input(Input::Shutdown { grace: secs(20), critical: secs(5) });
     world.run_until(100.0);
     assert_eq!(world.kills("a0"), [25.0]);
@@ -167,7 +167,7 @@ fn edge_19_eviction_shortens_long_grace_period() {
 #[test]
 fn limit_eviction_is_not_a_disruption() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", asking_pod(&[]));
+    world.apply("p", "u1", pod_requesting(&[]));
     world.run_until(1.0);
     let message = "Usage of EmptyDir volume \"cache\" exceeds the limit \"1Mi\". ";
     world.input(Input::LimitExceeded { pod: "u1".into(), message: message.into() });
@@ -197,7 +197,7 @@ fn gc_removes_evicted_pods_first_then_oldest() {
     let config = NodeConfig { terminated_pod_gc_threshold: 2, ..NodeConfig::default() };
     let mut world = World::empty(config, &[]);
     world.script("a0", exits(1, 0));
-    let once = PodSpec { restart_policy: Never, ..asking_pod(&[]) };
+    let once = PodSpec { restart_policy: Never, ..pod_requesting(&[]) };
     world.apply("p", "u1", once.clone());
     world.apply("q", "u2", once.clone());
     world.run_until(10.0);
@@ -205,8 +205,8 @@ fn gc_removes_evicted_pods_first_then_oldest() {
     world.script("a0", Script { on_signal: OnSignal::Ends(secs(0), Outcome::Code(0)), ..Script::default() });
     world.apply("r", "u3", once.clone());
     world.run_until(11.0);
-    press(&mut world, Pressure::Memory, &[("u3", "80Mi")], 0);
-    world.input(over(Pressure::Memory));
+    report_pressure(&mut world, Pressure::Memory, &[("u3", "80Mi")], 0);
+    world.input(pressure_ended(Pressure::Memory));
     world.run_until(20.0);
     assert_eq!(world.gone.iter().map(ToString::to_string).collect::<Vec<_>>(), ["u3"]);
     world.script("a0", exits(1, 3));

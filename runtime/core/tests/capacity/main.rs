@@ -3,7 +3,7 @@
 mod admission;
 mod disruption;
 mod eviction;
-mod in_turn;
+mod eviction_sequence;
 mod placement;
 mod property;
 mod resize;

@@ -9,11 +9,11 @@ use husk_core::selector::{Labels, Selector};
 use husk_core::spec::{PodMeta, PodSpec};
 use husk_core::status::Phase;
 
-use crate::support::{asking_pod, change, node, static_meta, waits, why, world_with};
+use crate::support::{pod_requesting, set_node_state, node, static_meta, waits, pending_message, world_with};
 use crate::world::{World, meta};
 
 fn placed(make: impl FnOnce(&mut husk_core::placement::Placement)) -> PodSpec {
-    let mut spec = asking_pod(&[]);
+    let mut spec = pod_requesting(&[]);
     make(&mut spec.placement);
     spec
 }
@@ -27,7 +27,7 @@ fn near(app: &str) -> PodTerm {
     PodTerm { topology_key: "zone".into(), selector, ..PodTerm::default() }
 }
 
-fn suits(world: &World, uid: &str) -> bool {
+fn is_scheduled(world: &World, uid: &str) -> bool {
     waits(world, uid).is_none()
 }
 
@@ -47,10 +47,10 @@ fn node_selector_and_affinity_are_enforced() {
     world.apply("q", "u2", selecting("b"));
     world.apply("r", "u3", requiring("In", "a"));
     world.apply("s", "u4", requiring("NotIn", "a"));
-    assert!(suits(&world, "u1") && suits(&world, "u3"));
+    assert!(is_scheduled(&world, "u1") && is_scheduled(&world, "u3"));
     for uid in ["u2", "u4"] {
         let reason = "0/1 nodes are available: 1 node(s) didn't match Pod's node affinity/selector.";
-        assert_eq!(why(&world, uid), reason);
+        assert_eq!(pending_message(&world, uid), reason);
     }
     world.apply_as(static_meta("t", "u5"), selecting("b"));
     let status = world.status_of("u5");
@@ -58,9 +58,9 @@ fn node_selector_and_affinity_are_enforced() {
 
     let mut moved = node(&[]);
     moved.labels.insert("zone".into(), "b".into());
-    change(&mut world, moved);
-    assert!(suits(&world, "u2") && suits(&world, "u4"), "as soon as the node's labels match");
-    assert!(suits(&world, "u1"), "admitted pods stay");
+    set_node_state(&mut world, moved);
+    assert!(is_scheduled(&world, "u2") && is_scheduled(&world, "u4"), "as soon as the node's labels match");
+    assert!(is_scheduled(&world, "u1"), "admitted pods stay");
 }
 
 // spec: META-10
@@ -85,34 +85,34 @@ fn pod_affinity_waits_for_matching_pod() {
     let mut world = world_with(&[]);
     let wants = placed(|p| p.affinity = vec![near("db")]);
     world.apply_as(labelled("p", "u1", "web"), wants.clone());
-    assert_eq!(why(&world, "u1"), "0/1 nodes are available: 1 node(s) didn't match pod affinity rules.");
-    world.apply_as(PodMeta { namespace: "other".into(), ..labelled("x", "u9", "db") }, asking_pod(&[]));
-    assert!(!suits(&world, "u1"), "the match is in another namespace");
-    world.apply_as(labelled("q", "u2", "db"), asking_pod(&[]));
-    assert!(suits(&world, "u1"));
+    assert_eq!(pending_message(&world, "u1"), "0/1 nodes are available: 1 node(s) didn't match pod affinity rules.");
+    world.apply_as(PodMeta { namespace: "other".into(), ..labelled("x", "u9", "db") }, pod_requesting(&[]));
+    assert!(!is_scheduled(&world, "u1"), "the match is in another namespace");
+    world.apply_as(labelled("q", "u2", "db"), pod_requesting(&[]));
+    assert!(is_scheduled(&world, "u1"));
     world.apply_as(labelled("r", "u3", "web"), placed(|p| p.affinity = vec![near("web")]));
-    assert!(suits(&world, "u3"));
+    assert!(is_scheduled(&world, "u3"));
     world.apply_as(labelled("s", "u4", "lone"), placed(|p| p.affinity = vec![near("lone")]));
-    assert!(suits(&world, "u4"), "the first pod with affinity to itself");
+    assert!(is_scheduled(&world, "u4"), "the first pod with affinity to itself");
 }
 
 // spec: META-10
 #[test]
 fn anti_affinity_applies_in_both_directions() {
     let mut world = world_with(&[]);
-    let shy = || placed(|p| p.anti_affinity = vec![near("web")]);
-    world.apply_as(labelled("p", "u1", "web"), shy());
-    assert!(suits(&world, "u1"));
-    world.apply_as(labelled("q", "u2", "web"), asking_pod(&[]));
+    let anti_affine = || placed(|p| p.anti_affinity = vec![near("web")]);
+    world.apply_as(labelled("p", "u1", "web"), anti_affine());
+    assert!(is_scheduled(&world, "u1"));
+    world.apply_as(labelled("q", "u2", "web"), pod_requesting(&[]));
     let theirs = "0/1 nodes are available: 1 node(s) didn't satisfy existing pods anti-affinity rules.";
-    assert_eq!(why(&world, "u2"), theirs);
-    world.apply_as(labelled("r", "u3", "db"), shy());
+    assert_eq!(pending_message(&world, "u2"), theirs);
+    world.apply_as(labelled("r", "u3", "db"), anti_affine());
     let own = "0/1 nodes are available: 1 node(s) didn't match pod anti-affinity rules.";
-    assert_eq!(why(&world, "u3"), own);
+    assert_eq!(pending_message(&world, "u3"), own);
     world.delete(Some(1));
     world.run_until(5.0);
-    assert!(suits(&world, "u2"), "the conflicting pod is gone");
-    assert!(!suits(&world, "u3"), "another conflicting pod was admitted");
+    assert!(is_scheduled(&world, "u2"), "the conflicting pod is gone");
+    assert!(!is_scheduled(&world, "u3"), "another conflicting pod was admitted");
 }
 
 // spec: META-10
@@ -126,24 +126,24 @@ fn single_node_is_one_spread_domain() {
     };
     for (number, uid) in ["u1", "u2", "u3"].into_iter().enumerate() {
         world.apply_as(labelled(&format!("p{number}"), uid, "web"), spread("zone", 1, 1));
-        assert!(suits(&world, uid), "a single domain has no skew");
+        assert!(is_scheduled(&world, uid), "a single domain has no skew");
     }
     world.apply_as(labelled("q", "u4", "web"), spread("zone", 3, 2));
     let unmet = "0/1 nodes are available: 1 node(s) didn't match pod topology spread constraints";
-    assert_eq!(why(&world, "u4"), format!("{unmet}."), "a second domain is required");
+    assert_eq!(pending_message(&world, "u4"), format!("{unmet}."), "a second domain is required");
     world.apply_as(labelled("r", "u5", "web"), spread("rack", 1, 1));
-    assert_eq!(why(&world, "u5"), format!("{unmet} (missing required label)."));
+    assert_eq!(pending_message(&world, "u5"), format!("{unmet} (missing required label)."));
 }
 
 // spec: META-10
 #[test]
 fn cordoned_node_admits_no_pods() {
     let mut world = world_with(&[]);
-    world.apply("p", "u1", asking_pod(&[]));
-    change(&mut world, NodeState { cordoned: true, ..node(&[]) });
-    world.apply("q", "u2", asking_pod(&[]));
-    assert_eq!(why(&world, "u2"), "0/1 nodes are available: 1 node(s) were unschedulable.");
-    change(&mut world, node(&[]));
+    world.apply("p", "u1", pod_requesting(&[]));
+    set_node_state(&mut world, NodeState { cordoned: true, ..node(&[]) });
+    world.apply("q", "u2", pod_requesting(&[]));
+    assert_eq!(pending_message(&world, "u2"), "0/1 nodes are available: 1 node(s) were unschedulable.");
+    set_node_state(&mut world, node(&[]));
     world.run_until(1.0);
     assert!(["u1", "u2"].iter().all(|uid| world.status_of(uid).phase == Phase::Running));
 }
@@ -153,9 +153,9 @@ fn group(kind: GroupKind, name: &str, gang: Option<usize>, parent: Option<&str>)
     Input::GroupApplied { group: Group { name, gang, parent: parent.map(Into::into) } }
 }
 
-fn member(of: &str, cpu: &str) -> PodSpec {
-    let mut spec = asking_pod(&[("cpu", cpu)]);
-    spec.placement.group = Some(of.into());
+fn member(group_name: &str, cpu: &str) -> PodSpec {
+    let mut spec = pod_requesting(&[("cpu", cpu)]);
+    spec.placement.group = Some(group_name.into());
     spec
 }
 
@@ -164,18 +164,18 @@ fn member(of: &str, cpu: &str) -> PodSpec {
 fn gang_is_admitted_all_or_nothing() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p0", "u1", member("g", "400m"));
-    assert_eq!(why(&world, "u1"), "waiting for PodGroup \"g\" to be created");
+    assert_eq!(pending_message(&world, "u1"), "waiting for PodGroup \"g\" to be created");
     world.input(group(GroupKind::Pods, "g", Some(3), None));
     world.apply("p1", "u2", member("g", "400m"));
-    assert!(["u1", "u2"].iter().all(|uid| !suits(&world, uid)), "only two of three exist");
+    assert!(["u1", "u2"].iter().all(|uid| !is_scheduled(&world, uid)), "only two of three exist");
     world.apply("p2", "u3", member("g", "400m"));
-    assert!(["u1", "u2", "u3"].iter().all(|uid| !suits(&world, uid)), "two of three would fit");
-    assert_eq!(why(&world, "u3"), "0/1 nodes are available: 1 Insufficient cpu.");
+    assert!(["u1", "u2", "u3"].iter().all(|uid| !is_scheduled(&world, uid)), "two of three would fit");
+    assert_eq!(pending_message(&world, "u3"), "0/1 nodes are available: 1 Insufficient cpu.");
     assert!(world.node.used().is_empty(), "a partial gang holds no resources");
-    change(&mut world, node(&[("cpu", "2")]));
-    assert!(["u1", "u2", "u3"].iter().all(|uid| suits(&world, uid)));
+    set_node_state(&mut world, node(&[("cpu", "2")]));
+    assert!(["u1", "u2", "u3"].iter().all(|uid| is_scheduled(&world, uid)));
     world.apply("p3", "u4", member("g", "400m"));
-    assert!(suits(&world, "u4"), "its group has reached the minimum");
+    assert!(is_scheduled(&world, "u4"), "its group has reached the minimum");
 }
 
 // spec: META-11
@@ -185,7 +185,7 @@ fn basic_group_pods_are_admitted_individually() {
     world.input(group(GroupKind::Pods, "g", None, None));
     world.apply("p0", "u1", member("g", "700m"));
     world.apply("p1", "u2", member("g", "700m"));
-    assert!(suits(&world, "u1") && !suits(&world, "u2"));
+    assert!(is_scheduled(&world, "u1") && !is_scheduled(&world, "u2"));
 }
 
 // spec: META-11
@@ -195,11 +195,11 @@ fn parent_groups_must_exist_and_be_satisfied() {
     world.input(group(GroupKind::Pods, "g", Some(1), Some("c")));
     world.input(group(GroupKind::Pods, "h", Some(2), Some("c")));
     world.apply("p0", "u1", member("g", "300m"));
-    assert_eq!(why(&world, "u1"), "waiting for CompositePodGroup \"c\" to be created");
+    assert_eq!(pending_message(&world, "u1"), "waiting for CompositePodGroup \"c\" to be created");
     world.input(group(GroupKind::Groups, "c", Some(2), None));
-    assert!(!suits(&world, "u1"), "its group is complete, but the sibling group is not");
+    assert!(!is_scheduled(&world, "u1"), "its group is complete, but the sibling group is not");
     world.apply("p1", "u2", member("h", "300m"));
-    assert!(!suits(&world, "u1") && !suits(&world, "u2"));
+    assert!(!is_scheduled(&world, "u1") && !is_scheduled(&world, "u2"));
     world.apply("p2", "u3", member("h", "300m"));
-    assert!(["u1", "u2", "u3"].iter().all(|uid| suits(&world, uid)));
+    assert!(["u1", "u2", "u3"].iter().all(|uid| is_scheduled(&world, uid)));
 }

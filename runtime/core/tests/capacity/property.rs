@@ -17,7 +17,7 @@ use husk_core::status::ConditionStatus;
 use husk_core::time::Instant;
 use proptest::prelude::*;
 
-use crate::support::{amounts, asking_pod, important};
+use crate::support::{amounts, pod_requesting, with_priority};
 
 const PODS: usize = 6;
 const CAPACITY_MILLI: i64 = 1000;
@@ -49,7 +49,7 @@ enum Operation {
     },
     /// Responds to all pending actions. Resizes fail unless the flag is set.
     Answer {
-        well: bool,
+        succeeds: bool,
     },
     Wait {
         seconds: u64,
@@ -68,7 +68,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         1 => Just(Operation::Untaint),
         1 => Just(Operation::Cordon),
         1 => any::<bool>().prop_map(|on| Operation::Pressure { on }),
-        6 => any::<bool>().prop_map(|well| Operation::Answer { well }),
+        6 => any::<bool>().prop_map(|succeeds| Operation::Answer { succeeds }),
         3 => (1..40u64).prop_map(|seconds| Operation::Wait { seconds }),
     ]
 }
@@ -77,10 +77,10 @@ struct World {
     node: Node,
     now: Instant,
     /// Node-level inputs, which a restored node receives before its pods.
-    about_node: Vec<Input>,
+    node_inputs: Vec<Input>,
     priorities: [Option<i32>; PODS],
     names: [u32; PODS],
-    open: Vec<Action>,
+    pending: Vec<Action>,
     running: BTreeSet<InstanceRef>,
 }
 
@@ -89,10 +89,10 @@ impl World {
         let mut world = Self {
             node: Node::new(NodeConfig::default()),
             now: Instant::from_secs(1),
-            about_node: Vec::new(),
+            node_inputs: Vec::new(),
             priorities: [None; PODS],
             names: [0; PODS],
-            open: Vec::new(),
+            pending: Vec::new(),
             running: BTreeSet::new(),
         };
         world.change(&[], false);
@@ -116,7 +116,7 @@ impl World {
                     self.names[pod] += 1;
                     self.priorities[pod] = Some(priority);
                 }
-                let spec = important(self.priorities[pod].unwrap_or(0), asking_pod(&[("cpu", &format!("{milli}m"))]));
+                let spec = with_priority(self.priorities[pod].unwrap_or(0), pod_requesting(&[("cpu", &format!("{milli}m"))]));
                 let uid = self.uid(pod);
                 let name = uid.to_string();
                 let meta =
@@ -151,9 +151,9 @@ impl World {
                 let shortage = on.then(|| Box::new(shortage));
                 self.step(Some(Input::Pressure { resource: Pressure::Memory, shortage }));
             }
-            Operation::Answer { well } => {
-                for action in core::mem::take(&mut self.open) {
-                    self.answer(action, well);
+            Operation::Answer { succeeds } => {
+                for action in core::mem::take(&mut self.pending) {
+                    self.respond(action, succeeds);
                 }
             }
             Operation::Wait { seconds } => {
@@ -180,7 +180,7 @@ impl World {
                 None => node.advance(self.now),
             }
         }
-        self.about_node.extend(input.filter(|input| input.pod().is_none()));
+        self.node_inputs.extend(input.filter(|input| input.pod().is_none()));
         let mut any = false;
         loop {
             let action = self.node.poll_action();
@@ -189,7 +189,7 @@ impl World {
             match action {
                 None => break,
                 Some(Action::Record { .. } | Action::StatusChanged { .. } | Action::Persist { .. }) => {}
-                Some(action) => self.open.push(action),
+                Some(action) => self.pending.push(action),
             }
         }
         assert_eq!((heir.next_wake(), heir.used()), (self.node.next_wake(), self.node.used()));
@@ -199,18 +199,18 @@ impl World {
     }
 
     fn heir(&self) -> Node {
-        let mut heir = Node::new(NodeConfig::default());
-        for input in &self.about_node {
-            heir.handle(self.now, input.clone());
+        let mut restored = Node::new(NodeConfig::default());
+        for input in &self.node_inputs {
+            restored.handle(self.now, input.clone());
         }
         let all = (0..PODS).flat_map(|pod| (0..=self.names[pod]).map(move |name| format!("u{pod}-{name}")));
         let mut records: Vec<PodRecord> = all.filter_map(|uid| self.node.record(&uid.as_str().into())).collect();
         records.sort_by_key(PodRecord::accepted);
         for record in records {
             let record = Box::new(PodRecord::from_bytes(&record.to_bytes()).expect("a valid record"));
-            heir.handle(self.now, Input::Restored { record, after: Interruption::Handover });
+            restored.handle(self.now, Input::Restored { record, after: Interruption::Handover });
         }
-        heir
+        restored
     }
 
     fn exit(&mut self, instance: InstanceRef, outcome: Outcome) {
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    fn answer(&mut self, action: Action, well: bool) {
+    fn respond(&mut self, action: Action, succeeds: bool) {
         let input = match action {
             Action::SetUp { pod, attempt } => Input::SandboxReady { pod, attempt, ips: vec!["127.0.0.2".into()] },
             Action::PullImage { instance } => Input::ImageReady { instance, image_id: "sha256:1".into(), pulled: None },
@@ -229,7 +229,7 @@ impl World {
             }
             Action::Kill { instance } => return self.exit(instance, Outcome::Signal(9)),
             Action::Teardown { pod, attempt } => Input::TornDown { pod, attempt },
-            Action::UpdateResources { instance, revision, .. } if well => {
+            Action::UpdateResources { instance, revision, .. } if succeeds => {
                 Input::ResourcesUpdated { instance, revision }
             }
             Action::UpdateResources { instance, revision, .. } => {
@@ -253,9 +253,9 @@ impl World {
                 && scheduled.message == "0/1 nodes are available: 1 Insufficient cpu."
         };
         let spec = |pod: &PodUid| self.node.spec(pod).expect("the pod exists");
-        let most = self.node.pods().filter(waits).map(|pod| spec(pod).priority()).max();
+        let max_priority = self.node.pods().filter(waits).map(|pod| spec(pod).priority()).max();
         let first: Vec<&PodUid> =
-            self.node.pods().filter(waits).filter(|pod| Some(spec(pod).priority()) == most).collect();
+            self.node.pods().filter(waits).filter(|pod| Some(spec(pod).priority()) == max_priority).collect();
         if let [pod] = first[..] {
             let wants = spec(pod).containers[0].resources.requests["cpu"].milli_value();
             assert!(used + wants > CAPACITY_MILLI, "{pod} waits for {wants} although only {used} are allocated");
@@ -268,7 +268,7 @@ impl World {
             self.play(Operation::Delete { pod });
         }
         for _ in 0..20 {
-            self.play(Operation::Answer { well: true });
+            self.play(Operation::Answer { succeeds: true });
             self.play(Operation::Wait { seconds: 5 });
         }
         assert_eq!(self.node.pods().count(), 0);

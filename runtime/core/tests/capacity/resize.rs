@@ -7,11 +7,11 @@ use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
 use husk_core::spec::{PodMeta, PodSpec, ResizeRestartPolicy, Resources};
 use husk_core::status::{Condition, Phase};
 
-use crate::support::{amounts, asking_pod, change, important, limited, node, static_meta, waits, world_with};
+use crate::support::{amounts, pod_requesting, set_node_state, with_priority, limited, node, static_meta, waits, world_with};
 use crate::world::{World, exits, meta};
 
 fn updates(world: &World) -> Vec<Resources> {
-    let resources = world.orders.iter().filter_map(|(_, action)| match action {
+    let resources = world.actions.iter().filter_map(|(_, action)| match action {
         Action::UpdateResources { resources, .. } => Some(resources.clone()),
         _ => None,
     });
@@ -22,8 +22,8 @@ fn cpu(resources: &Resources) -> String {
     resources.requests["cpu"].to_string()
 }
 
-fn asks(amount: &str) -> PodSpec {
-    asking_pod(&[("cpu", amount)])
+fn requesting_cpu(amount: &str) -> PodSpec {
+    pod_requesting(&[("cpu", amount)])
 }
 
 fn resize(world: &mut World, uid: &str, generation: i64, spec: PodSpec) {
@@ -43,10 +43,10 @@ fn in_progress(world: &World) -> Option<(String, String)> {
 #[test]
 fn running_container_is_resized_without_restart() {
     let mut world = world_with(&[("cpu", "1")]);
-    world.apply("p", "u1", asks("200m"));
+    world.apply("p", "u1", requesting_cpu("200m"));
     world.run_until(10.0);
     assert_eq!(world.container("a0").allocated_resources, amounts(&[("cpu", "200m")]));
-    resize(&mut world, "u1", 2, asks("500m"));
+    resize(&mut world, "u1", 2, requesting_cpu("500m"));
     assert_eq!(in_progress(&world), Some((String::new(), String::new())));
     let status = world.container("a0");
     assert_eq!(status.allocated_resources, amounts(&[("cpu", "500m")]));
@@ -64,7 +64,7 @@ fn running_container_is_resized_without_restart() {
 // spec: RES-11
 #[test]
 fn restart_container_policy_restarts_on_resize() {
-    let mut spec = asks("200m");
+    let mut spec = requesting_cpu("200m");
     spec.containers[0].resize_policy.insert("cpu".into(), ResizeRestartPolicy::RestartContainer);
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", spec.clone());
@@ -83,20 +83,20 @@ fn restart_container_policy_restarts_on_resize() {
 #[test]
 fn resize_above_capacity_is_infeasible() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
-    world.apply("p", "u1", asks("200m"));
-    world.apply_as(static_meta("q", "u2"), asks("100m"));
+    world.apply("p", "u1", requesting_cpu("200m"));
+    world.apply_as(static_meta("q", "u2"), requesting_cpu("100m"));
     world.run_until(10.0);
-    resize(&mut world, "u1", 2, asks("5"));
+    resize(&mut world, "u1", 2, requesting_cpu("5"));
     let message = "Node didn't have enough capacity: cpu, requested: 5000, capacity: 1000";
     assert_eq!(pending(&world, "u1"), Some(("Infeasible".into(), message.into())));
     assert_eq!(world.condition("PodResizePending").observed_generation, 2);
-    world.apply_as(PodMeta { generation: 2, ..static_meta("q", "u2") }, asks("50m"));
+    world.apply_as(PodMeta { generation: 2, ..static_meta("q", "u2") }, requesting_cpu("50m"));
     let message = "In-place resize of static-pods is not supported";
     assert_eq!(pending(&world, "u2"), Some(("Infeasible".into(), message.into())));
-    change(&mut world, NodeState { allocatable: None, ..node(&[]) });
+    set_node_state(&mut world, NodeState { allocatable: None, ..node(&[]) });
     world.run_until(100.0);
     assert!(pending(&world, "u1").is_some() && updates(&world).is_empty(), "it isn't tried again");
-    resize(&mut world, "u1", 3, asks("200m"));
+    resize(&mut world, "u1", 3, requesting_cpu("200m"));
     assert_eq!(pending(&world, "u1"), None, "the resize was reverted");
 }
 
@@ -104,17 +104,17 @@ fn resize_above_capacity_is_infeasible() {
 #[test]
 fn deferred_resize_is_retried_when_resources_are_freed() {
     let mut world = world_with(&[("cpu", "1")]);
-    world.apply("p", "u1", asks("200m"));
-    world.apply("q", "u2", asks("700m"));
+    world.apply("p", "u1", requesting_cpu("200m"));
+    world.apply("q", "u2", requesting_cpu("700m"));
     world.run_until(10.0);
-    resize(&mut world, "u1", 2, asks("400m"));
+    resize(&mut world, "u1", 2, requesting_cpu("400m"));
     let message = "Node didn't have enough resource: cpu, requested: 400, used: 700, capacity: 1000";
     assert_eq!(pending(&world, "u1"), Some(("Deferred".into(), message.into())));
     assert_eq!(world.container("a0").allocated_resources, amounts(&[("cpu", "200m")]));
     assert_eq!(world.events("ResizeDeferred").len(), 1);
     world.run_until(100.0);
     assert!(updates(&world).is_empty());
-    resize(&mut world, "u2", 2, asks("600m"));
+    resize(&mut world, "u2", 2, requesting_cpu("600m"));
     assert_eq!(pending(&world, "u1"), None, "the other pod freed enough CPU");
     world.run_until(101.0);
     assert_eq!(updates(&world).iter().map(cpu).collect::<Vec<_>>(), ["600m", "400m"]);
@@ -124,11 +124,11 @@ fn deferred_resize_is_retried_when_resources_are_freed() {
 #[test]
 fn deferred_resizes_are_ordered_by_priority_class_and_age() {
     let mut world = world_with(&[("cpu", "1"), ("memory", "1Gi")]);
-    let both = |cpu: &str| asking_pod(&[("cpu", cpu), ("memory", "1Mi")]);
+    let both = |cpu: &str| pod_requesting(&[("cpu", cpu), ("memory", "1Mi")]);
     world.apply("old", "u1", both("100m"));
     world.apply("young", "u2", both("100m"));
     world.apply("strict", "u3", limited(both("100m")));
-    world.apply("important", "u4", important(7, both("100m")));
+    world.apply("important", "u4", with_priority(7, both("100m")));
     world.apply("big", "u5", both("600m"));
     world.run_until(1.0);
     resize(&mut world, "u1", 2, both("200m"));
@@ -137,7 +137,7 @@ fn deferred_resizes_are_ordered_by_priority_class_and_age() {
     world.run_until(3.0);
     resize(&mut world, "u3", 2, limited(both("200m")));
     world.run_until(4.0);
-    resize(&mut world, "u4", 2, important(7, both("200m")));
+    resize(&mut world, "u4", 2, with_priority(7, both("200m")));
     let waiting = |world: &World| {
         let all = ["u1", "u2", "u3", "u4"];
         all.into_iter().filter(|uid| pending(world, uid).is_some()).collect::<Vec<_>>()
@@ -158,9 +158,9 @@ fn deferred_resizes_are_ordered_by_priority_class_and_age() {
 fn edge_28_infeasible_resize_is_not_applied_at_restart() {
     let mut world = world_with(&[("cpu", "1")]);
     world.script("a0", exits(20, 1));
-    world.apply("p", "u1", asks("200m"));
+    world.apply("p", "u1", requesting_cpu("200m"));
     world.run_until(10.0);
-    resize(&mut world, "u1", 2, asks("5"));
+    resize(&mut world, "u1", 2, requesting_cpu("5"));
     world.run_until(30.0);
     assert_eq!(world.container("a0").restart_count, 1);
     assert_eq!(world.node.allocated(&"u1".into(), "a0").map(cpu).as_deref(), Some("200m"));
@@ -172,10 +172,10 @@ fn edge_28_infeasible_resize_is_not_applied_at_restart() {
 #[test]
 fn edge_29_resize_does_not_hang_on_exit_or_error() {
     let mut world = world_with(&[("cpu", "1")]);
-    world.apply("p", "u1", asks("200m"));
+    world.apply("p", "u1", requesting_cpu("200m"));
     world.run_until(10.0);
     world.resize_failures.insert("a0".into(), "it uses more than that".into());
-    resize(&mut world, "u1", 2, asks("300m"));
+    resize(&mut world, "u1", 2, requesting_cpu("300m"));
     world.run_until(25.0);
     assert_eq!(in_progress(&world), Some(("Error".into(), "it uses more than that".into())));
     assert_eq!(updates(&world).len(), 2, "tried again after 10 s");
@@ -185,15 +185,15 @@ fn edge_29_resize_does_not_hang_on_exit_or_error() {
     assert_eq!((in_progress(&world), updates(&world).len()), (None, 3));
 
     // With two resizes in a row, the first response must not be taken for the second.
-    resize(&mut world, "u1", 3, asks("400m"));
-    resize(&mut world, "u1", 4, asks("100m"));
+    resize(&mut world, "u1", 3, requesting_cpu("400m"));
+    resize(&mut world, "u1", 4, requesting_cpu("100m"));
     world.run_until(36.0);
     assert_eq!(world.container("a0").resources.as_ref().map(cpu).as_deref(), Some("100m"));
     assert_eq!(in_progress(&world), None);
 
     // A container's exit also resolves its pending update.
     world.resize_failures.insert("a0".into(), "no".into());
-    resize(&mut world, "u1", 5, asks("150m"));
+    resize(&mut world, "u1", 5, requesting_cpu("150m"));
     world.run_until(37.0);
     world.delete(Some(1));
     world.run_until(40.0);
@@ -204,9 +204,9 @@ fn edge_29_resize_does_not_hang_on_exit_or_error() {
 #[test]
 fn pending_pod_takes_new_resources_without_resize() {
     let mut world = world_with(&[("cpu", "1")]);
-    world.apply("p", "u1", asks("2"));
+    world.apply("p", "u1", requesting_cpu("2"));
     assert!(waits(&world, "u1").is_some());
-    resize(&mut world, "u1", 2, asks("1"));
+    resize(&mut world, "u1", 2, requesting_cpu("1"));
     world.run_until(1.0);
     assert_eq!(world.phase(), Phase::Running);
     assert!(updates(&world).is_empty() && pending(&world, "u1").is_none());
@@ -215,7 +215,7 @@ fn pending_pod_takes_new_resources_without_resize() {
 /// CPU is compared in millicores, and memory in whole bytes.
 #[test]
 fn fraction_of_a_byte_is_not_a_resize() {
-    let spec = asking_pod(&[("cpu", "2"), ("memory", "2")]);
+    let spec = pod_requesting(&[("cpu", "2"), ("memory", "2")]);
     let requests = amounts(&[("cpu", "1500m"), ("memory", "1500m")]);
     let actuated = [("a0".to_owned(), Resources { requests, ..Resources::default() })].into();
     let runtime = RuntimeStatus {

@@ -13,17 +13,17 @@ pub(crate) fn amounts(list: &[(&str, &str)]) -> ResourceList {
     list.iter().map(|(name, amount)| ((*name).into(), Quantity::parse(amount).expect("an amount"))).collect()
 }
 
-pub(crate) fn asking(name: &str, requests: &[(&str, &str)]) -> ContainerSpec {
+pub(crate) fn requesting(name: &str, requests: &[(&str, &str)]) -> ContainerSpec {
     let resources = Resources { requests: amounts(requests), ..Resources::default() };
     ContainerSpec { resources, ..container(name) }
 }
 
 /// Returns a pod with one container, `a0`, that has these requests.
-pub(crate) fn asking_pod(requests: &[(&str, &str)]) -> PodSpec {
-    pod(Always, vec![], vec![asking("a0", requests)])
+pub(crate) fn pod_requesting(requests: &[(&str, &str)]) -> PodSpec {
+    pod(Always, vec![], vec![requesting("a0", requests)])
 }
 
-pub(crate) fn important(priority: i32, spec: PodSpec) -> PodSpec {
+pub(crate) fn with_priority(priority: i32, spec: PodSpec) -> PodSpec {
     PodSpec { priority: Some(priority), ..spec }
 }
 
@@ -40,14 +40,14 @@ pub(crate) fn node(allocatable: &[(&str, &str)]) -> NodeState {
     NodeState { allocatable: Some(amounts(allocatable)), labels, os: "linux".into(), ..NodeState::default() }
 }
 
-pub(crate) fn change(world: &mut World, state: NodeState) {
+pub(crate) fn set_node_state(world: &mut World, state: NodeState) {
     world.input(Input::NodeChanged { state: Box::new(state) });
 }
 
 /// Returns a world without pods whose node has these allocatable resources.
 pub(crate) fn world_with(allocatable: &[(&str, &str)]) -> World {
     let mut world = World::empty(NodeConfig::default(), &[]);
-    change(&mut world, node(allocatable));
+    set_node_state(&mut world, node(allocatable));
     world
 }
 
@@ -58,10 +58,10 @@ pub(crate) fn static_meta(name: &str, uid: &str) -> PodMeta {
 /// Returns the reason and message of `PodScheduled` if it is False.
 pub(crate) fn waits(world: &World, uid: &str) -> Option<(String, String)> {
     let scheduled = world.condition_of(uid, "PodScheduled").expect("every pod has PodScheduled");
-    let waits = scheduled.status == husk_core::status::ConditionStatus::False;
-    waits.then(|| (scheduled.reason.to_string(), scheduled.message))
+    let is_pending = scheduled.status == husk_core::status::ConditionStatus::False;
+    is_pending.then(|| (scheduled.reason.to_string(), scheduled.message))
 }
 
-pub(crate) fn why(world: &World, uid: &str) -> String {
+pub(crate) fn pending_message(world: &World, uid: &str) -> String {
     waits(world, uid).unwrap_or_else(|| panic!("{uid} is scheduled")).1
 }

@@ -44,9 +44,9 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// Runs a closure and returns the number of allocations it made, and its result.
-pub(crate) fn allocations<T>(what: impl FnOnce() -> T) -> (u64, T) {
+pub(crate) fn allocations<T>(run: impl FnOnce() -> T) -> (u64, T) {
     let before = ALLOCATIONS.get();
-    let result = what();
+    let result = run();
     (ALLOCATIONS.get() - before, result)
 }
 

@@ -29,23 +29,23 @@ pub(crate) struct Fleet {
     /// The resources of every container.
     resources: Resources,
     /// Buffer for actions. As in a real driver, they are drained before they are answered.
-    orders: Vec<Action>,
+    actions: Vec<Action>,
 }
 
 /// An event for the busy pod.
 pub(crate) struct Event {
     pub(crate) name: &'static str,
-    pub(crate) happen: fn(&mut Fleet),
+    pub(crate) run: fn(&mut Fleet),
 }
 
 /// The events to measure. Each leaves the node in its previous state, so that it can be repeated.
 pub(crate) const EVENTS: [Event; 6] = [
-    Event { name: "wake-up, probe, success", happen: Fleet::probe },
-    Event { name: "probe fails once, then succeeds", happen: Fleet::probe_fails_once },
-    Event { name: "exit and restart", happen: Fleet::restart },
-    Event { name: "apply, run, delete", happen: Fleet::come_and_go },
-    Event { name: "condition set, status changes", happen: Fleet::change_status },
-    Event { name: "record to bytes", happen: Fleet::persist },
+    Event { name: "wake-up, probe, success", run: Fleet::probe },
+    Event { name: "probe fails once, then succeeds", run: Fleet::probe_fails_once },
+    Event { name: "exit and restart", run: Fleet::restart },
+    Event { name: "apply, run, delete", run: Fleet::create_and_delete },
+    Event { name: "condition set, status changes", run: Fleet::change_status },
+    Event { name: "record to bytes", run: Fleet::persist },
 ];
 
 impl Fleet {
@@ -92,7 +92,7 @@ impl Fleet {
             ready: false,
             probes: 0,
             resources: Resources::default(),
-            orders: Vec::new(),
+            actions: Vec::new(),
         }
     }
 
@@ -131,35 +131,35 @@ impl Fleet {
             ..PodMeta::default()
         };
         self.node.handle(self.now, Input::Applied { meta, spec });
-        self.obey();
+        self.run_actions();
     }
 
     /// Responds to actions until none is left.
-    fn obey(&mut self) {
+    fn run_actions(&mut self) {
         loop {
-            self.orders.extend(std::iter::from_fn(|| self.node.poll_action()));
-            if self.orders.is_empty() {
+            self.actions.extend(std::iter::from_fn(|| self.node.poll_action()));
+            if self.actions.is_empty() {
                 break;
             }
-            let mut orders = std::mem::take(&mut self.orders);
-            for order in orders.drain(..) {
-                match &order {
+            let mut actions = std::mem::take(&mut self.actions);
+            for action in actions.drain(..) {
+                match &action {
                     Action::Start { instance } if instance.pod == self.busy => self.app = instance.clone(),
                     Action::RunProbe { .. } => self.probes += 1,
                     _ => {}
                 }
-                if let Some(answer) = answer(order) {
-                    self.node.handle(self.now, answer);
+                if let Some(response) = answer(action) {
+                    self.node.handle(self.now, response);
                 }
             }
-            self.orders = orders;
+            self.actions = actions;
         }
     }
 
     /// Runs the next due probes, which succeed.
     pub(crate) fn probe(&mut self) {
         self.wake();
-        self.obey();
+        self.run_actions();
     }
 
     /// Advances time to the next timer.
@@ -170,8 +170,8 @@ impl Fleet {
 
     fn probe_fails_once(&mut self) {
         self.wake();
-        while let Some(order) = self.node.poll_action() {
-            if let Some(Input::ProbeResult { instance, kind, run, .. }) = answer(order) {
+        while let Some(action) = self.node.poll_action() {
+            if let Some(Input::ProbeResult { instance, kind, run, .. }) = answer(action) {
                 let (result, message) = (ProbeOutcome::Failure, String::from("refused"));
                 self.node.handle(self.now, Input::ProbeResult { instance, kind, run, result, message });
             }
@@ -184,13 +184,13 @@ impl Fleet {
         self.now = self.now + LONG;
         let (instance, outcome) = (self.app.clone(), Outcome::Code(1));
         self.node.handle(self.now, Input::Exited { instance, outcome, message: String::new() });
-        self.obey();
+        self.run_actions();
     }
 
-    fn come_and_go(&mut self) {
+    fn create_and_delete(&mut self) {
         self.apply("guest", 10);
         self.node.handle(self.now, Input::DeleteRequested { pod: "guest".into(), grace_seconds: None });
-        self.obey();
+        self.run_actions();
     }
 
     fn change_status(&mut self) {
@@ -204,7 +204,7 @@ impl Fleet {
             observed_generation: 0,
         };
         self.node.handle(self.now, Input::ConditionSet { pod: self.busy.clone(), condition });
-        self.obey();
+        self.run_actions();
     }
 
     fn persist(&mut self) {
@@ -218,8 +218,8 @@ fn instance(pod: &PodUid, attempt: u32) -> InstanceRef {
 }
 
 /// Returns the successful response to an action, if it has one.
-fn answer(order: Action) -> Option<Input> {
-    Some(match order {
+fn answer(action: Action) -> Option<Input> {
+    Some(match action {
         Action::SetUp { pod, attempt } => Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] },
         Action::PullImage { instance } => Input::ImageReady { instance, image_id: "sha256:1".into(), pulled: None },
         Action::Start { instance } => {

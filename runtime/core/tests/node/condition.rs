@@ -8,7 +8,7 @@ use husk_core::time::Instant;
 use crate::world::{Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
 /// Returns the status, reason and message of a condition.
-fn says(world: &World, kind: &str) -> (ConditionStatus, String, String) {
+fn condition_state(world: &World, kind: &str) -> (ConditionStatus, String, String) {
     let condition = world.condition(kind);
     (condition.status, condition.reason.to_string(), condition.message)
 }
@@ -43,8 +43,8 @@ fn conditions_become_true_in_order() {
     let order = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
     for (at, reached) in [(0.0, 1), (1.9, 1), (2.0, 2), (4.9, 2), (5.0, 3), (9.9, 3), (10.0, 5)] {
         world.run_until(at);
-        for (place, kind) in order.into_iter().enumerate() {
-            assert_eq!(world.condition(kind).status, (place < reached).into(), "{kind} at {at}");
+        for (position, kind) in order.into_iter().enumerate() {
+            assert_eq!(world.condition(kind).status, (position < reached).into(), "{kind} at {at}");
         }
     }
     let times = order.map(|kind| since(&world, kind));
@@ -58,8 +58,8 @@ fn conditions_have_all_fields_in_upstream_order() {
     world.run_until(1.0);
     let conditions = world.status().conditions;
     let kinds: Vec<_> = conditions.iter().map(|c| &*c.kind).collect();
-    let upstreams = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
-    assert_eq!(kinds, upstreams);
+    let upstream_order = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
+    assert_eq!(kinds, upstream_order);
     assert!(conditions.iter().all(|c| c.observed_generation == 1 && c.last_transition_time.is_some()));
     assert_eq!(world.status().observed_generation, 1);
 }
@@ -75,12 +75,12 @@ fn transition_time_changes_only_with_status() {
     assert_eq!((since(&world, "Ready"), since(&world, "PodScheduled")), (0.0, 0.0));
     // a0 restarts immediately, exits again at 15 and backs off until 25.
     world.run_until(16.0);
-    assert_eq!(says(&world, "Ready"), no("ContainersNotReady", "containers with unready status: [a0]"));
+    assert_eq!(condition_state(&world, "Ready"), no("ContainersNotReady", "containers with unready status: [a0]"));
     assert_eq!(since(&world, "Ready"), 15.0);
     world.run_until(24.9);
     assert_eq!(since(&world, "Ready"), 15.0);
     world.run_until(26.0);
-    assert_eq!(says(&world, "Ready"), yes());
+    assert_eq!(condition_state(&world, "Ready"), yes());
     assert_eq!(since(&world, "Ready"), 25.0);
     for kind in ["PodScheduled", "PodReadyToStartContainers", "Initialized"] {
         assert_eq!(since(&world, kind), 0.0, "{kind}");
@@ -94,9 +94,9 @@ fn message_change_keeps_transition_time() {
     let spec = pod(Always, vec![], vec![container("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a0", slow(5)), ("a1", slow(9))]);
     world.run_until(4.0);
-    assert_eq!(says(&world, "Ready").2, "containers with unready status: [a0 a1]");
+    assert_eq!(condition_state(&world, "Ready").2, "containers with unready status: [a0 a1]");
     world.run_until(6.0);
-    assert_eq!(says(&world, "Ready").2, "containers with unready status: [a1]");
+    assert_eq!(condition_state(&world, "Ready").2, "containers with unready status: [a1]");
     assert_eq!(since(&world, "Ready"), 0.0);
     world.run_until(9.0);
     assert_eq!(since(&world, "Ready"), 9.0);
@@ -117,11 +117,11 @@ fn message_lists_unready_containers() {
     for (at, names) in [(1.0, "s0 b0 a0"), (6.0, "s0 a0"), (36.0, "s0")] {
         world.run_until(at);
         let message = format!("containers with unready status: [{names}]");
-        assert_eq!(says(&world, "ContainersReady"), no("ContainersNotReady", &message), "at {at}");
-        assert_eq!(says(&world, "Ready"), no("ContainersNotReady", &message), "at {at}");
+        assert_eq!(condition_state(&world, "ContainersReady"), no("ContainersNotReady", &message), "at {at}");
+        assert_eq!(condition_state(&world, "Ready"), no("ContainersNotReady", &message), "at {at}");
     }
     world.run_until(41.0);
-    assert_eq!((says(&world, "ContainersReady"), says(&world, "Ready")), (yes(), yes()));
+    assert_eq!((condition_state(&world, "ContainersReady"), condition_state(&world, "Ready")), (yes(), yes()));
 }
 
 // spec: COND-03
@@ -136,12 +136,12 @@ fn terminal_pod_is_unready_with_phase_reason() {
         let mut world = World::with(spec, &[("i0", exits(1, 0)), ("a0", exits(5, code))]);
         world.run_until(10.0);
         assert_eq!(world.phase(), phase);
-        assert_eq!(says(&world, "Ready"), no(reason, ""));
-        assert_eq!(says(&world, "ContainersReady"), no(reason, ""));
-        let initialized = says(&world, "Initialized");
+        assert_eq!(condition_state(&world, "Ready"), no(reason, ""));
+        assert_eq!(condition_state(&world, "ContainersReady"), no(reason, ""));
+        let initialized = condition_state(&world, "Initialized");
         assert_eq!(initialized.0, ConditionStatus::True);
         assert_eq!(initialized.1, if code == 0 { "PodCompleted" } else { "" });
-        assert_eq!(says(&world, "PodReadyToStartContainers").0, ConditionStatus::False, "its sandbox is gone");
+        assert_eq!(condition_state(&world, "PodReadyToStartContainers").0, ConditionStatus::False, "its sandbox is gone");
         assert_eq!(since(&world, "Ready"), 6.0);
     }
 }
@@ -166,15 +166,15 @@ fn readiness_gates_affect_only_ready() {
     };
     world.run_until(1.0);
     let missing = "corresponding condition of pod readiness gate \"example.com/gate\" does not exist.";
-    assert_eq!(says(&world, "Ready"), no("ReadinessGatesNotReady", missing));
-    assert_eq!(says(&world, "ContainersReady"), yes());
+    assert_eq!(condition_state(&world, "Ready"), no("ReadinessGatesNotReady", missing));
+    assert_eq!(condition_state(&world, "ContainersReady"), yes());
     set(&mut world, ConditionStatus::False);
     assert_eq!(since(&world, "example.com/gate"), 1.0);
     let is_false = "the status of pod readiness gate \"example.com/gate\" is not \"True\", but False";
-    assert_eq!(says(&world, "Ready"), no("ReadinessGatesNotReady", is_false));
+    assert_eq!(condition_state(&world, "Ready"), no("ReadinessGatesNotReady", is_false));
     world.run_until(5.0);
     set(&mut world, ConditionStatus::True);
-    assert_eq!(says(&world, "Ready"), yes());
+    assert_eq!(condition_state(&world, "Ready"), yes());
     assert_eq!(since(&world, "Ready"), 5.0);
     assert_eq!(since(&world, "example.com/gate"), 5.0);
     world.run_until(9.0);
@@ -189,8 +189,8 @@ fn initialized_is_immediate_without_init_containers() {
     world.sandbox_delay = secs(20);
     world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
     world.run_until(1.0);
-    assert_eq!(says(&world, "Initialized"), yes());
-    assert_eq!(says(&world, "PodReadyToStartContainers").0, ConditionStatus::False);
+    assert_eq!(condition_state(&world, "Initialized"), yes());
+    assert_eq!(condition_state(&world, "PodReadyToStartContainers").0, ConditionStatus::False);
     assert_eq!(since(&world, "Initialized"), 0.0);
 }
 
@@ -201,11 +201,11 @@ fn initialized_stays_true_after_last_init_container() {
     let scripts = [("i0", exits(2, 0)), ("s0", exits(20, 1)), ("i1", exits(3, 0)), ("a0", exits(10, 1))];
     let mut world = World::with(spec, &scripts);
     world.run_until(4.9);
-    assert_eq!(says(&world, "Initialized"), no("ContainersNotInitialized", "containers with incomplete status: [i1]"));
+    assert_eq!(condition_state(&world, "Initialized"), no("ContainersNotInitialized", "containers with incomplete status: [i1]"));
     world.run_until(5.0);
-    assert_eq!(says(&world, "Initialized"), yes());
+    assert_eq!(condition_state(&world, "Initialized"), yes());
     world.run_until(300.0);
-    assert_eq!(says(&world, "Initialized"), yes(), "while sidecars and apps crash and restart");
+    assert_eq!(condition_state(&world, "Initialized"), yes(), "while sidecars and apps crash and restart");
     assert_eq!(since(&world, "Initialized"), 5.0);
 }
 
@@ -270,11 +270,11 @@ fn clients_cannot_overwrite_built_in_conditions() {
 fn custom_condition_is_published_only_on_change() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[]);
     world.run_until(5.0);
-    let shown = world.statuses.len();
+    let published = world.statuses.len();
     set(&mut world, "example.com/own", ConditionStatus::True);
-    assert!(world.statuses.len() > shown);
+    assert!(world.statuses.len() > published);
     assert_eq!(since(&world, "example.com/own"), 5.0);
-    let shown = world.statuses.len();
+    let published = world.statuses.len();
     set(&mut world, "example.com/own", ConditionStatus::True);
-    assert_eq!(world.statuses.len(), shown);
+    assert_eq!(world.statuses.len(), published);
 }

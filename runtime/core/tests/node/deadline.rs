@@ -15,7 +15,7 @@ fn plain() -> PodSpec {
 }
 
 /// Returns the pod's phase, reason and message.
-fn end(world: &World) -> (Phase, String, String) {
+fn outcome(world: &World) -> (Phase, String, String) {
     let status = world.status();
     (status.phase, status.reason.to_string(), status.message)
 }
@@ -37,12 +37,12 @@ fn deadline_counts_from_pod_start_including_init() {
     assert!(world.signals("a0").is_empty());
     world.run_until(10.0);
     assert_eq!(world.signals("a0"), [10.0]);
-    assert_eq!(end(&world), exceeded());
+    assert_eq!(outcome(&world), exceeded());
     assert_eq!(world.terminated("a0").exit_code, 143);
     assert!(!world.is_gone(), "the object remains until it is deleted");
-    let told: Vec<_> = world.events.iter().filter(|e| e.reason == "DeadlineExceeded").collect();
-    assert_eq!(told.len(), 1);
-    assert_eq!((told[0].kind, &*told[0].message, &*told[0].field_path), (EventKind::Normal, &*exceeded().2, ""));
+    let events: Vec<_> = world.events.iter().filter(|e| e.reason == "DeadlineExceeded").collect();
+    assert_eq!(events.len(), 1);
+    assert_eq!((events[0].kind, &*events[0].message, &*events[0].field_path), (EventKind::Normal, &*exceeded().2, ""));
 }
 
 // spec: POD-09
@@ -52,7 +52,7 @@ fn deadline_stops_init_containers() {
     let mut world = World::with(spec, &[("i0", exits(60, 0))]);
     world.run_until(200.0);
     assert_eq!((world.signals("i0"), world.signals("s0")), (vec![10.0], vec![10.0]));
-    assert_eq!(end(&world), exceeded());
+    assert_eq!(outcome(&world), exceeded());
     assert!(world.starts("a0").is_empty());
     assert_eq!(world.waiting("a0").0, "PodInitializing", "it was never started");
     assert_eq!(world.condition("Initialized").status, ConditionStatus::False);
@@ -65,13 +65,13 @@ fn phase_is_failed_only_after_graceful_stop() {
     let spec = within(10, pod(Never, vec![sidecar("s0")], vec![hooked, container("a1")]));
     let hooks = [(Hook::PreStop, (secs(4), Ok(())))].into();
     let a0 = Script { hooks, on_signal: OnSignal::Ignores, ..Script::default() };
-    let well = Script { on_signal: OnSignal::Ends(secs(2), Outcome::Code(0)), ..Script::default() };
-    let mut world = World::with(spec, &[("a0", a0), ("a1", well)]);
+    let exits_cleanly = Script { on_signal: OnSignal::Ends(secs(2), Outcome::Code(0)), ..Script::default() };
+    let mut world = World::with(spec, &[("a0", a0), ("a1", exits_cleanly)]);
     world.run_until(100.0);
     assert_eq!((world.signals("a0"), world.kills("a0")), (vec![14.0], vec![40.0]));
     assert_eq!(world.signals("a1"), [10.0]);
     assert_eq!(world.signals("s0"), [40.0]);
-    assert_eq!(end(&world), exceeded());
+    assert_eq!(outcome(&world), exceeded());
     for (at, status) in &world.statuses {
         let all = || status.init_container_statuses.iter().chain(&status.container_statuses);
         if status.phase == Phase::Failed {
@@ -97,10 +97,10 @@ fn deadline_terminates_pods_in_any_waiting_state() {
     ] {
         let mut world = World::with(within(25, plain()), &[("a0", script)]);
         world.run_until(25.0);
-        assert_eq!(end(&world), exceeded(), "{what}");
-        let orders = world.orders.len();
+        assert_eq!(outcome(&world), exceeded(), "{what}");
+        let action_count = world.actions.len();
         world.run_until(5000.0);
-        assert_eq!(world.orders.len(), orders, "{what}: nothing more is tried");
+        assert_eq!(world.actions.len(), action_count, "{what}: nothing more is tried");
         if what == "back-off" {
             assert_eq!(world.terminated("a0").exit_code, 7, "the last exit code is kept");
             assert_eq!(world.container("a0").restart_count, 2);
@@ -115,7 +115,7 @@ fn pod_finished_before_deadline_is_unaffected() {
         let spec = within(10, pod(Never, vec![], vec![container("a0")]));
         let mut world = World::with(spec, &[("a0", exits(9, code))]);
         world.run_until(100.0);
-        assert_eq!(end(&world), (phase, String::new(), String::new()));
+        assert_eq!(outcome(&world), (phase, String::new(), String::new()));
         assert_eq!(world.node.next_wake(), None);
     }
 }
@@ -131,21 +131,21 @@ fn deadline_can_be_set_and_lowered_later() {
     world.run_until(39.9);
     assert_eq!(world.phase(), Phase::Running);
     world.run_until(40.0);
-    assert_eq!(end(&world), exceeded());
+    assert_eq!(outcome(&world), exceeded());
     // A deadline that has already passed terminates the pod immediately.
     let mut world = World::with(plain(), &[]);
     world.run_until(20.0);
     world.apply("p", "u1", within(5, plain()));
     world.run_until(20.0);
-    assert_eq!(end(&world), exceeded());
+    assert_eq!(outcome(&world), exceeded());
 }
 
 // spec: POD-09
 #[test]
 fn deletion_and_deadline_terminate_pod_once() {
-    let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
+    let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
     // Deleted before the deadline: a normal deletion.
-    let mut world = World::with(within(20, plain()), &[("a0", stubborn.clone())]);
+    let mut world = World::with(within(20, plain()), &[("a0", ignores_signal.clone())]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(100.0);
@@ -153,11 +153,11 @@ fn deletion_and_deadline_terminate_pod_once() {
     assert_eq!(world.signals("a0"), [10.0]);
     assert_eq!(world.status().reason, "");
     // Deleted while stopping for the deadline: the grace period shrinks and the reason stays.
-    let mut world = World::with(within(20, plain()), &[("a0", stubborn)]);
+    let mut world = World::with(within(20, plain()), &[("a0", ignores_signal)]);
     world.run_until(25.0);
     world.delete(Some(5));
     world.run_until(100.0);
     assert_eq!((world.signals("a0"), world.kills("a0")), (vec![20.0], vec![30.0]));
     assert!(world.is_gone());
-    assert_eq!(end(&world), exceeded());
+    assert_eq!(outcome(&world), exceeded());
 }

@@ -10,7 +10,7 @@ use husk_core::time::Instant;
 
 use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
@@ -46,7 +46,7 @@ fn edge_03_liveness_kill_backs_off_from_exit_time() {
     let script = Script {
         lives: vec![Life::Exit(secs(1), Outcome::Code(1)), Life::Forever],
         probes: failing(ProbeKind::Liveness, 5).probes,
-        ..stubborn()
+        ..ignores_signal()
     };
     let mut world = World::with(with_liveness(probe(Handler::Exec)), &[("a0", script)]);
     world.run_until(130.0);
@@ -136,7 +136,7 @@ fn edge_16_restart_count_never_decreases() {
 #[test]
 fn edge_17_pre_stop_runs_once_and_cannot_block_termination() {
     let a0 = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
-    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", stubborn())]);
+    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", ignores_signal())]);
     world.run_until(5.0);
     world.delete(Some(12));
     // Repeated delete requests change nothing.
@@ -159,7 +159,7 @@ fn edge_18_no_pre_stop_without_grace() {
         active_deadline_seconds: Some(5),
         ..pod(Always, vec![], vec![a0])
     };
-    let mut world = World::with(spec, &[("a0", stubborn())]);
+    let mut world = World::with(spec, &[("a0", ignores_signal())]);
     world.run_until(100.0);
     assert!(world.hooks("a0", Hook::PreStop).is_empty());
     assert_eq!((world.signals("a0"), world.kills("a0")), (vec![5.0], vec![7.0]));
@@ -168,7 +168,7 @@ fn edge_18_no_pre_stop_without_grace() {
 #[test]
 fn edge_19_forced_deletion_cuts_long_grace_period() {
     let a0 = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
-    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", stubborn())]);
+    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", ignores_signal())]);
     world.run_until(5.0);
     world.delete(Some(86_400));
     world.run_until(60.0);
@@ -213,7 +213,7 @@ fn edge_22_deadline_failure_waits_for_running_containers() {
         active_deadline_seconds: Some(5),
         ..pod(Always, vec![container("i0")], vec![container("a0"), container("a1")])
     };
-    let mut world = World::with(spec, &[("i0", exits(1, 0)), ("a0", stubborn())]);
+    let mut world = World::with(spec, &[("i0", exits(1, 0)), ("a0", ignores_signal())]);
     world.run_until(100.0);
     assert_eq!((world.phase(), &*world.status().reason), (Phase::Failed, "DeadlineExceeded"));
     for (at, status) in &world.statuses {
@@ -268,7 +268,7 @@ fn edge_33_probe_timeout_is_passed_on_and_fails() {
     let script = Script { probe_delay: secs(3), ..failing(ProbeKind::Liveness, 0) };
     let mut world = World::with(with_liveness(strict), &[("a0", script)]);
     world.run_until(8.0);
-    let timeouts = world.orders.iter().filter_map(|(_, action)| match action {
+    let timeouts = world.actions.iter().filter_map(|(_, action)| match action {
         Action::RunProbe { timeout, .. } => Some(*timeout),
         _ => None,
     });
@@ -281,8 +281,8 @@ fn edge_33_probe_timeout_is_passed_on_and_fails() {
 fn edge_35_on_failure_a_liveness_kill_restarts_even_after_exit_0() {
     let mut spec = with_liveness(probe(Handler::Exec));
     spec.restart_policy = OnFailure;
-    let well = OnSignal::Ends(secs(1), Outcome::Code(0));
-    let mut world = World::with(spec, &[("a0", Script { on_signal: well, ..failing(ProbeKind::Liveness, 0) })]);
+    let exits_cleanly = OnSignal::Ends(secs(1), Outcome::Code(0));
+    let mut world = World::with(spec, &[("a0", Script { on_signal: exits_cleanly, ..failing(ProbeKind::Liveness, 0) })]);
     world.run_until(600.0);
     assert_eq!(world.starts("a0")[..4], [0.0, 21.0, 52.0, 93.0]);
     assert!(world.statuses.iter().all(|(_, status)| !status.phase.is_terminal()));

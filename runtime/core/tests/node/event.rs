@@ -64,13 +64,13 @@ fn image_pull_events() {
 // spec: NODE-02
 #[test]
 fn pull_events_separate_download_from_waiting() {
-    for (policy, told_at_once) in [(PullPolicy::IfNotPresent, 0), (PullPolicy::Always, 1)] {
+    for (policy, immediate_events) in [(PullPolicy::IfNotPresent, 0), (PullPolicy::Always, 1)] {
         let script = Script { image_present: false, pull_delay: secs(9), ..Script::default() };
         let a0 = ContainerSpec { image_pull_policy: policy, ..container("a0") };
         let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", script)]);
         let instance = InstanceRef { pod: world.uid.clone(), container: "a0".into(), attempt: 0 };
         world.run_until(4.0);
-        assert_eq!(world.events("Pulling").len(), told_at_once);
+        assert_eq!(world.events("Pulling").len(), immediate_events);
         assert!(world.node.awaits_image(&instance));
         // The pull was queued behind others. A repeated report changes nothing.
         world.input(Input::ImagePulling { instance: instance.clone() });
@@ -149,9 +149,9 @@ fn sandbox_and_container_creation_failure_events() {
     world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
     world.run_until(60.0);
     let warnings: Vec<_> = world.events.iter().filter(|e| e.kind == EventKind::Warning).collect();
-    let told: Vec<_> = warnings.iter().map(|e| (&*e.reason, &*e.message, &*e.field_path, e.count)).collect();
+    let recorded: Vec<_> = warnings.iter().map(|e| (&*e.reason, &*e.message, &*e.field_path, e.count)).collect();
     assert_eq!(
-        told,
+        recorded,
         [
             ("FailedCreatePodSandBox", "no address is left", "", 1),
             ("FailedCreatePodSandBox", "no address is left", "", 2),

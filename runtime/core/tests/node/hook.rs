@@ -47,8 +47,8 @@ fn container_is_running_only_after_post_start() {
         assert_eq!(world.container("a0").state, ContainerState::Running { started_at: Instant::from_secs(1002) });
         assert_eq!(world.phase(), Phase::Running);
         // A sleep hook emits no action, because the core times it.
-        let orders: &[f64] = if handler == Handler::Sleep(6) { &[] } else { &[2.0] };
-        assert_eq!(world.hooks("a0", Hook::PostStart), orders);
+        let expected: &[f64] = if handler == Handler::Sleep(6) { &[] } else { &[2.0] };
+        assert_eq!(world.hooks("a0", Hook::PostStart), expected);
     }
 }
 
@@ -130,8 +130,8 @@ fn pre_stop_precedes_signal_and_uses_grace_period() {
         world.run_until(10.0);
         world.delete(None);
         world.run_until(60.0);
-        let orders: &[f64] = if handler == Handler::Sleep(12) { &[] } else { &[10.0] };
-        assert_eq!(world.hooks("a0", Hook::PreStop), orders, "{handler:?}");
+        let expected: &[f64] = if handler == Handler::Sleep(12) { &[] } else { &[10.0] };
+        assert_eq!(world.hooks("a0", Hook::PreStop), expected, "{handler:?}");
         assert_eq!((world.signals("a0"), world.kills("a0")), (vec![22.0], vec![40.0]), "{handler:?}");
         assert!(world.is_gone());
     }

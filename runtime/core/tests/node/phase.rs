@@ -114,17 +114,17 @@ fn failed_if_any_app_failed_without_restart() {
 
 /// How a container in the table exits.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum End {
-    Well,
-    Badly,
+enum Exit {
+    Success,
+    Failure,
     OutOfMemory,
 }
 
-impl End {
+impl Exit {
     fn script(self, after: u64) -> Script {
         let outcome = match self {
-            Self::Well => Outcome::Code(0),
-            Self::Badly => Outcome::Code(1),
+            Self::Success => Outcome::Code(0),
+            Self::Failure => Outcome::Code(1),
             Self::OutOfMemory => Outcome::Trap(Trap::OutOfMemory),
         };
         // It keeps running if it is restarted.
@@ -132,7 +132,7 @@ impl End {
     }
 
     fn restarts(self, policy: RestartPolicy) -> bool {
-        policy == Always || policy == OnFailure && self != Self::Well
+        policy == Always || policy == OnFailure && self != Self::Success
     }
 }
 
@@ -141,9 +141,9 @@ impl End {
 fn phase_table_for_one_container() {
     use Phase::{Failed, Running, Succeeded};
     for (end, expected) in [
-        (End::Well, [Running, Succeeded, Succeeded]),
-        (End::Badly, [Running, Running, Failed]),
-        (End::OutOfMemory, [Running, Running, Failed]),
+        (Exit::Success, [Running, Succeeded, Succeeded]),
+        (Exit::Failure, [Running, Running, Failed]),
+        (Exit::OutOfMemory, [Running, Running, Failed]),
     ] {
         for (policy, expected) in POLICIES.into_iter().zip(expected) {
             let mut world = World::with(pod(policy, vec![], vec![container("c1")]), &[("c1", end.script(5))]);
@@ -162,7 +162,7 @@ fn phase_table_for_one_container() {
 #[test]
 fn phase_table_for_two_containers() {
     use Phase::{Failed, Running, Succeeded};
-    let ends = [End::Well, End::Badly, End::OutOfMemory];
+    let ends = [Exit::Success, Exit::Failure, Exit::OutOfMemory];
     for (first, second) in ends.iter().flat_map(|first| ends.map(|second| (*first, second))) {
         for policy in POLICIES {
             let spec = pod(policy, vec![], vec![container("c1"), container("c2")]);
@@ -173,7 +173,7 @@ fn phase_table_for_two_containers() {
             check_end_events(&world, "c1", first);
             world.run_until(9.0);
             let expected = match (first.restarts(policy), second.restarts(policy)) {
-                (false, false) if (first, second) == (End::Well, End::Well) => Succeeded,
+                (false, false) if (first, second) == (Exit::Success, Exit::Success) => Succeeded,
                 (false, false) => Failed,
                 _ => Running,
             };
@@ -186,9 +186,9 @@ fn phase_table_for_two_containers() {
 }
 
 /// Checks the events that the table specifies: completion, failure, out of memory.
-fn check_end_events(world: &World, name: &str, end: End) {
+fn check_end_events(world: &World, name: &str, end: Exit) {
     let path = format!("spec.containers{{{name}}}");
-    let told: Vec<_> = world
+    let recorded: Vec<_> = world
         .events
         .iter()
         .filter(|e| e.field_path == path && ["Completed", "Failed", "OOMKilling"].contains(&&*e.reason))
@@ -199,13 +199,13 @@ fn check_end_events(world: &World, name: &str, end: End) {
     let out_of_memory = format!("Container {name} exceeded its memory limit and was killed");
     let killed = format!("Container {name} failed with exit code 137 (OOMKilled)");
     let expected = match end {
-        End::Well => vec![(EventKind::Normal, "Completed", &*completed)],
-        End::Badly => vec![(EventKind::Warning, "Failed", &*failed)],
-        End::OutOfMemory => {
+        Exit::Success => vec![(EventKind::Normal, "Completed", &*completed)],
+        Exit::Failure => vec![(EventKind::Warning, "Failed", &*failed)],
+        Exit::OutOfMemory => {
             vec![(EventKind::Warning, "OOMKilling", &*out_of_memory), (EventKind::Warning, "Failed", &*killed)]
         }
     };
-    assert_eq!(told, expected);
+    assert_eq!(recorded, expected);
 }
 
 // spec: PHASE-07
@@ -254,8 +254,8 @@ fn permanent_init_failure_fails_pod() {
 #[test]
 fn terminal_phase_is_final_and_waits_for_containers() {
     let spec = || pod(Never, vec![sidecar("s0")], vec![container("a0")]);
-    let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
-    let mut world = World::with(spec(), &[("s0", stubborn), ("a0", exits(5, 1))]);
+    let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
+    let mut world = World::with(spec(), &[("s0", ignores_signal), ("a0", exits(5, 1))]);
     world.run_until(34.9);
     assert_eq!(world.phase(), Phase::Running, "the sidecar has until 35");
     world.run_until(35.0);

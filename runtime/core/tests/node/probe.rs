@@ -13,12 +13,12 @@ use ProbeKind::{Liveness, Readiness, Startup};
 fn probed(kinds: &[(ProbeKind, Probe)]) -> ContainerSpec {
     let mut a0 = container("a0");
     for (kind, probe) in kinds {
-        let place = match kind {
+        let field = match kind {
             Liveness => &mut a0.liveness_probe,
             Readiness => &mut a0.readiness_probe,
             Startup => &mut a0.startup_probe,
         };
-        *place = Some(probe.clone());
+        *field = Some(probe.clone());
     }
     a0
 }
@@ -27,13 +27,13 @@ fn plain(kinds: &[ProbeKind]) -> ContainerSpec {
     probed(&kinds.iter().map(|kind| (*kind, probe(Handler::Exec))).collect::<Vec<_>>())
 }
 
-fn answers(list: &[(ProbeKind, u64, u64, ProbeOutcome)]) -> Script {
+fn probe_results(list: &[(ProbeKind, u64, u64, ProbeOutcome)]) -> Script {
     let probes = list.iter().map(|(kind, from, to, outcome)| (*kind, secs(*from), secs(*to), *outcome)).collect();
     Script { probes, ..Script::default() }
 }
 
 fn fails(kind: ProbeKind, from: u64, to: u64) -> Script {
-    answers(&[(kind, from, to, ProbeOutcome::Failure)])
+    probe_results(&[(kind, from, to, ProbeOutcome::Failure)])
 }
 
 fn world(policy: RestartPolicy, a0: ContainerSpec, script: Script) -> World {
@@ -150,7 +150,7 @@ fn probe_grace_period_applies_to_its_kill() {
 // spec: PROBE-04
 #[test]
 fn nonconsecutive_failures_do_not_kill() {
-    let script = answers(&[
+    let script = probe_results(&[
         (Liveness, 5, 25, ProbeOutcome::Failure),
         (Liveness, 35, 55, ProbeOutcome::Failure),
         (Liveness, 65, 85, ProbeOutcome::Failure),
@@ -187,8 +187,8 @@ fn readiness_toggles_ready_without_restart() {
 // spec: PROBE-05
 #[test]
 fn success_needs_its_threshold_too() {
-    let careful = Probe { success_threshold: 2, ..probe(Handler::Exec) };
-    let mut world = world(Always, probed(&[(Readiness, careful)]), fails(Readiness, 0, 15));
+    let two_successes = Probe { success_threshold: 2, ..probe(Handler::Exec) };
+    let mut world = world(Always, probed(&[(Readiness, two_successes)]), fails(Readiness, 0, 15));
     world.run_until(29.9);
     assert!(!is_ready(&world));
     world.run_until(30.0);
@@ -200,7 +200,7 @@ fn success_needs_its_threshold_too() {
 fn only_readiness_is_probed_after_deletion() {
     let script = Script {
         on_signal: OnSignal::Ignores,
-        ..answers(&[(Readiness, 25, 1000, ProbeOutcome::Failure), (Liveness, 25, 1000, ProbeOutcome::Failure)])
+        ..probe_results(&[(Readiness, 25, 1000, ProbeOutcome::Failure), (Liveness, 25, 1000, ProbeOutcome::Failure)])
     };
     let mut a0 = plain(&[Liveness, Readiness]);
     a0.readiness_probe.as_mut().expect("it has one").failure_threshold = 1;
@@ -271,15 +271,15 @@ fn initial_verdicts_depend_on_probe_kind() {
 // spec: PROBE-06
 #[test]
 fn probe_error_does_not_change_verdict() {
-    let broken = |kind| answers(&[(kind, 5, 1000, ProbeOutcome::Error)]);
+    let broken = |kind| probe_results(&[(kind, 5, 1000, ProbeOutcome::Error)]);
     let mut readiness = world(Always, plain(&[Readiness]), broken(Readiness));
     readiness.run_until(100.0);
     assert!(is_ready(&readiness));
     let first: Vec<_> = readiness.probes("a0", Readiness).into_iter().take(7).collect();
     assert_eq!(first, [0.0, 10.0, 10.0, 10.0, 20.0, 20.0, 20.0], "three tries, then a period later");
-    let told = readiness.events("Unhealthy");
-    assert_eq!(told.len(), 10, "once per round");
-    assert_eq!(told[0], "Readiness probe errored and resulted in unknown state: as scripted");
+    let events = readiness.events("Unhealthy");
+    assert_eq!(events.len(), 10, "once per round");
+    assert_eq!(events[0], "Readiness probe errored and resulted in unknown state: as scripted");
 
     let mut liveness = world(Always, plain(&[Liveness]), broken(Liveness));
     liveness.run_until(1000.0);
@@ -381,8 +381,8 @@ fn probes_are_spread_at_node_start() {
     let delayed = Probe { initial_delay_seconds: 3, ..probe(Handler::Exec) };
     let names: Vec<_> = (0..40).map(|number| format!("a{number}")).collect();
     let containers = |spec: &ContainerSpec| {
-        let of = |name: &String| ContainerSpec { name: name.as_str().into(), ..spec.clone() };
-        names.iter().map(of).collect::<Vec<_>>()
+        let named = |name: &String| ContainerSpec { name: name.as_str().into(), ..spec.clone() };
+        names.iter().map(named).collect::<Vec<_>>()
     };
     let scripts: Vec<_> = names.iter().map(|name| (&**name, Script::default())).collect();
     for (spec, delay) in [(plain(&[Readiness]), 0.0), (probed(&[(Readiness, delayed)]), 3.0)] {
@@ -395,8 +395,8 @@ fn probes_are_spread_at_node_start() {
         // spread.
         assert!(firsts[0] >= 0.0 && firsts[39] < 10.0, "{firsts:?}");
         for quarter in [0.0, 2.5, 5.0, 7.5] {
-            let there = firsts.iter().filter(|at| (quarter..quarter + 2.5).contains(*at)).count();
-            assert!((3..=20).contains(&there), "{there} in the quarter after {quarter}");
+            let count = firsts.iter().filter(|at| (quarter..quarter + 2.5).contains(*at)).count();
+            assert!((3..=20).contains(&count), "{count} in the quarter after {quarter}");
         }
         // Each probe keeps its offset.
         for name in &names {
@@ -442,10 +442,10 @@ fn initial_delay_counts_from_start_not_post_start() {
 
 #[test]
 fn probe_action_carries_timeout() {
-    let patient = Probe { timeout_seconds: 7, ..probe(Handler::Exec) };
-    let mut world = world(Always, probed(&[(Readiness, patient)]), Script::default());
+    let long_timeout = Probe { timeout_seconds: 7, ..probe(Handler::Exec) };
+    let mut world = world(Always, probed(&[(Readiness, long_timeout)]), Script::default());
     world.run_until(1.0);
-    let timeouts = world.orders.iter().filter_map(|(_, action)| match action {
+    let timeouts = world.actions.iter().filter_map(|(_, action)| match action {
         Action::RunProbe { timeout, .. } => Some(*timeout),
         _ => None,
     });
@@ -460,16 +460,16 @@ fn stale_probe_results_are_ignored() {
     let mut world = world(Always, a0, script);
     world.run_until(35.0);
     assert_eq!(world.starts("a0"), [0.0, 30.0]);
-    let mut say = |attempt, run| {
+    let mut report_failure = |attempt, run| {
         let instance = InstanceRef { pod: "u1".into(), container: "a0".into(), attempt };
         let (result, message) = (ProbeOutcome::Failure, String::new());
         world.input(Input::ProbeResult { instance, kind: Liveness, run, result, message });
         world.signals("a0").len()
     };
-    assert_eq!(say(0, 0), 0, "another instance");
-    assert_eq!(say(1, 0), 0, "another run");
-    assert_eq!(say(1, 1), 1);
-    assert_eq!(say(1, 1), 1, "a duplicate result is ignored");
+    assert_eq!(report_failure(0, 0), 0, "another instance");
+    assert_eq!(report_failure(1, 0), 0, "another run");
+    assert_eq!(report_failure(1, 1), 1);
+    assert_eq!(report_failure(1, 1), 1, "a duplicate result is ignored");
 }
 
 // spec: TERM-06
@@ -482,7 +482,7 @@ fn killed_instance_is_not_probed() {
     // The next probe is due at exactly this instant.
     let delete = Input::DeleteRequested { pod: world.uid.clone(), grace_seconds: Some(0) };
     world.node.handle(Instant::from_secs(1005), delete);
-    let orders: Vec<_> = std::iter::from_fn(|| world.node.poll_action()).collect();
-    assert!(orders.iter().any(|order| matches!(order, Action::Kill { .. })));
-    assert!(!orders.iter().any(|order| matches!(order, Action::RunProbe { .. })), "{orders:?}");
+    let actions: Vec<_> = std::iter::from_fn(|| world.node.poll_action()).collect();
+    assert!(actions.iter().any(|action| matches!(action, Action::Kill { .. })));
+    assert!(!actions.iter().any(|action| matches!(action, Action::RunProbe { .. })), "{actions:?}");
 }

@@ -100,8 +100,8 @@ fn backoff_resets_after_ten_minutes_of_running() {
 fn status_reports_backoff_delay_and_last_exit() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(1, 3))]);
     world.run_until(5.0);
-    let says = |delay| format!("back-off {delay} restarting failed container=a0 pod=p_d(u1)");
-    assert_eq!(world.waiting("a0"), ("CrashLoopBackOff".into(), says("10s")));
+    let message = |delay| format!("back-off {delay} restarting failed container=a0 pod=p_d(u1)");
+    assert_eq!(world.waiting("a0"), ("CrashLoopBackOff".into(), message("10s")));
     let last = world.container("a0").last_state.expect("it ended before");
     assert_eq!((last.exit_code, &*last.reason), (3, "Error"));
     assert_eq!(last.finished_at, Some(Instant::from_secs(1002)));
@@ -110,7 +110,7 @@ fn status_reports_backoff_delay_and_last_exit() {
 
     for (at, delay) in [(15.0, "20s"), (40.0, "40s"), (80.0, "1m20s"), (170.0, "2m40s"), (400.0, "5m0s")] {
         world.run_until(at);
-        assert_eq!(world.waiting("a0").1, says(delay), "at {at}");
+        assert_eq!(world.waiting("a0").1, message(delay), "at {at}");
     }
     world.run_until(635.0);
     let backed_off: Vec<_> = world.events.iter().filter(|e| e.reason == "BackOff").collect();
@@ -140,7 +140,7 @@ fn node_maximum_caps_every_delay() {
 // spec: RESTART-07
 #[test]
 fn container_policy_overrides_pod_policy() {
-    for (pods, own, code, again) in [
+    for (pod_policy, own, code, again) in [
         (Always, Never, 1, false),
         (Always, OnFailure, 0, false),
         (Never, Always, 0, true),
@@ -148,7 +148,7 @@ fn container_policy_overrides_pod_policy() {
         (OnFailure, Never, 1, false),
         (OnFailure, Always, 0, true),
     ] {
-        assert_eq!(starts_of(pods, own_policy("a0", own), code) > 1, again, "{own:?} in a pod with {pods:?}, {code}");
+        assert_eq!(starts_of(pod_policy, own_policy("a0", own), code) > 1, again, "{own:?} in a pod with {pod_policy:?}, {code}");
     }
 }
 

@@ -10,7 +10,7 @@ use husk_core::time::Instant;
 use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
 /// Returns a container whose exit code 88 restarts all containers.
-fn asking(name: &str) -> ContainerSpec {
+fn triggering(name: &str) -> ContainerSpec {
     let values = vec![88];
     let rule = RestartRule { action: RestartAction::RestartAllContainers, operator: ExitCodeOperator::In, values };
     ContainerSpec { restart_policy: Some(Never), restart_policy_rules: vec![rule], ..container(name) }
@@ -19,17 +19,17 @@ fn asking(name: &str) -> ContainerSpec {
 fn whole_pod(policy: RestartPolicy) -> PodSpec {
     let hooked = |c: ContainerSpec| ContainerSpec { pre_stop: Some(Handler::Exec), ..c };
     let init = vec![container("i0"), hooked(sidecar("s0"))];
-    pod(policy, init, vec![asking("a0"), hooked(container("a1")), container("a2")])
+    pod(policy, init, vec![triggering("a0"), hooked(container("a1")), container("a2")])
 }
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
 /// Returns a world in which i0 runs for 2 s and a2 for 3 s, and a0 triggers one restart after 10 s.
 fn whole_world(policy: RestartPolicy) -> World {
     let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
-    let scripts = [("i0", exits(2, 0)), ("s0", stubborn()), ("a0", a0), ("a1", stubborn()), ("a2", exits(3, 0))];
+    let scripts = [("i0", exits(2, 0)), ("s0", ignores_signal()), ("a0", a0), ("a1", ignores_signal()), ("a2", exits(3, 0))];
     World::with(whole_pod(policy), &scripts)
 }
 
@@ -130,7 +130,7 @@ fn ephemeral_containers_stay() {
 #[test]
 fn a_pod_of_one_container_restarts_in_place_too() {
     let script = lives(&[(5, 88), (1000, 0)]);
-    let mut world = World::with(pod(Never, vec![], vec![asking("a0")]), &[("a0", script)]);
+    let mut world = World::with(pod(Never, vec![], vec![triggering("a0")]), &[("a0", script)]);
     world.run_until(10.0);
     assert_eq!(world.starts("a0"), [0.0, 5.0]);
     let status = world.container("a0");
@@ -144,7 +144,7 @@ fn a_pod_of_one_container_restarts_in_place_too() {
 // spec: RESTART-09
 #[test]
 fn init_container_can_trigger_restart() {
-    let spec = pod(Never, vec![container("i0"), asking("i1")], vec![container("a0")]);
+    let spec = pod(Never, vec![container("i0"), triggering("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(2, 0)), ("i1", lives(&[(3, 88), (1, 0)]))]);
     world.run_until(60.0);
     assert_eq!((world.starts("i0"), world.starts("i1")), (vec![0.0, 5.0], vec![2.0, 7.0]));
@@ -154,7 +154,7 @@ fn init_container_can_trigger_restart() {
 // spec: RESTART-09, RESTART-02
 #[test]
 fn only_the_trigger_backs_off() {
-    let spec = pod(Never, vec![container("i0")], vec![asking("a0"), container("a1")]);
+    let spec = pod(Never, vec![container("i0")], vec![triggering("a0"), container("a1")]);
     let mut world = World::with(spec, &[("i0", exits(0, 0)), ("a0", exits(0, 88))]);
     world.run_until(200.0);
     assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0, 70.0, 150.0]);
@@ -168,7 +168,7 @@ fn only_the_trigger_backs_off() {
 // spec: RESTART-09, RESTART-02
 #[test]
 fn alternating_triggers_each_back_off() {
-    let spec = pod(Never, vec![], vec![asking("a0"), asking("a1"), container("a2")]);
+    let spec = pod(Never, vec![], vec![triggering("a0"), triggering("a1"), container("a2")]);
     let mut world = World::with(spec, &[("a0", exits(1, 88)), ("a1", exits(2, 88))]);
     world.run_until(100.0);
     // Each has its own back-off of 0, 10, 20 and 40 s after its exit, regardless of restarts that the other triggers.
@@ -182,7 +182,7 @@ fn alternating_triggers_each_back_off() {
 // spec: RESTART-09
 #[test]
 fn other_exit_codes_do_not_trigger() {
-    let spec = pod(Always, vec![], vec![asking("a0"), container("a1")]);
+    let spec = pod(Always, vec![], vec![triggering("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a0", exits(5, 1))]);
     world.run_until(60.0);
     assert_eq!((world.starts("a0"), world.starts("a1")), (vec![0.0], vec![0.0]));
@@ -195,7 +195,7 @@ fn restart_includes_starting_and_waiting_containers() {
     let slow_start = Script { start_delay: secs(30), ..Script::default() };
     let slow_pull = Script { pull_delay: secs(30), ..Script::default() };
     for (what, script) in [("starting", slow_start), ("pulling", slow_pull), ("back-off", exits(1, 1))] {
-        let spec = pod(OnFailure, vec![container("i0")], vec![asking("a0"), container("a1")]);
+        let spec = pod(OnFailure, vec![container("i0")], vec![triggering("a0"), container("a1")]);
         let a0 = lives(&[(10, 88), (1000, 0)]);
         let mut world = World::with(spec, &[("i0", exits(2, 0)), ("a0", a0), ("a1", script)]);
         world.run_until(15.0);
@@ -226,7 +226,7 @@ fn deletion_cancels_restart_in_progress() {
 #[test]
 fn trigger_after_liveness_kill_backs_off() {
     let quick = Probe { period_seconds: 1, failure_threshold: 1, ..probe(Handler::Exec) };
-    let watched = ContainerSpec { liveness_probe: Some(quick), ..asking("a0") };
+    let watched = ContainerSpec { liveness_probe: Some(quick), ..triggering("a0") };
     let failing = Script {
         probes: vec![(ProbeKind::Liveness, secs(0), secs(100_000), ProbeOutcome::Failure)],
         on_signal: OnSignal::Ends(secs(0), Outcome::Code(88)),
@@ -246,7 +246,7 @@ fn eviction_does_not_increment_restart_counts() {
     // On its stop signal, a0 exits with the code that would restart all containers, before a1 has started.
     let a0 = Script { on_signal: OnSignal::Ends(secs(1), Outcome::Code(88)), ..Script::default() };
     let a1 = Script { pull_delay: secs(100), ..Script::default() };
-    let spec = pod(Always, vec![], vec![asking("a0"), container("a1")]);
+    let spec = pod(Always, vec![], vec![triggering("a0"), container("a1")]);
     let mut world = World::with(spec, &[("a0", a0), ("a1", a1)]);
     world.run_until(5.0);
     world.input(Input::LimitExceeded { pod: world.uid.clone(), message: "too much".into() });

@@ -9,7 +9,7 @@ fn ends_after(seconds: u64) -> Script {
     Script { on_signal: OnSignal::Ends(secs(seconds), Outcome::Code(0)), ..Script::default() }
 }
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
@@ -167,11 +167,11 @@ fn sidecars_stop_after_apps_in_reverse_order() {
 #[test]
 fn expired_grace_signals_remaining_sidecars_together() {
     let mut world = three_sidecars(&[
-        ("a0", stubborn()),
+        ("a0", ignores_signal()),
         ("a1", ends_after(1)),
-        ("s2", stubborn()),
+        ("s2", ignores_signal()),
         ("s1", ends_after(1)),
-        ("s0", stubborn()),
+        ("s0", ignores_signal()),
     ]);
     world.run_until(10.0);
     world.delete(Some(20));
@@ -187,7 +187,7 @@ fn expired_grace_signals_remaining_sidecars_together() {
 // spec: SIDE-04
 #[test]
 fn slow_sidecar_consumes_grace_of_earlier_ones() {
-    let mut world = three_sidecars(&[("a0", ends_after(4)), ("s2", stubborn()), ("s1", stubborn())]);
+    let mut world = three_sidecars(&[("a0", ends_after(4)), ("s2", ignores_signal()), ("s1", ignores_signal())]);
     world.run_until(10.0);
     world.delete(Some(10));
     world.run_until(60.0);

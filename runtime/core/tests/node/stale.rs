@@ -9,9 +9,9 @@ use crate::world::{Script, World, container, exits, lives, pod, probe, secs, sid
 /// Replays all responses so far and checks that nothing changes.
 fn repeat_all(world: &mut World) {
     let (status, wake) = (world.status(), world.node.next_wake());
-    for said in world.said.clone() {
-        world.node.handle(world.now, said.clone());
-        assert_eq!(world.node.poll_action(), None, "after replaying {said:?}");
+    for input in world.responses.clone() {
+        world.node.handle(world.now, input.clone());
+        assert_eq!(world.node.poll_action(), None, "after replaying {input:?}");
     }
     assert_eq!((world.status(), world.node.next_wake()), (status, wake));
 }
@@ -39,18 +39,18 @@ fn duplicate_responses_are_ignored() {
         world.run_until(f64::from(step) * 1.7);
         repeat_all(&mut world);
     }
-    assert!(world.said.len() > 60, "enough happened");
+    assert!(world.responses.len() > 60, "enough happened");
     world.delete(None);
     for _ in 0..20 {
         repeat_all(&mut world);
         world.run_for(0.5);
     }
     assert!(world.is_gone());
-    let orders = world.orders.len();
-    for said in world.said.clone() {
-        world.input(said);
+    let action_count = world.actions.len();
+    for input in world.responses.clone() {
+        world.input(input);
     }
-    assert_eq!(world.orders.len(), orders);
+    assert_eq!(world.actions.len(), action_count);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn response_with_wrong_attempt_is_ignored() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", slow)]);
     for at in [5.0, 15.0, 25.0] {
         world.run_until(at);
-        let (orders, status) = (world.orders.len(), world.status());
+        let (action_count, status) = (world.actions.len(), world.status());
         for attempt in [1, 7, u32::MAX] {
             let instance = || InstanceRef { pod: "u1".into(), container: "a0".into(), attempt };
             let none = String::new;
@@ -82,7 +82,7 @@ fn response_with_wrong_attempt_is_ignored() {
         world.input(Input::Started { instance, id: "x".into() });
         let instance = InstanceRef { pod: "nowhere".into(), container: "a0".into(), attempt: 0 };
         world.input(Input::Exited { instance, outcome: Outcome::Code(1), message: String::new() });
-        assert_eq!((world.orders.len(), world.status()), (orders, status), "at {at}");
+        assert_eq!((world.actions.len(), world.status()), (action_count, status), "at {at}");
     }
     assert!(world.is_running("a0"));
 }

@@ -40,7 +40,7 @@ fn terminated_state_has_signal_and_message() {
 }
 
 /// Runs a container that cannot be started, and returns the world and the waiting reason.
-fn waits_for(script: Script) -> (World, String) {
+fn waiting_reason(script: Script) -> (World, String) {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(0.5);
     let reason = world.waiting("a0").0;
@@ -51,7 +51,7 @@ fn waits_for(script: Script) -> (World, String) {
 #[test]
 fn waiting_reason_before_first_start() {
     let slow = Script { pull_delay: secs(5), ..Script::default() };
-    assert_eq!(waits_for(slow).1, "ContainerCreating");
+    assert_eq!(waiting_reason(slow).1, "ContainerCreating");
 
     let spec = pod(Always, vec![container("i0"), container("i1")], vec![container("a0")]);
     let mut world = World::with(spec, &[("i0", exits(5, 0)), ("i1", exits(5, 0))]);
@@ -64,7 +64,7 @@ fn waiting_reason_before_first_start() {
 #[test]
 fn failed_image_pull_backs_off() {
     let script = Script { image_failures: 4, ..Script::default() };
-    let (mut world, reason) = waits_for(script);
+    let (mut world, reason) = waiting_reason(script);
     assert_eq!(reason, "ErrImagePull");
     assert_eq!(world.waiting("a0").1, "not there");
     world.run_until(1.0);
@@ -96,17 +96,17 @@ fn successful_pull_resets_image_backoff() {
 // spec: STATE-02
 #[test]
 fn permanent_image_error_keeps_its_reason() {
-    for (reason, said) in [
+    for (reason, expected_message) in [
         ("InvalidImageName", "Failed to apply default image tag \"i\": not there"),
         ("ErrImageNeverPull", "Container image \"i\" is not present with pull policy of Never"),
         ("ImageInspectError", "Failed to inspect image \"i\": not there"),
     ] {
         let script = Script { image_failures: 1000, image_reason: reason, ..Script::default() };
-        let (mut world, first) = waits_for(script);
+        let (mut world, first) = waiting_reason(script);
         assert_eq!(first, reason);
         world.run_until(100.0);
-        let (waits, message) = world.waiting("a0");
-        assert_eq!((&*waits, &*message), (reason, said));
+        let (actual_reason, message) = world.waiting("a0");
+        assert_eq!((&*actual_reason, &*message), (reason, expected_message));
         assert_eq!(world.phase(), Phase::Pending);
     }
 }
@@ -117,7 +117,7 @@ fn creation_failure_is_retried_after_10_seconds() {
     for reason in ["CreateContainerConfigError", "CreateContainerError", "RunContainerError"] {
         let fails = Life::StartFails(reason, "configmap \"m\" not found");
         let script = Script { lives: vec![fails, fails, Life::Forever], ..Script::default() };
-        let (mut world, first) = waits_for(script);
+        let (mut world, first) = waiting_reason(script);
         assert_eq!(first, reason);
         assert_eq!(world.waiting("a0").1, "configmap \"m\" not found");
         world.run_until(19.9);
@@ -158,7 +158,7 @@ fn try_again_retries_config_errors_immediately() {
 // spec: STATE-02
 #[test]
 fn a_crashing_container_waits_in_crash_loop_back_off() {
-    let (world, reason) = waits_for(exits(0, 1));
+    let (world, reason) = waiting_reason(exits(0, 1));
     assert_eq!(reason, "CrashLoopBackOff");
     assert_eq!(world.container("a0").restart_count, 1);
 }

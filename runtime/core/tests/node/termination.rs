@@ -10,11 +10,11 @@ use husk_core::time::Instant;
 
 use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
-fn one(script: Script) -> World {
+fn single_container(script: Script) -> World {
     World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)])
 }
 
@@ -25,7 +25,7 @@ fn gone_at(world: &World) -> Vec<f64> {
 // spec: TERM-01
 #[test]
 fn deletion_sets_grace_period_and_timestamp() {
-    for (spec_grace, asked, seconds) in [
+    for (spec_grace, requested, seconds) in [
         (None, None, 30),
         (Some(45), None, 45),
         (Some(45), Some(7), 7),
@@ -34,14 +34,14 @@ fn deletion_sets_grace_period_and_timestamp() {
     ] {
         let mut spec = pod(Always, vec![], vec![container("a0")]);
         spec.termination_grace_period_seconds = spec_grace;
-        let mut world = World::with(spec, &[("a0", stubborn())]);
+        let mut world = World::with(spec, &[("a0", ignores_signal())]);
         world.run_until(10.0);
         assert_eq!(world.node.deletion(&world.uid), None);
         let published = world.statuses.len();
-        world.delete(asked);
+        world.delete(requested);
         let timestamp = Instant::from_secs(1010 + seconds);
         let expected = Deletion { grace_seconds: seconds as i64, timestamp };
-        assert_eq!(world.node.deletion(&world.uid), Some(expected), "{spec_grace:?} {asked:?}");
+        assert_eq!(world.node.deletion(&world.uid), Some(expected), "{spec_grace:?} {requested:?}");
         assert!(world.statuses.len() > published, "the deletion is published");
         world.run_for(100.0);
         assert_eq!(gone_at(&world), [10.0 + seconds.max(2) as f64]);
@@ -52,7 +52,7 @@ fn deletion_sets_grace_period_and_timestamp() {
 #[test]
 fn deleted_pod_restarts_no_container() {
     let spec = pod(Always, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
-    let mut world = World::with(spec, &[("s0", exits(15, 1)), ("a0", exits(12, 1)), ("a1", stubborn())]);
+    let mut world = World::with(spec, &[("s0", exits(15, 1)), ("a0", exits(12, 1)), ("a1", ignores_signal())]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(39.0);
@@ -67,14 +67,14 @@ fn deleted_pod_restarts_no_container() {
 fn termination_order_is_hooks_apps_sidecars_kill() {
     let hooked = |c: ContainerSpec| ContainerSpec { pre_stop: Some(Handler::Exec), ..c };
     let spec = pod(Always, vec![hooked(sidecar("s0")), hooked(sidecar("s1"))], vec![hooked(container("a0"))]);
-    let hooks = |seconds| Script { hooks: [(Hook::PreStop, (secs(seconds), Ok(())))].into(), ..stubborn() };
+    let hooks = |seconds| Script { hooks: [(Hook::PreStop, (secs(seconds), Ok(())))].into(), ..ignores_signal() };
     let ending = Script { on_signal: OnSignal::Ends(secs(5), Outcome::Code(0)), ..hooks(3) };
     let mut world = World::with(spec, &[("s0", hooks(1)), ("s1", hooks(2)), ("a0", ending)]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(60.0);
     let order: Vec<_> = world
-        .orders
+        .actions
         .iter()
         .filter_map(|(at, action)| {
             let (what, name) = match action {
@@ -109,7 +109,7 @@ fn stop_signal_is_configurable_and_defaults_to_term() {
     world.run_until(10.0);
     world.delete(None);
     world.run_until(20.0);
-    let signals = world.orders.iter().filter_map(|(_, action)| match action {
+    let signals = world.actions.iter().filter_map(|(_, action)| match action {
         Action::Signal { instance, signal } => Some((&*instance.container, &**signal)),
         _ => None,
     });
@@ -133,7 +133,7 @@ fn second_delete_only_shortens_and_counts_from_first() {
         (Some(1), 22.0),
         (Some(-5), 22.0),
     ] {
-        let mut world = one(stubborn());
+        let mut world = single_container(ignores_signal());
         world.run_until(10.0);
         world.delete(Some(60));
         world.run_until(20.0);
@@ -147,7 +147,7 @@ fn second_delete_only_shortens_and_counts_from_first() {
 // spec: TERM-05
 #[test]
 fn shortest_grace_period_wins() {
-    let mut world = one(stubborn());
+    let mut world = single_container(ignores_signal());
     world.run_until(10.0);
     for seconds in [60, 30, 45, 20, 25] {
         world.delete(Some(seconds));
@@ -162,7 +162,7 @@ fn shortest_grace_period_wins() {
 #[test]
 fn shorter_grace_cuts_hooks_and_sidecar_wait() {
     let hooked = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
-    let mut world = World::with(pod(Always, vec![sidecar("s0")], vec![hooked]), &[("a0", stubborn())]);
+    let mut world = World::with(pod(Always, vec![sidecar("s0")], vec![hooked]), &[("a0", ignores_signal())]);
     world.run_until(10.0);
     world.delete(Some(600));
     world.run_until(20.0);
@@ -179,7 +179,7 @@ fn delete_shortens_stop_in_progress() {
     // First a pod whose apps have finished and whose sidecar has 30 s, then one that a probe is killing with its own
     // grace period.
     let spec = pod(Never, vec![sidecar("s0")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("a0", exits(5, 0)), ("s0", stubborn())]);
+    let mut world = World::with(spec, &[("a0", exits(5, 0)), ("s0", ignores_signal())]);
     world.run_until(10.0);
     world.delete(Some(3));
     world.run_until(60.0);
@@ -193,7 +193,7 @@ fn delete_shortens_stop_in_progress() {
     });
     let a0 = ContainerSpec { liveness_probe: liveness, ..container("a0") };
     let probes = vec![(ProbeKind::Liveness, secs(0), secs(1000), ProbeOutcome::Failure)];
-    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..stubborn() })]);
+    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..ignores_signal() })]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(60.0);
@@ -210,7 +210,7 @@ fn deletion_does_not_extend_probe_kill() {
     };
     let a0 = ContainerSpec { liveness_probe: Some(liveness), pre_stop: Some(Handler::Exec), ..container("a0") };
     let probes = vec![(ProbeKind::Liveness, secs(0), secs(1000), ProbeOutcome::Failure)];
-    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..stubborn() })]);
+    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", Script { probes, ..ignores_signal() })]);
     world.run_until(2.0);
     world.delete(Some(600));
     world.run_until(60.0);
@@ -224,16 +224,16 @@ fn deletion_does_not_extend_probe_kill() {
 fn forced_deletion_removes_object_then_kills() {
     for already_ending in [false, true] {
         let spec = pod(Always, vec![sidecar("s0")], vec![container("a0")]);
-        let mut world = World::with(spec, &[("a0", stubborn())]);
+        let mut world = World::with(spec, &[("a0", ignores_signal())]);
         world.run_until(10.0);
         if already_ending {
             world.delete(None);
             world.run_until(13.0);
         }
-        let before = world.orders.len();
+        let before = world.actions.len();
         world.delete(Some(0));
         let now = World::seconds(world.now);
-        assert!(matches!(world.orders[before].1, Action::Gone { .. }), "first the object disappears");
+        assert!(matches!(world.actions[before].1, Action::Gone { .. }), "first the object disappears");
         assert_eq!((world.kills("a0"), world.kills("s0")), (vec![now], vec![now]));
         assert_eq!(world.node.pods().count(), 0);
         assert_eq!(world.node.status(&world.uid), None);
@@ -249,7 +249,7 @@ fn forced_deletion_removes_object_then_kills() {
 // spec: TERM-06
 #[test]
 fn name_is_reusable_during_cleanup() {
-    let mut world = one(stubborn());
+    let mut world = single_container(ignores_signal());
     world.teardown_delay = secs(5);
     world.run_until(10.0);
     world.delete(Some(0));
@@ -266,7 +266,7 @@ fn name_is_reusable_during_cleanup() {
 
 #[test]
 fn pod_waits_for_predecessor_with_same_name() {
-    let mut world = one(stubborn());
+    let mut world = single_container(ignores_signal());
     world.run_until(10.0);
     world.delete(None);
     world.run_until(12.0);
@@ -329,15 +329,15 @@ fn in_all_states() -> Vec<(&'static str, World)> {
         let side = |name| ContainerSpec { startup_probe: Some(probe(Handler::Exec)), ..sidecar(name) };
         let never = vec![(ProbeKind::Startup, secs(12), secs(1000), ProbeOutcome::Failure)];
         let spec = pod(Always, vec![side("s0"), side("s1")], vec![container("a0")]);
-        World::with(spec, &[("s1", Script { probes: never, ..stubborn() })])
+        World::with(spec, &[("s1", Script { probes: never, ..ignores_signal() })])
     };
     let fails = |reason| Script { lives: vec![Life::StartFails(reason, "why")], ..Script::default() };
     let restarting = || {
-        let scripts = [("i0", exits(1, 0)), ("a0", lives(&[(14, 88)])), ("s0", stubborn()), ("a1", stubborn())];
+        let scripts = [("i0", exits(1, 0)), ("a0", lives(&[(14, 88)])), ("s0", ignores_signal()), ("a1", ignores_signal())];
         World::with(restart_all_pod(), &scripts)
     };
     let changed = || {
-        let mut world = one(stubborn());
+        let mut world = single_container(ignores_signal());
         world.run_until(10.0);
         let mut spec = plain();
         spec.containers[0].hash = 2;
@@ -347,20 +347,20 @@ fn in_all_states() -> Vec<(&'static str, World)> {
     vec![
         ("sandbox being set up", delayed(20, 0)),
         ("sandbox failed", delayed(0, 1000)),
-        ("image being pulled", one(Script { pull_delay: secs(100), ..Script::default() })),
-        ("image pull backing off", one(Script { image_failures: 1000, ..Script::default() })),
-        ("being started", one(Script { start_delay: secs(100), ..Script::default() })),
-        ("can't be created", one(fails("CreateContainerConfigError"))),
-        ("can't be run", one(fails("RunContainerError"))),
-        ("running", one(Script::default())),
-        ("running, ignores TERM", one(stubborn())),
-        ("in its back-off", one(exits(1, 1))),
-        ("init running", World::with(with_init(), &[("i0", stubborn())])),
+        ("image being pulled", single_container(Script { pull_delay: secs(100), ..Script::default() })),
+        ("image pull backing off", single_container(Script { image_failures: 1000, ..Script::default() })),
+        ("being started", single_container(Script { start_delay: secs(100), ..Script::default() })),
+        ("can't be created", single_container(fails("CreateContainerConfigError"))),
+        ("can't be run", single_container(fails("RunContainerError"))),
+        ("running", single_container(Script::default())),
+        ("running, ignores TERM", single_container(ignores_signal())),
+        ("in its back-off", single_container(exits(1, 1))),
+        ("init running", World::with(with_init(), &[("i0", ignores_signal())])),
         ("init in its back-off", World::with(with_init(), &[("i0", exits(1, 1))])),
         ("sidecars starting up", starting_sidecars()),
-        ("postStart hangs", World::with(pod(Always, vec![], vec![hanging_start]), &[("a0", stubborn())])),
-        ("preStop will hang", World::with(pod(Always, vec![], vec![hanging_stop]), &[("a0", stubborn())])),
-        ("killed by its liveness probe", liveness_killed(stubborn())),
+        ("postStart hangs", World::with(pod(Always, vec![], vec![hanging_start]), &[("a0", ignores_signal())])),
+        ("preStop will hang", World::with(pod(Always, vec![], vec![hanging_stop]), &[("a0", ignores_signal())])),
+        ("killed by its liveness probe", liveness_killed(ignores_signal())),
         ("restarted in place", restarting()),
         ("being replaced", changed()),
         ("waits for its name", blocked()),
@@ -460,21 +460,21 @@ fn deletion_cancels_post_start_and_stops_gracefully() {
 
 #[test]
 fn inputs_for_removed_pod_are_ignored() {
-    let mut world = one(Script::default());
+    let mut world = single_container(Script::default());
     world.run_until(5.0);
     world.delete(None);
     world.run_until(6.0);
     assert!(world.is_gone());
-    let before = (world.orders.len(), world.events.len());
+    let before = (world.actions.len(), world.events.len());
     world.delete(None);
     world.delete(Some(0));
     world.run_until(100.0);
-    assert_eq!((world.orders.len(), world.events.len()), before);
+    assert_eq!((world.actions.len(), world.events.len()), before);
 }
 
 #[test]
 fn final_status_is_published_before_removal() {
-    let mut world = one(Script::default());
+    let mut world = single_container(Script::default());
     world.teardown_delay = secs(3);
     world.run_until(5.0);
     world.delete(None);
@@ -485,22 +485,22 @@ fn final_status_is_published_before_removal() {
     assert_eq!(world.terminated("a0").exit_code, 143);
     let sandbox = world.condition("PodReadyToStartContainers");
     assert_eq!(sandbox.status, ConditionStatus::False, "the very last status can be read as well");
-    let (last, _) = world.orders.last().expect("there were actions");
+    let (last, _) = world.actions.last().expect("there were actions");
     assert_eq!(World::seconds(*last), 8.0);
-    assert!(matches!(world.orders.last(), Some((_, Action::Gone { .. }))), "and nothing comes after it");
+    assert!(matches!(world.actions.last(), Some((_, Action::Gone { .. }))), "and nothing comes after it");
 }
 
 // spec: TERM-06
 #[test]
 fn removed_pod_publishes_no_status() {
-    let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
-    let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", stubborn)]);
+    let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
+    let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", ignores_signal)]);
     world.run_until(5.0);
     world.delete(Some(0));
-    let shown = world.statuses.len();
+    let published = world.statuses.len();
     world.delete(Some(0));
     world.delete(None);
-    assert_eq!(world.statuses.len(), shown);
+    assert_eq!(world.statuses.len(), published);
     world.run_until(10.0);
     assert!(world.is_gone());
 }

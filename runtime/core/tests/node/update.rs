@@ -15,7 +15,7 @@ fn changed(mut spec: PodSpec, name: &str) -> PodSpec {
     spec
 }
 
-fn stubborn() -> Script {
+fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
 }
 
@@ -24,7 +24,7 @@ fn stubborn() -> Script {
 fn changed_container_restarts_alone_under_any_policy() {
     for policy in [Always, Never] {
         let spec = pod(policy, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
-        let mut world = World::with(spec.clone(), &[("a0", stubborn())]);
+        let mut world = World::with(spec.clone(), &[("a0", ignores_signal())]);
         world.run_until(10.0);
         world.apply("p", "u1", changed(spec, "a0"));
         world.run_until(100.0);
@@ -56,11 +56,11 @@ fn update_with_different_containers_is_ignored() {
     ] {
         let mut world = World::with(spec.clone(), &[]);
         world.run_until(10.0);
-        let before = world.orders.len();
+        let before = world.actions.len();
         world.apply("p", "u1", other);
         world.apply("another-name", "u1", changed(spec.clone(), "a0"));
         world.run_until(100.0);
-        assert_eq!(world.orders[before..], [], "nothing of it changed");
+        assert_eq!(world.actions[before..], [], "nothing of it changed");
         world.apply("p", "u1", ephemeral(changed(spec.clone(), "a0"), &["e0", "e1"]));
         world.run_until(110.0);
         assert_eq!((world.starts("e1"), world.starts("a0")[1..].len()), (vec![100.0], 1), "a valid update is applied");
@@ -111,10 +111,10 @@ fn identical_update_changes_nothing() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[]);
     world.run_until(10.0);
-    let before = (world.orders.len(), world.events.len(), world.statuses.len());
+    let before = (world.actions.len(), world.events.len(), world.statuses.len());
     world.apply("p", "u1", spec);
     world.run_until(100.0);
-    assert_eq!((world.orders.len(), world.events.len(), world.statuses.len()), before);
+    assert_eq!((world.actions.len(), world.events.len(), world.statuses.len()), before);
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn idle_pods_need_no_wake_up() {
 
 #[test]
 fn wake_ups_are_never_spurious() {
-    let stubborn = || Script { on_signal: OnSignal::Ignores, ..Script::default() };
+    let ignores_signal = || Script { on_signal: OnSignal::Ignores, ..Script::default() };
     let late = Probe { initial_delay_seconds: 7, period_seconds: 9, ..probe(Handler::Exec) };
     let probed = ContainerSpec {
         liveness_probe: Some(late.clone()),
@@ -39,7 +39,7 @@ fn wake_ups_are_never_spurious() {
             (ProbeKind::Readiness, secs(50), secs(9000), ProbeOutcome::Error),
         ],
         hooks: [(Hook::PreStop, (secs(4), Ok(())))].into(),
-        ..stubborn()
+        ..ignores_signal()
     };
     let fails = Life::StartFails("RunContainerError", "why");
     let images = Script { image_failures: 3, lives: vec![fails, Life::Forever], ..Script::default() };
@@ -49,7 +49,7 @@ fn wake_ups_are_never_spurious() {
         World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", exits(3, 1))]),
         World::with(pod(Always, vec![], vec![probed]), &[("a0", failing)]),
         World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", images.clone())]),
-        World::with(deadline, &[("a0", images), ("s0", stubborn())]),
+        World::with(deadline, &[("a0", images), ("s0", ignores_signal())]),
         World::with(
             pod(Never, vec![sidecar("s0")], vec![container("a0")]),
             &[("a0", exits(9, 1)), ("s0", exits(2, 1))],
@@ -68,8 +68,8 @@ fn wake_ups_are_never_spurious() {
 fn terminating_pod_drops_liveness_timer() {
     let late = Probe { initial_delay_seconds: 20, ..probe(Handler::Exec) };
     let a0 = ContainerSpec { liveness_probe: Some(late), ..container("a0") };
-    let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
-    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", stubborn)]);
+    let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
+    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", ignores_signal)]);
     world.run_until(5.0);
     assert_eq!(world.node.next_wake(), Some(Instant::from_secs(1020)));
     world.delete(Some(60));
@@ -110,7 +110,7 @@ fn work_due_with_a_probe_is_not_skipped() {
 fn late_probe_result_does_not_hide_overdue_work() {
     let mut world = probed_beside_crashing(1);
     world.run_until(11.0);
-    let instance = world.runs("a0", 0);
+    let instance = world.mark_running("a0", 0);
     // The node was not advanced at 12, when the back-off expired.
     world.now = Instant::from_secs(1015);
     let (kind, result, message) = (ProbeKind::Liveness, ProbeOutcome::Success, String::new());

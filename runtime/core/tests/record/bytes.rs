@@ -26,15 +26,15 @@ fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
     };
     let slow_hooks: BTreeMap<_, _> =
         [(Hook::PostStart, (secs(3), Ok(()))), (Hook::PreStop, (secs(5), Err("broken".into())))].into();
-    let stubborn = Script { hooks: slow_hooks, on_signal: OnSignal::Ignores, ..Script::default() };
-    let asks = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+    let ignores_signal = Script { hooks: slow_hooks, on_signal: OnSignal::Ignores, ..Script::default() };
+    let triggers_restart = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
     let ephemeral = PodSpec { ephemeral_containers: vec![container("e0")], ..with_inits() };
     [
         (
             pod(Always, vec![container("i0"), sidecar("s0")], vec![probed, container("a1")]),
-            vec![("i0", exits(4, 0)), ("a0", stubborn.clone()), ("s0", stubborn), ("a1", exits(3, 1))],
+            vec![("i0", exits(4, 0)), ("a0", ignores_signal.clone()), ("s0", ignores_signal), ("a1", exits(3, 1))],
         ),
-        (restart_all(), vec![("i0", exits(2, 0)), ("a0", asks)]),
+        (restart_all(), vec![("i0", exits(2, 0)), ("a0", triggers_restart)]),
         (ephemeral, vec![("i0", Script { image_failures: 2, ..exits(2, 1) })]),
         (PodSpec { active_deadline_seconds: Some(50), ..app(OnFailure) }, vec![("a0", exits(1, 1))]),
     ]
@@ -81,22 +81,22 @@ fn damaged(mut bytes: Vec<u8>, all: &[Damage]) -> Vec<u8> {
         // Keep the version byte, or the rest would not be decoded.
         let at = |at: usize| 1 + at % bytes.len();
         match damage {
-            Damage::Set(place, byte) => {
-                let place = at(place).min(bytes.len() - 1);
-                bytes[place] = byte;
+            Damage::Set(offset, byte) => {
+                let offset = at(offset).min(bytes.len() - 1);
+                bytes[offset] = byte;
             }
-            Damage::Flip(place, bit) => {
-                let place = at(place).min(bytes.len() - 1);
-                bytes[place] ^= 1 << bit;
+            Damage::Flip(offset, bit) => {
+                let offset = at(offset).min(bytes.len() - 1);
+                bytes[offset] ^= 1 << bit;
             }
-            Damage::Remove(place) => {
-                let place = at(place);
-                if place < bytes.len() {
-                    bytes.remove(place);
+            Damage::Remove(offset) => {
+                let offset = at(offset);
+                if offset < bytes.len() {
+                    bytes.remove(offset);
                 }
             }
-            Damage::Insert(place, byte) => bytes.insert(at(place), byte),
-            Damage::CutOff(place) => bytes.truncate(at(place)),
+            Damage::Insert(offset, byte) => bytes.insert(at(offset), byte),
+            Damage::CutOff(offset) => bytes.truncate(at(offset)),
         }
         if bytes.len() < 2 {
             break;
@@ -112,20 +112,20 @@ fn check(bytes: &[u8]) {
     let same = PodRecord::from_bytes(&again).expect("what was encoded is a record");
     assert_eq!(same.to_bytes(), again);
     for after in [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot] {
-        live_on(record.clone(), after);
+        resume(record.clone(), after);
     }
 }
 
 /// Restores the record, responds to all actions and advances time for a while, then deletes the pod.
-fn live_on(record: PodRecord, after: Interruption) {
+fn resume(record: PodRecord, after: Interruption) {
     let uid = record.uid().clone();
     let mut now = Instant::from_secs(1100);
     let mut node = Node::default();
     node.handle(now, Input::Restored { record: Box::new(record), after });
     for step in 0..60 {
-        let orders: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(10_000).collect();
-        assert!(orders.len() < 10_000, "endless actions");
-        for answer in orders.into_iter().filter_map(answer) {
+        let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(10_000).collect();
+        assert!(actions.len() < 10_000, "endless actions");
+        for answer in actions.into_iter().filter_map(response_to) {
             node.handle(now, answer);
         }
         if step == 40 {
@@ -137,9 +137,9 @@ fn live_on(record: PodRecord, after: Interruption) {
     }
 }
 
-fn answer(order: Action) -> Option<Input> {
+fn response_to(action: Action) -> Option<Input> {
     let message = String::new;
-    Some(match order {
+    Some(match action {
         Action::SetUp { pod, attempt } => Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] },
         Action::PullImage { instance } => Input::ImageReady { instance, image_id: "sha256:1".into(), pulled: None },
         Action::Start { instance } => {

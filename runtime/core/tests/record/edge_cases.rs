@@ -144,13 +144,13 @@ fn edge_24_terminal_pod_is_not_readmitted() {
             world.run_until(10.0);
             let before = world.status();
             assert_eq!(before.phase, phase);
-            let orders = world.orders.len();
+            let action_count = world.actions.len();
             world.interrupt(after, 5.0);
             world.run_for(100.0);
             // As usual, the driver reapplies the stored pod object.
             world.apply("p", "u1", spec);
             world.run_for(100.0);
-            assert_eq!(world.orders.len(), orders, "{:?}", &world.orders[orders..]);
+            assert_eq!(world.actions.len(), action_count, "{:?}", &world.actions[action_count..]);
             assert_eq!(world.status(), before);
         }
     }

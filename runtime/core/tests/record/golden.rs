@@ -32,24 +32,24 @@ const RESIZED: &[u8] = include_bytes!("version-1/resized.record");
 const WAITING: &[u8] = include_bytes!("version-1/waiting.record");
 
 /// Returns pods in intermediate states. The sample records of every format version are generated from these.
-fn in_the_midst() -> [(&'static str, World); 7] {
+fn sample_pods() -> [(&'static str, World); 7] {
     let mut init = World::with(with_inits(), &INITS());
     init.run_until(3.0);
 
     let mut crash_loop = World::with(app(Always), &[("a0", exits(1, 1))]);
     crash_loop.run_until(20.0);
 
-    let asks = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
-    let mut restart_all = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", asks)]);
+    let triggers_restart = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+    let mut restart_all = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", triggers_restart)]);
     restart_all.run_until(10.9);
-    restart_all.run_until_ordered(|action| matches!(action, Action::Kill { .. }));
+    restart_all.run_until_action(|action| matches!(action, Action::Kill { .. }));
 
-    let stubborn = Script {
+    let ignores_signal = Script {
         on_signal: OnSignal::Ignores,
         hooks: [(Hook::PreStop, (secs(5), Ok(())))].into(),
         ..Script::default()
     };
-    let mut ending = World::with(hooked(), &[("a0", stubborn)]);
+    let mut ending = World::with(hooked(), &[("a0", ignores_signal)]);
     ending.run_until(10.0);
     ending.delete(None);
     ending.run_until(16.0);
@@ -60,12 +60,12 @@ fn in_the_midst() -> [(&'static str, World); 7] {
     probed.run_until(67.0);
 
     let mut resized = World::empty(Default::default(), &[]);
-    resized.input(room("2"));
-    resized.apply("p", "u1", asking("600m"));
+    resized.input(node_with_cpu("2"));
+    resized.apply("p", "u1", requesting("600m"));
     resized.run_until(10.0);
-    resized.apply("p", "u1", asking("1200m"));
-    resized.apply("q", "u2", asking("600m"));
-    resized.apply("p", "u1", asking("1500m"));
+    resized.apply("p", "u1", requesting("1200m"));
+    resized.apply("q", "u2", requesting("600m"));
+    resized.apply("p", "u1", requesting("1500m"));
     resized.run_until(11.0);
 
     let mut waiting = World::with(with_everything(), &[]);
@@ -83,12 +83,12 @@ fn in_the_midst() -> [(&'static str, World); 7] {
 
 #[test]
 fn sample_pods_encode_in_current_version() {
-    let folder = std::env::var_os("HUSK_NEW_RECORDS").map(std::path::PathBuf::from);
-    for (name, world) in in_the_midst() {
+    let directory = std::env::var_os("HUSK_NEW_RECORDS").map(std::path::PathBuf::from);
+    for (name, world) in sample_pods() {
         let bytes = world.node.record(&world.uid).expect("a record").to_bytes();
         assert!(PodRecord::from_bytes(&bytes).is_ok(), "{name}");
-        if let Some(folder) = &folder {
-            std::fs::write(folder.join(name).with_extension("record"), bytes).expect("a writable directory");
+        if let Some(directory) = &directory {
+            std::fs::write(directory.join(name).with_extension("record"), bytes).expect("a writable directory");
         }
     }
 }
@@ -102,8 +102,8 @@ fn version_1_is_read_and_unknown_version_rejected() {
         let error = PodRecord::from_bytes(&unknown).expect_err("the version is unknown");
         assert_eq!(error, RecordError::Version(200));
         let message = error.to_string();
-        for says in ["format version 200", "reads version 1", "delete it to restart the pod from its object"] {
-            assert!(message.contains(says), "{message}");
+        for fragment in ["format version 200", "reads version 1", "delete it to restart the pod from its object"] {
+            assert!(message.contains(fragment), "{message}");
         }
     }
 }
@@ -115,8 +115,8 @@ fn resumes_during_init() {
         let mut world = World::from_record(INIT, after, &INITS());
         assert_eq!((world.now, world.phase()), (Instant::from_secs(1003), Phase::Pending));
         if after == Handover {
-            let i1 = world.runs("i1", 0);
-            world.will_end(i1, 2, Outcome::Code(0));
+            let i1 = world.mark_running("i1", 0);
+            world.schedule_exit(i1, 2, Outcome::Code(0));
         }
         world.run_until(20.0);
         let starts = ["i0", "i1", "a0"].map(|name| world.starts(name));
@@ -154,8 +154,8 @@ fn resumes_restart_all() {
     for after in ALL {
         let mut world = World::from_record(RESTART_ALL, after, &[("i0", exits(1, 0))]);
         if after == Handover {
-            let a1 = world.runs("a1", 0);
-            world.will_end(a1, 1, Outcome::Signal(9));
+            let a1 = world.mark_running("a1", 0);
+            world.schedule_exit(a1, 1, Outcome::Signal(9));
         }
         world.run_until(60.0);
         let starts = ["i0", "a0", "a1"].map(|name| world.starts(name).len());
@@ -170,13 +170,13 @@ fn resumes_restart_all() {
 #[test]
 fn resumes_termination() {
     for after in ALL {
-        let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
-        let mut world = World::from_record(ENDING, after, &[("a0", stubborn)]);
+        let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
+        let mut world = World::from_record(ENDING, after, &[("a0", ignores_signal)]);
         let deletion = world.node.deletion(&world.uid).expect("it is being deleted");
         assert_eq!((deletion.grace_seconds, deletion.timestamp), (30, Instant::from_secs(1040)));
         if after == Handover {
-            world.runs("a0", 0);
-            world.runs("s0", 0);
+            world.mark_running("a0", 0);
+            world.mark_running("s0", 0);
             world.run_until(39.0);
             assert!(!world.is_gone() && world.kills("a0").is_empty(), "its grace is not over");
             world.run_until(50.0);
@@ -217,7 +217,7 @@ fn resumes_deferred_resize() {
         world.run_until(12.0);
         assert_eq!(world.condition("PodResizePending").reason, "Deferred");
         assert_eq!(world.container("a0").allocated_resources, cpu("1200m"));
-        world.input(room("4"));
+        world.input(node_with_cpu("4"));
         world.run_until(13.0);
         assert_eq!(world.container("a0").allocated_resources, cpu("1500m"), "{after:?}");
         assert!(world.status().conditions.iter().all(|condition| condition.kind != "PodResizePending"));
@@ -232,7 +232,7 @@ fn every_spec_field_is_preserved() {
         assert_eq!(world.node.spec(&world.uid), Some(&with_everything()));
         assert_eq!(world.condition("PodScheduled").reason, "SchedulingGated");
         world.run_until(50.0);
-        assert!(world.orders.is_empty(), "{after:?}: {:?}", world.orders);
+        assert!(world.actions.is_empty(), "{after:?}: {:?}", world.actions);
         world.apply("p", "u1", PodSpec { placement: Placement::default(), ..with_everything() });
         world.run_until(60.0);
         assert_eq!(world.starts("i0"), [50.0], "{after:?}");
@@ -257,12 +257,12 @@ fn cpu(amount: &str) -> ResourceList {
     [("cpu".into(), Quantity::parse(amount).expect("an amount"))].into()
 }
 
-fn asking(amount: &str) -> PodSpec {
+fn requesting(amount: &str) -> PodSpec {
     let resources = Resources { requests: cpu(amount), ..Resources::default() };
     pod(Always, vec![], vec![ContainerSpec { resources, ..container("a0") }])
 }
 
-fn room(amount: &str) -> Input {
+fn node_with_cpu(amount: &str) -> Input {
     let state = husk_core::admission::NodeState { allocatable: Some(cpu(amount)), ..Default::default() };
     Input::NodeChanged { state: Box::new(state) }
 }

@@ -143,8 +143,8 @@ fn deletion_continues_without_starting_containers() {
         ..pod(Always, vec![sidecar("s0")], vec![container("a0")])
     };
     for after in BOTH {
-        let stubborn = || Script { on_signal: OnSignal::Ignores, ..Script::default() };
-        let mut world = World::with(spec.clone(), &[("a0", stubborn()), ("s0", stubborn())]);
+        let ignores_signal = || Script { on_signal: OnSignal::Ignores, ..Script::default() };
+        let mut world = World::with(spec.clone(), &[("a0", ignores_signal()), ("s0", ignores_signal())]);
         world.teardown_delay = secs(3);
         world.run_until(10.0);
         world.delete(None);
@@ -279,7 +279,7 @@ fn restart_all_survives_interruption() {
         let mut world = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", a0)]);
         // Interrupt as soon as the restart begins, before the exit of a1 is reported.
         world.run_until(10.9);
-        world.run_until_ordered(|action| matches!(action, husk_core::Action::Kill { .. }));
+        world.run_until_action(|action| matches!(action, husk_core::Action::Kill { .. }));
         assert_eq!(world.condition("AllContainersRestarting").status, ConditionStatus::True);
         world.interrupt(after, 5.0);
         world.run_for(100.0);

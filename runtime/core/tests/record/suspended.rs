@@ -13,7 +13,7 @@ use crate::world::{OnSignal, Script, World, container, exits, pod, secs, sidecar
 use crate::{BOTH, app};
 
 fn suspend(world: &mut World) {
-    world.without_heir();
+    world.without_replica();
     world.input(Input::Shutdown { grace: Duration::ZERO, critical: Duration::ZERO });
 }
 
@@ -78,8 +78,8 @@ fn suspension_stops_sidecars_last_and_keeps_init_results() {
 fn suspension_stops_critical_pods_last_within_limits() {
     let with_grace = |seconds| PodSpec { termination_grace_period_seconds: Some(seconds), ..app(Always) };
     let critical = PodSpec { priority: Some(SYSTEM_CRITICAL_PRIORITY), ..with_grace(5) };
-    let stubborn = Script { on_signal: OnSignal::Ignores, ..Script::default() };
-    let mut world = World::empty(NodeConfig::default(), &[("a0", stubborn)]);
+    let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
+    let mut world = World::empty(NodeConfig::default(), &[("a0", ignores_signal)]);
     world.apply("short", "u1", with_grace(40));
     world.apply("long", "u2", with_grace(3600));
     world.apply("critical", "u3", critical);
@@ -112,7 +112,7 @@ fn pods_terminated_by_shutdown_are_not_garbage_collected() {
         world.apply(uid, uid, app(Always));
     }
     world.run_until(1.0);
-    world.without_heir();
+    world.without_replica();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
     world.run_until(60.0);
     for uid in uids {

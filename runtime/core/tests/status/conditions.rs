@@ -13,7 +13,7 @@ const FALSE: ConditionStatus = ConditionStatus::False;
 
 impl World {
     /// Returns the status, reason and message of a condition.
-    fn says(&self, kind: &str) -> (ConditionStatus, &str, &str) {
+    fn condition_state(&self, kind: &str) -> (ConditionStatus, &str, &str) {
         let condition = self.condition(kind);
         (condition.status, &condition.reason, &condition.message)
     }
@@ -100,23 +100,23 @@ fn reasons_and_messages_match_upstream() {
     let mut world = World::new(Never, &[container("i"), sidecar("s")], &["a", "b"]);
     world.sync();
     let not_initialized = "containers with incomplete status: [i s]";
-    assert_eq!(world.says("Initialized"), (FALSE, "ContainersNotInitialized", not_initialized));
+    assert_eq!(world.condition_state("Initialized"), (FALSE, "ContainersNotInitialized", not_initialized));
     let unready = "containers with unready status: [s a b]";
-    assert_eq!(world.says("ContainersReady"), (FALSE, "ContainersNotReady", unready));
-    assert_eq!(world.says("Ready"), (FALSE, "ContainersNotReady", unready));
+    assert_eq!(world.condition_state("ContainersReady"), (FALSE, "ContainersNotReady", unready));
+    assert_eq!(world.condition_state("Ready"), (FALSE, "ContainersNotReady", unready));
 
     world.run("i");
     world.exit("i", 0, reasons::COMPLETED);
     ["s", "a", "b"].into_iter().for_each(|name| world.run(name));
     world.sync();
-    assert_eq!(world.says("Ready"), (TRUE, "", ""));
+    assert_eq!(world.condition_state("Ready"), (TRUE, "", ""));
 
     for (code, phase, reason) in [(0, Phase::Succeeded, "PodCompleted"), (1, Phase::Failed, "PodFailed")] {
         let mut world = World { terminal: true, ..world.clone() };
         ["s", "a", "b"].into_iter().for_each(|name| world.exit(name, code, reasons::ERROR));
         assert_eq!(world.sync().phase, phase);
-        assert_eq!(world.says("ContainersReady"), (FALSE, reason, ""));
-        assert_eq!(world.says("Ready"), (FALSE, reason, ""));
+        assert_eq!(world.condition_state("ContainersReady"), (FALSE, reason, ""));
+        assert_eq!(world.condition_state("Ready"), (FALSE, reason, ""));
     }
 }
 
@@ -128,16 +128,16 @@ fn readiness_gates_keep_ready_false() {
     world.run("a");
     world.status.conditions.push(custom("example.com/h", FALSE));
     world.sync();
-    assert_eq!(world.says("ContainersReady"), (TRUE, "", ""));
+    assert_eq!(world.condition_state("ContainersReady"), (TRUE, "", ""));
     let message = "corresponding condition of pod readiness gate \"example.com/g\" does not exist., \
                    the status of pod readiness gate \"example.com/h\" is not \"True\", but False";
-    assert_eq!(world.says("Ready"), (FALSE, "ReadinessGatesNotReady", message));
+    assert_eq!(world.condition_state("Ready"), (FALSE, "ReadinessGatesNotReady", message));
 
     world.status.conditions.retain(|c| c.kind != "example.com/h");
     world.status.conditions.extend([custom("example.com/g", TRUE), custom("example.com/h", TRUE)]);
     world.sync();
-    assert_eq!(world.says("Ready"), (TRUE, "", ""));
-    assert_eq!(world.says("example.com/g").0, TRUE, "others' conditions stay");
+    assert_eq!(world.condition_state("Ready"), (TRUE, "", ""));
+    assert_eq!(world.condition_state("example.com/g").0, TRUE, "others' conditions stay");
 }
 
 // spec: COND-08
@@ -146,20 +146,20 @@ fn initialized_depends_only_on_init_containers() {
     let mut plain = World::new(Always, &[], &["a"]);
     plain.runtime = RuntimeStatus::default();
     plain.sync();
-    assert_eq!(plain.says("Initialized"), (TRUE, "", ""));
-    assert_eq!(plain.says("PodReadyToStartContainers").0, FALSE);
+    assert_eq!(plain.condition_state("Initialized"), (TRUE, "", ""));
+    assert_eq!(plain.condition_state("PodReadyToStartContainers").0, FALSE);
 
     let mut world = World::new(Always, &[container("i"), container("j")], &["a"]);
     world.sync();
-    assert_eq!(world.says("Initialized").0, FALSE);
+    assert_eq!(world.condition_state("Initialized").0, FALSE);
     world.run("i");
     world.exit("i", 0, reasons::COMPLETED);
     world.sync();
-    assert_eq!(world.says("Initialized").2, "containers with incomplete status: [j]");
+    assert_eq!(world.condition_state("Initialized").2, "containers with incomplete status: [j]");
     world.run("j");
     world.exit("j", 0, reasons::COMPLETED);
     world.sync();
-    assert_eq!(world.says("Initialized"), (TRUE, "", ""));
+    assert_eq!(world.condition_state("Initialized"), (TRUE, "", ""));
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn pod_is_pending_and_apps_wait_during_init() {
     world.sync();
     assert_eq!(world.status.phase, Phase::Pending);
     assert_eq!(
-        world.says("Initialized"),
+        world.condition_state("Initialized"),
         (FALSE, "ContainersNotInitialized", "containers with incomplete status: [j]")
     );
     assert_eq!(world.waiting_reason("a"), "PodInitializing");
@@ -193,8 +193,8 @@ fn terminal_phase_and_reason_wait_for_containers() {
 
     world.status = merge(&running, failed, false, world.now);
     assert_eq!((world.status.phase, &*world.status.reason), (Phase::Failed, "Evicted"));
-    assert_eq!(world.says("DisruptionTarget").0, TRUE);
-    assert_eq!(world.says("Ready"), (FALSE, "PodFailed", ""));
+    assert_eq!(world.condition_state("DisruptionTarget").0, TRUE);
+    assert_eq!(world.condition_state("Ready"), (FALSE, "PodFailed", ""));
 }
 
 #[test]
@@ -210,15 +210,15 @@ fn restarting_condition_ignores_ephemeral_containers() {
     world.run("e");
     world.run("a");
     world.sync();
-    assert_eq!(world.says("AllContainersRestarting"), (FALSE, "", ""));
+    assert_eq!(world.condition_state("AllContainersRestarting"), (FALSE, "", ""));
     world.exit("a", 42, reasons::ERROR);
     world.sync();
     let message = "container exited with restart policy rule";
-    assert_eq!(world.says("AllContainersRestarting"), (TRUE, "RestartAllContainersStarted", message));
+    assert_eq!(world.condition_state("AllContainersRestarting"), (TRUE, "RestartAllContainersStarted", message));
 
     world.runtime.instances.retain(|i| i.name == "e");
     world.sync();
-    assert_eq!(world.says("AllContainersRestarting"), (FALSE, "", ""));
+    assert_eq!(world.condition_state("AllContainersRestarting"), (FALSE, "", ""));
     assert_eq!(world.waiting_reason("a"), "RestartingAllContainers");
     assert_eq!(world.container("a").restart_count, 1);
     // A second sync does not count the restart again.

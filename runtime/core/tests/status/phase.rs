@@ -54,7 +54,7 @@ fn product<T>(items: &[T]) -> impl Iterator<Item = (&T, &T, &T)> {
 fn pending_until_init_is_done_and_apps_exist() {
     let mut world = World::new(Always, &[container("i")], &["a", "b"]);
     assert_eq!(world.sync().phase, Phase::Pending, "nothing is there yet");
-    world.hold_back("i", reasons::ERR_IMAGE_PULL, "no such image");
+    world.fail_start("i", reasons::ERR_IMAGE_PULL, "no such image");
     assert_eq!(world.sync().phase, Phase::Pending, "the image is being fetched");
     world.start_failures.clear();
     world.run("i");
@@ -74,7 +74,7 @@ fn crash_loop_leaves_pod_running() {
         let mut world = World::new(policy, &[], &["a"]);
         world.run("a");
         world.exit("a", 1, reasons::ERROR);
-        world.hold_back("a", reasons::CRASH_LOOP_BACK_OFF, "back-off 10s");
+        world.fail_start("a", reasons::CRASH_LOOP_BACK_OFF, "back-off 10s");
         assert_eq!(world.sync().phase, Phase::Running);
         assert_eq!(world.waiting_reason("a"), "CrashLoopBackOff");
 

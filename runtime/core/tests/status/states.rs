@@ -12,7 +12,7 @@ use crate::world::{World, container};
 #[test]
 fn each_state_has_its_fields() {
     let mut world = World::new(Always, &[], &["a"]);
-    world.hold_back("a", reasons::CREATE_CONTAINER_CONFIG_ERROR, "configmap \"m\" not found");
+    world.fail_start("a", reasons::CREATE_CONTAINER_CONFIG_ERROR, "configmap \"m\" not found");
     world.sync();
     let reason = reasons::CREATE_CONTAINER_CONFIG_ERROR.into();
     let message = "configmap \"m\" not found".into();
@@ -66,7 +66,7 @@ fn waiting_container_reports_reason() {
         let mut world = World::new(Always, &[], &["a"]);
         world.run("a");
         world.exit("a", 1, reasons::ERROR);
-        world.hold_back("a", constant, "why");
+        world.fail_start("a", constant, "why");
         world.sync();
         assert_eq!(world.waiting_reason("a"), word);
         let last = world.container("a").last_state.as_ref().expect("how it ended before");
@@ -79,7 +79,7 @@ fn finished_container_ignores_stale_start_failure() {
     let mut world = World::new(Never, &[], &["a"]);
     world.run("a");
     world.exit("a", 1, reasons::ERROR);
-    world.hold_back("a", reasons::CRASH_LOOP_BACK_OFF, "stale");
+    world.fail_start("a", reasons::CRASH_LOOP_BACK_OFF, "stale");
     world.sync();
     assert!(matches!(world.container("a").state, ContainerState::Terminated(_)));
 }

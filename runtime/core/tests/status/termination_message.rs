@@ -30,12 +30,12 @@ fn invalid_utf8_is_replaced_and_truncated() {
 #[test]
 fn edge_25_log_tail_is_80_lines_or_2048_bytes() {
     let lines = |count: usize, width: usize| -> Vec<String> { (0..count).map(|n| format!("{n:0width$}\n")).collect() };
-    let of = |lines: &[String]| from_log(lines.iter().map(String::as_str));
-    assert_eq!(of(&lines(81, 5)), lines(81, 5)[1..].concat());
+    let message = |lines: &[String]| from_log(lines.iter().map(String::as_str));
+    assert_eq!(message(&lines(81, 5)), lines(81, 5)[1..].concat());
     let wide = lines(80, 50).concat();
-    assert_eq!(of(&lines(80, 50)), wide[wide.len() - 2048..]);
-    assert_eq!(of(&["\u{20ac}".repeat(1000)]), "\u{20ac}".repeat(682));
-    assert_eq!(of(&[]), "");
+    assert_eq!(message(&lines(80, 50)), wide[wide.len() - 2048..]);
+    assert_eq!(message(&["\u{20ac}".repeat(1000)]), "\u{20ac}".repeat(682));
+    assert_eq!(message(&[]), "");
 }
 
 // spec: STATE-06

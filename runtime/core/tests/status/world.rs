@@ -38,7 +38,7 @@ impl World {
 
     /// Adds a new instance of a container.
     pub(crate) fn instance(&mut self, name: &str, state: InstanceState) -> &mut Instance {
-        let count = self.runtime.of(name).count() as u32;
+        let count = self.runtime.instances_of(name).count() as u32;
         let instance = Instance {
             name: name.into(),
             id: format!("{name}-{count}"),
@@ -62,7 +62,7 @@ impl World {
         newest.reason = reason.into();
     }
 
-    pub(crate) fn hold_back(&mut self, name: &str, reason: &'static str, message: &str) {
+    pub(crate) fn fail_start(&mut self, name: &str, reason: &'static str, message: &str) {
         self.start_failures.push(StartFailure {
             container: name.into(),
             reason: reason.into(),

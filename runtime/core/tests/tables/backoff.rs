@@ -57,11 +57,11 @@ fn delays_match_table_at_any_start_time() {
 #[test]
 fn delays_never_exceed_node_maximum() {
     for max in 1..=300 {
-        let most = Some(Duration::from_secs(max));
+        let node_max = Some(Duration::from_secs(max));
         let expected = [0, 10, 20, 40, 80, 160, 320, 640].map(|delay: u64| delay.min(max));
-        assert_eq!(delays(BackoffConfig::standard(most), &[1; 8], Instant::ZERO), expected, "{max} s");
+        assert_eq!(delays(BackoffConfig::standard(node_max), &[1; 8], Instant::ZERO), expected, "{max} s");
         // The node's maximum also overrides the 60 s of the reduced mode.
         let expected = [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512].map(|delay: u64| delay.min(max));
-        assert_eq!(delays(BackoffConfig::reduced(most), &[1; 11], Instant::ZERO), expected, "{max} s, reduced");
+        assert_eq!(delays(BackoffConfig::reduced(node_max), &[1; 11], Instant::ZERO), expected, "{max} s, reduced");
     }
 }

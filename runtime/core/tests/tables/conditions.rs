@@ -15,7 +15,7 @@ const PHASES: [Phase; 5] = [Phase::Pending, Phase::Running, Phase::Succeeded, Ph
 const KNOWN: [Option<bool>; 3] = [None, Some(false), Some(true)];
 
 /// The status, reason and message of a condition.
-type Says = (bool, &'static str, String);
+type Summary = (bool, &'static str, String);
 
 fn says(condition: &Condition) -> (bool, &str, String) {
     (condition.status == ConditionStatus::True, &condition.reason, condition.message.clone())
@@ -27,9 +27,9 @@ fn list(what: &str, names: &[&str]) -> Option<String> {
 }
 
 /// Returns the message about containers that have no status or do not satisfy the condition.
-fn complaint(containers: &[(&'static str, Option<bool>)], lacking: &str) -> Option<String> {
-    let those = |known| containers.iter().filter(|(_, is)| *is == known).map(|(name, _)| *name).collect::<Vec<_>>();
-    let both = [list("unknown", &those(None)), list(lacking, &those(Some(false)))];
+fn failure_message(containers: &[(&'static str, Option<bool>)], lacking: &str) -> Option<String> {
+    let names_with = |known| containers.iter().filter(|(_, is)| *is == known).map(|(name, _)| *name).collect::<Vec<_>>();
+    let both = [list("unknown", &names_with(None)), list(lacking, &names_with(Some(false)))];
     let both: Vec<String> = both.into_iter().flatten().collect();
     (!both.is_empty()).then(|| both.join(", "))
 }
@@ -40,9 +40,9 @@ fn status(name: &str, fine: bool) -> ContainerStatus {
 
 /// Returns the expected `ContainersReady`: True if all app containers and sidecars are ready (SIDE-03), and always
 /// False in a terminal phase.
-fn containers_ready_says(phase: Phase, all: &[(&'static str, Option<bool>)]) -> Says {
+fn expected_containers_ready(phase: Phase, all: &[(&'static str, Option<bool>)]) -> Summary {
     let nothing_unknown = all.iter().all(|(_, known)| known.is_some());
-    match (phase, complaint(all, "unready")) {
+    match (phase, failure_message(all, "unready")) {
         (Phase::Failed, _) => (false, "PodFailed", String::new()),
         (Phase::Succeeded, _) if nothing_unknown => (false, "PodCompleted", String::new()),
         (_, None) => (true, "", String::new()),
@@ -69,7 +69,7 @@ fn containers_ready_covers_apps_and_sidecars_only() {
             let statuses = Some(Statuses { init: &init, app: &app });
             let input = ConditionInput { spec: &spec, generation: 3, phase, statuses, old: &old };
             let condition = containers_ready(input);
-            let expected = containers_ready_says(phase, &[("s", *s), ("a", *a), ("b", *b)]);
+            let expected = expected_containers_ready(phase, &[("s", *s), ("a", *a), ("b", *b)]);
             assert_eq!(says(&condition), expected, "{phase:?} {i:?} {s:?} {a:?} {b:?}");
             assert_eq!((&*condition.kind, condition.observed_generation), ("ContainersReady", 3));
         }
@@ -116,15 +116,15 @@ fn ready_needs_ready_containers_and_all_gates() {
         };
         let present: Vec<_> = [("g/x", x.0), ("g/y", y.0)].iter().filter_map(|(k, s)| Some(custom(k, (*s)?))).collect();
         let containers = containers_ready(input);
-        let complaints: Vec<_> = [("x", x.1), ("y", y.1)]
+        let failures: Vec<_> = [("x", x.1), ("y", y.1)]
             .iter()
-            .filter_map(|(name, says)| Some(says.as_ref()?.replace("NAME", name)))
+            .filter_map(|(name, template)| Some(template.as_ref()?.replace("NAME", name)))
             .collect();
         let expected = match says(&containers) {
             // `Ready` repeats the reason and message of `ContainersReady`.
             (false, reason, message) => (false, reason.to_owned(), message),
-            _ if complaints.is_empty() => (true, String::new(), String::new()),
-            _ => (false, "ReadinessGatesNotReady".to_owned(), complaints.join(", ")),
+            _ if failures.is_empty() => (true, String::new(), String::new()),
+            _ => (false, "ReadinessGatesNotReady".to_owned(), failures.join(", ")),
         };
         let ready = ready(input, &containers, &present);
         let (holds, reason, message) = says(&ready);
@@ -156,8 +156,8 @@ fn initialized_follows_init_containers_until_app_starts() {
     {
         let known = [("i", i), ("s", s), ("j", j)];
         // A sidecar is done when it has started, ready or not.
-        let of = |(name, fine): (&str, bool)| ContainerStatus { ready: fine && name != "s", ..status(name, fine) };
-        let init: Vec<_> = known.iter().filter_map(|(name, known)| Some(of((name, (*known)?)))).collect();
+        let to_status = |(name, fine): (&str, bool)| ContainerStatus { ready: fine && name != "s", ..status(name, fine) };
+        let init: Vec<_> = known.iter().filter_map(|(name, known)| Some(to_status((name, (*known)?)))).collect();
         let app = [ContainerStatus { name: "a".into(), state, ..ContainerStatus::default() }];
         for (phase, was) in PHASES.iter().flat_map(|phase| [false, true].map(|was| (*phase, was))) {
             let mut old = PodStatus::default();
@@ -171,7 +171,7 @@ fn initialized_follows_init_containers_until_app_starts() {
             });
             let statuses = Some(Statuses { init: &init, app: &app });
             let input = ConditionInput { spec: &spec, generation: 1, phase, statuses, old: &old };
-            let expected = match complaint(&known, "incomplete") {
+            let expected = match failure_message(&known, "incomplete") {
                 _ if phase == Phase::Succeeded && known.iter().all(|(_, known)| known.is_some()) => {
                     (true, "PodCompleted", String::new())
                 }
@@ -201,12 +201,12 @@ fn unknown_statuses_are_initialized_only_without_init() {
 /// Returns the expected `PodReadyToStartContainers`. "Pod conditions": the pod sandbox has been created and networking
 /// configured. "Deciding what to do", 1: only the newest sandbox counts, and only if no other is ready. With
 /// `hostNetwork` it needs no address.
-fn can_take_containers(sandboxes: &[Sandbox], host_network: bool) -> bool {
+fn has_usable_sandbox(sandboxes: &[Sandbox], host_network: bool) -> bool {
     let ready = sandboxes.iter().filter(|sandbox| sandbox.ready).count();
-    let newest_will_do = sandboxes
+    let newest_is_usable = sandboxes
         .first()
         .is_some_and(|newest| newest.ready && newest.host_network == host_network && (host_network || newest.has_ip));
-    ready == 1 && newest_will_do
+    ready == 1 && newest_is_usable
 }
 
 // spec: COND-01
@@ -229,7 +229,7 @@ fn ready_to_start_containers_follows_newest_sandbox() {
             let old = PodStatus::default();
             let input = ConditionInput { spec: &spec, generation: 3, phase, statuses: None, old: &old };
             let condition = ready_to_start_containers(input, &runtime);
-            let expected = (can_take_containers(&sandboxes, host_network), "", String::new());
+            let expected = (has_usable_sandbox(&sandboxes, host_network), "", String::new());
             assert_eq!(says(&condition), expected, "{sandboxes:?}, hostNetwork {host_network}");
         }
     }

@@ -31,7 +31,7 @@ fn candidate<T>(pod: T, (priority, usage, request): Pod) -> Candidate<T> {
 fn ranking_matches_table_for_any_input_order() {
     for (table, pressure) in MEMORY.iter().flat_map(|table| [(table, Pressure::Memory), (table, Pressure::Disk)]) {
         for order in permutations(table.len()) {
-            let mut pods: Vec<_> = order.iter().map(|&place| candidate(place, table[place])).collect();
+            let mut pods: Vec<_> = order.iter().map(|&index| candidate(index, table[index])).collect();
             rank(&mut pods, pressure);
             let ranked: Vec<_> = pods.into_iter().map(|candidate| candidate.pod).collect();
             assert_eq!(ranked, (0..table.len()).collect::<Vec<_>>(), "{table:?} came as {order:?}");
@@ -40,13 +40,13 @@ fn ranking_matches_table_for_any_input_order() {
 }
 
 /// A pod whose usage may be unknown: priority, usage, request.
-type Known = (i32, Option<i64>, i64);
+type SampledPod = (i32, Option<i64>, i64);
 
 // spec: RES-09
 #[test]
 fn every_pair_is_ranked_by_documented_criteria() {
     let usages = [None, Some(0), Some(1), Some(10), Some(11)];
-    let all: Vec<Known> = [-1, 0, 7]
+    let all: Vec<SampledPod> = [-1, 0, 7]
         .into_iter()
         .flat_map(|priority| {
             usages.into_iter().flat_map(move |usage| [0, 1, 10, 11].map(|request| (priority, usage, request)))
@@ -55,7 +55,7 @@ fn every_pair_is_ranked_by_documented_criteria() {
     for pressure in [Pressure::Memory, Pressure::Disk, Pressure::Pid] {
         let goes_before = if pressure == Pressure::Pid { goes_before_for_processes } else { goes_before };
         for (a, b) in all.iter().flat_map(|a| all.iter().map(move |b| (*a, *b))) {
-            let one = |name, (priority, usage, request): Known| Candidate {
+            let one = |name, (priority, usage, request): SampledPod| Candidate {
                 usage: usage.map(|usage| Quantity::new(usage, Notation::Binary)),
                 ..candidate(name, (priority, 0, request))
             };
@@ -69,8 +69,8 @@ fn every_pair_is_ranked_by_documented_criteria() {
 
 /// Applies the three criteria of "Pod selection for kubelet eviction". Pods without usage metrics go first (upstream's
 /// recorded vectors, family `eviction_rank`), ordered by priority.
-fn goes_before(one: Known, other: Known) -> bool {
-    let excess = |(_, usage, request): Known| usage.map(|usage| usage - request);
+fn goes_before(one: SampledPod, other: SampledPod) -> bool {
+    let excess = |(_, usage, request): SampledPod| usage.map(|usage| usage - request);
     match (excess(one), excess(other)) {
         (None, None) => one.0 < other.0,
         (None, Some(_)) => true,
@@ -83,7 +83,7 @@ fn goes_before(one: Known, other: Known) -> bool {
 
 /// Applies the same section to PIDs: "inodes and PIDs have no requests", so priority decides, then usage, with unknown
 /// usage first.
-fn goes_before_for_processes(one: Known, other: Known) -> bool {
+fn goes_before_for_processes(one: SampledPod, other: SampledPod) -> bool {
     if one.0 != other.0 {
         return one.0 < other.0;
     }

@@ -4,7 +4,7 @@ use husk_core::grace::{container_grace_seconds, pod_grace, stop_timeout_seconds}
 use husk_core::runtime::StopReason;
 use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe};
 
-use super::{holds, rows};
+use super::{cell_matches, rows};
 
 /// From "Probe-level terminationGracePeriodSeconds" and "Stopping a container, in order", 1 and 3: the deletion's grace
 /// period applies, or else the spec's. A liveness or startup kill uses that probe's own, and an override (eviction)
@@ -67,7 +67,7 @@ fn container_grace_matches_rules_for_all_inputs() {
     let rules = rows(RULES);
     let word = |amount: Option<i64>| if amount.is_some() { "set" } else { "-" };
     let quadruples = amounts.map(|a| amounts.map(|b| amounts.map(|c| amounts.map(|d| (a, b, c, d)))));
-    for (instead, deletion, own, pod) in quadruples.as_flattened().as_flattened().as_flattened() {
+    for (override_seconds, deletion, own, pod) in quadruples.as_flattened().as_flattened().as_flattened() {
         for reason in STOPS {
             // Set the value first on the liveness probe, then on the startup probe.
             for (liveness, startup) in [(*own, Some(77)), (Some(77), *own)] {
@@ -76,13 +76,13 @@ fn container_grace_matches_rules_for_all_inputs() {
                     Some(StopReason::StartupProbe) => startup,
                     _ => None,
                 };
-                let words = [word(*instead), word(*deletion), word(applies), word(*pod)];
+                let words = [word(*override_seconds), word(*deletion), word(applies), word(*pod)];
                 let (cells, line) = rules
                     .iter()
-                    .find(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| holds(cell, word)))
+                    .find(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| cell_matches(cell, word)))
                     .expect("a row for each case");
                 let expected = match cells[4] {
-                    "override" => *instead,
+                    "override" => *override_seconds,
                     "deletion" => *deletion,
                     "probe" => applies,
                     "pod" => *pod,
@@ -90,7 +90,7 @@ fn container_grace_matches_rules_for_all_inputs() {
                 };
                 let spec = PodSpec { termination_grace_period_seconds: *pod, ..PodSpec::default() };
                 let container = container_with(liveness, startup);
-                let grace = container_grace_seconds(&spec, &container, *deletion, reason, *instead);
+                let grace = container_grace_seconds(&spec, &container, *deletion, reason, *override_seconds);
                 assert_eq!(Some(grace), expected, "{line}: {reason:?} {liveness:?} {startup:?}");
             }
         }
@@ -162,15 +162,15 @@ fn pod_grace_matches_table() {
 #[test]
 fn grace_in_effect_never_grows() {
     let some = [None, Some(0), Some(1), Some(2), Some(29), Some(30), Some(31), Some(3600)];
-    let all = some.map(|deletion| some.map(|asked| some.map(|spec| (deletion, asked, spec))));
+    let all = some.map(|deletion| some.map(|requested| some.map(|spec| (deletion, requested, spec))));
     for in_force in 1..=31 {
-        for (deletion, asked, spec) in all.as_flattened().as_flattened() {
+        for (deletion, requested, spec) in all.as_flattened().as_flattened() {
             // As upstream, a deletion with 0 counts as unset if there is another request (family effective_grace).
-            if *deletion == Some(0) && asked.is_some() {
+            if *deletion == Some(0) && requested.is_some() {
                 continue;
             }
-            let grace = pod_grace(Some(in_force), *deletion, *asked, *spec).seconds;
-            assert!((1..=in_force).contains(&grace), "{in_force}, {deletion:?}, {asked:?}, {spec:?}: {grace}");
+            let grace = pod_grace(Some(in_force), *deletion, *requested, *spec).seconds;
+            assert!((1..=in_force).contains(&grace), "{in_force}, {deletion:?}, {requested:?}, {spec:?}: {grace}");
         }
     }
 }

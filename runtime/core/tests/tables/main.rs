@@ -33,6 +33,6 @@ fn rows(table: &'static str) -> Vec<(Vec<&'static str>, &'static str)> {
 }
 
 /// Returns true if a cell matches `word`. `*` matches anything, and `a b` matches either.
-fn holds(cell: &str, word: &str) -> bool {
+fn cell_matches(cell: &str, word: &str) -> bool {
     cell == "*" || cell.split(' ').any(|one| one == word)
 }

@@ -19,7 +19,7 @@ enum Is {
     /// Exited with this code.
     Ended(i32),
     /// Exited with this code and waiting to restart.
-    Again(i32),
+    Restarting(i32),
 }
 
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ struct Case {
 
 impl Case {
     /// Returns true if a container with policy `own` restarts after this exit code ("Container restart policy").
-    fn again(&self, own: Option<RestartPolicy>, code: i32) -> bool {
+    fn restarts_after(&self, own: Option<RestartPolicy>, code: i32) -> bool {
         match own.unwrap_or(self.policy) {
             RestartPolicy::Always => true,
             RestartPolicy::OnFailure => code != 0,
@@ -48,62 +48,62 @@ impl Case {
     }
 
     fn initialized(&self) -> bool {
-        self.init.iter().all(|(_, is)| matches!(is, Is::Ended(0)))
+        self.init.iter().all(|(_, stage)| matches!(stage, Is::Ended(0)))
     }
 
     /// Returns true if any app container has been started.
-    fn apps_begun(&self) -> bool {
-        self.apps.iter().any(|(_, is)| *is != Is::Waiting)
+    fn apps_started(&self) -> bool {
+        self.apps.iter().any(|(_, stage)| *stage != Is::Waiting)
     }
 
     /// Returns true if the case is reachable. "Init containers": each runs to success in order, then the app containers
     /// start. "Sidecar containers": the next container starts once the sidecar has started. Only a container that
     /// restarts can be waiting to restart.
     fn possible(&self) -> bool {
-        let up = matches!(self.sidecar, None | Some(Is::Running | Is::Ended(_) | Is::Again(_)));
-        let init_begun = self.init.iter().any(|(_, is)| *is != Is::Waiting);
+        let up = matches!(self.sidecar, None | Some(Is::Running | Is::Ended(_) | Is::Restarting(_)));
+        let init_started = self.init.iter().any(|(_, stage)| *stage != Is::Waiting);
         let in_order = self.init.windows(2).all(|pair| matches!(pair[0].1, Is::Ended(0)) || pair[1].1 == Is::Waiting);
         let sidecar_in_turn = self
             .sidecar
-            .is_none_or(|is| is == Is::Waiting || if self.sidecar_first { true } else { self.initialized() });
+            .is_none_or(|stage| stage == Is::Waiting || if self.sidecar_first { true } else { self.initialized() });
         // An init container never restarts after exit code 0, and a container that does not restart is never waiting
         // to.
-        let init_waits = |(own, is): &(Option<RestartPolicy>, Is)| match is {
-            Is::Again(code) => *code != 0 && self.again(*own, *code),
+        let init_waits = |(own, stage): &(Option<RestartPolicy>, Is)| match stage {
+            Is::Restarting(code) => *code != 0 && self.restarts_after(*own, *code),
             _ => true,
         };
-        let app_waits = |(own, is): &(Option<RestartPolicy>, Is)| match is {
-            Is::Again(code) => self.again(*own, *code),
+        let app_waits = |(own, stage): &(Option<RestartPolicy>, Is)| match stage {
+            Is::Restarting(code) => self.restarts_after(*own, *code),
             _ => true,
         };
         in_order
             && sidecar_in_turn
             && self.init.iter().all(init_waits)
             && self.apps.iter().all(app_waits)
-            && (!init_begun || !self.sidecar_first || up)
-            && (!self.apps_begun() || (self.initialized() && self.sidecar != Some(Is::Waiting)))
+            && (!init_started || !self.sidecar_first || up)
+            && (!self.apps_started() || (self.initialized() && self.sidecar != Some(Is::Waiting)))
     }
 
     /// Returns the documented phase. The rules are in order of precedence.
     fn expected(&self) -> Phase {
         // "Init containers": if the policy is Never and an init container fails, the whole pod has failed. PHASE-07.
-        if self.init.iter().any(|(own, is)| matches!(is, Is::Ended(code) if *code != 0 && !self.again(*own, *code))) {
+        if self.init.iter().any(|(own, stage)| matches!(stage, Is::Ended(code) if *code != 0 && !self.restarts_after(*own, *code))) {
             return Phase::Failed;
         }
         // "Pod phase", Pending: one or more containers were not made ready to run. INIT-04: until all init containers succeeded.
-        let sidecar_first_time = self.sidecar == Some(Is::Starting) && !self.apps_begun();
-        let waits = self.sidecar == Some(Is::Waiting) || self.apps.iter().any(|(_, is)| *is == Is::Waiting);
+        let sidecar_first_time = self.sidecar == Some(Is::Starting) && !self.apps_started();
+        let waits = self.sidecar == Some(Is::Waiting) || self.apps.iter().any(|(_, stage)| *stage == Is::Waiting);
         if !self.initialized() || sidecar_first_time || waits {
             return Phase::Pending;
         }
         // Running: at least one container runs. PHASE-07: a started sidecar counts. PHASE-08: nothing terminal while one runs.
-        let runs = |is: Is| matches!(is, Is::Running | Is::Starting);
-        if self.apps.iter().any(|(_, is)| runs(*is)) || self.sidecar.is_some_and(runs) {
+        let runs = |stage: Is| matches!(stage, Is::Running | Is::Starting);
+        if self.apps.iter().any(|(_, stage)| runs(*stage)) || self.sidecar.is_some_and(runs) {
             return Phase::Running;
         }
         // Running: … or is in the process of restarting. This does not apply to a terminal pod.
-        let restarts = |(own, is): &(Option<RestartPolicy>, Is)| match is {
-            Is::Ended(code) | Is::Again(code) => self.again(*own, *code),
+        let restarts = |(own, stage): &(Option<RestartPolicy>, Is)| match stage {
+            Is::Ended(code) | Is::Restarting(code) => self.restarts_after(*own, *code),
             _ => false,
         };
         // Deletion does not finish a static pod, which exists as long as its file does (PHASE-09; family `phase`,
@@ -114,20 +114,20 @@ impl Case {
         // Succeeded: all terminated in success and none will restart. Failed: all terminated, at least one in failure.
         // A container that was waiting to restart when the pod terminated does not count as a success (upstream's
         // recorded vectors, family `phase`).
-        let well = self.apps.iter().all(|(_, is)| matches!(is, Is::Ended(0)));
-        if well { Phase::Succeeded } else { Phase::Failed }
+        let all_succeeded = self.apps.iter().all(|(_, stage)| matches!(stage, Is::Ended(0)));
+        if all_succeeded { Phase::Succeeded } else { Phase::Failed }
     }
 
-    fn answer(&self) -> Phase {
-        let named = |(index, (own, is)): (usize, &(Option<RestartPolicy>, Is)), letter: &str| {
+    fn actual(&self) -> Phase {
+        let named = |(index, (own, stage)): (usize, &(Option<RestartPolicy>, Is)), letter: &str| {
             let name = format!("{letter}{index}");
-            (container(&name, *own), status(&name, *is))
+            (container(&name, *own), status(&name, *stage))
         };
         let init = self.init.iter().enumerate().map(|one| named(one, "i"));
         let mut init: Vec<(ContainerSpec, ContainerStatus)> = init.collect();
-        if let Some(is) = self.sidecar {
+        if let Some(stage) = self.sidecar {
             let place = if self.sidecar_first { 0 } else { init.len() };
-            init.insert(place, (sidecar("s"), status("s", is)));
+            init.insert(place, (sidecar("s"), status("s", stage)));
         }
         let (init_containers, init): (_, Vec<_>) = init.into_iter().unzip();
         let (containers, app): (_, Vec<_>) = self.apps.iter().enumerate().map(|one| named(one, "a")).unzip();
@@ -137,28 +137,28 @@ impl Case {
             statuses: Statuses { init: &init, app: &app },
             is_static: self.is_static,
             terminal: self.over,
-            initialized: self.apps_begun(),
+            initialized: self.apps_started(),
         })
     }
 }
 
-fn status(name: &str, is: Is) -> ContainerStatus {
+fn status(name: &str, stage: Is) -> ContainerStatus {
     let end = |code| Terminated { exit_code: code, ..Terminated::default() };
-    let (state, last_state) = match is {
+    let (state, last_state) = match stage {
         Is::Waiting => (ContainerState::default(), None),
         Is::Starting | Is::Running => (ContainerState::Running { started_at: Instant::ZERO }, None),
         Is::Ended(code) => (ContainerState::Terminated(end(code)), None),
-        Is::Again(code) => (ContainerState::default(), Some(end(code))),
+        Is::Restarting(code) => (ContainerState::default(), Some(end(code))),
     };
-    ContainerStatus { name: name.into(), state, last_state, started: is == Is::Running, ..ContainerStatus::default() }
+    ContainerStatus { name: name.into(), state, last_state, started: stage == Is::Running, ..ContainerStatus::default() }
 }
 
-const STATES: [Is; 6] = [Is::Waiting, Is::Running, Is::Ended(0), Is::Ended(1), Is::Again(0), Is::Again(1)];
+const STATES: [Is; 6] = [Is::Waiting, Is::Running, Is::Ended(0), Is::Ended(1), Is::Restarting(0), Is::Restarting(1)];
 
 /// Returns the candidate cases.
 fn cases() -> impl Iterator<Item = Case> {
     let with =
-        |own: &[Option<RestartPolicy>]| -> Vec<_> { own.iter().flat_map(|own| STATES.map(|is| (*own, is))).collect() };
+        |own: &[Option<RestartPolicy>]| -> Vec<_> { own.iter().flat_map(|own| STATES.map(|stage| (*own, stage))).collect() };
     let init_one = with(&[None, Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)]);
     let app_one =
         with(&[None, Some(RestartPolicy::Always), Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)]);
@@ -180,11 +180,11 @@ fn cases() -> impl Iterator<Item = Case> {
         })
     });
     frames.flat_map(move |(policy, init, sidecar, sidecar_first)| {
-        let nobody = Case { policy, init, sidecar, sidecar_first, apps: vec![], over: false, is_static: false };
+        let without_apps = Case { policy, init, sidecar, sidecar_first, apps: vec![], over: false, is_static: false };
         // Most combinations are unreachable regardless of the apps, so skip them early.
-        let apps = if nobody.possible() { apps.clone() } else { vec![] };
+        let apps = if without_apps.possible() { apps.clone() } else { vec![] };
         apps.into_iter().flat_map(move |apps| {
-            let case = Case { apps, ..nobody.clone() };
+            let case = Case { apps, ..without_apps.clone() };
             [(false, false), (true, false), (false, true), (true, true)].map(|(over, is_static)| Case {
                 over,
                 is_static,
@@ -200,7 +200,7 @@ fn phase_matches_documentation_for_all_small_pods() {
     let mut seen = std::collections::BTreeMap::new();
     for case in cases().filter(Case::possible) {
         let expected = case.expected();
-        assert_eq!(case.answer(), expected, "{case:#?}");
+        assert_eq!(case.actual(), expected, "{case:#?}");
         *seen.entry(expected.as_str()).or_insert(0) += 1;
     }
     let total: usize = seen.values().sum();

@@ -6,7 +6,7 @@ use husk_core::spec::{ContainerSpec, PodSpec, Resources};
 
 /// The possible request and limit for one resource of a container or pod. Amounts are compared by value, not by
 /// spelling.
-const SAYS: [(Option<&str>, Option<&str>); 7] = [
+const SETTINGS: [(Option<&str>, Option<&str>); 7] = [
     (None, None),
     (Some("0"), Some("0")),
     (Some("1"), None),
@@ -17,11 +17,11 @@ const SAYS: [(Option<&str>, Option<&str>); 7] = [
 ];
 
 /// The settings for CPU and memory, as indexes into the table above.
-type Says = (usize, usize);
+type Settings = (usize, usize);
 
 /// Returns the class by the per-container criteria of "Pod QoS classes".
-fn expected(containers: &[Says]) -> QosClass {
-    let all = || containers.iter().flat_map(|(cpu, memory)| [SAYS[*cpu], SAYS[*memory]]);
+fn expected(containers: &[Settings]) -> QosClass {
+    let all = || containers.iter().flat_map(|(cpu, memory)| [SETTINGS[*cpu], SETTINGS[*memory]]);
     let positive = |amount: Option<&str>| amount.is_some_and(|amount| amount != "0");
     // "… must have a limit and a request, both greater than zero", "… the limit must equal the request"
     if all().all(|(request, limit)| positive(request) && positive(limit) && millis(request) == millis(limit)) {
@@ -42,9 +42,9 @@ fn millis(amount: Option<&str>) -> i64 {
     }
 }
 
-fn resources((cpu, memory): Says) -> Resources {
+fn resources((cpu, memory): Settings) -> Resources {
     let mut resources = Resources::default();
-    for (name, (request, limit)) in [("cpu", SAYS[cpu]), ("memory", SAYS[memory])] {
+    for (name, (request, limit)) in [("cpu", SETTINGS[cpu]), ("memory", SETTINGS[memory])] {
         for (list, amount) in [(&mut resources.requests, request), (&mut resources.limits, limit)] {
             list.extend(amount.map(|amount| (name.to_owned(), Quantity::parse(amount).unwrap())));
         }
@@ -52,12 +52,12 @@ fn resources((cpu, memory): Says) -> Resources {
     resources
 }
 
-fn container(says: Says) -> ContainerSpec {
+fn container(says: Settings) -> ContainerSpec {
     ContainerSpec { resources: resources(says), ..ContainerSpec::default() }
 }
 
-fn every() -> Vec<Says> {
-    (0..SAYS.len()).flat_map(|cpu| (0..SAYS.len()).map(move |memory| (cpu, memory))).collect()
+fn every() -> Vec<Settings> {
+    (0..SETTINGS.len()).flat_map(|cpu| (0..SETTINGS.len()).map(move |memory| (cpu, memory))).collect()
 }
 
 // spec: RES-07
@@ -76,18 +76,18 @@ fn class_of_two_init_or_app_containers() {
         let apps = PodSpec { containers: vec![container(a), container(b)], ..PodSpec::default() };
         let init =
             PodSpec { init_containers: vec![container(a)], containers: vec![container(b)], ..PodSpec::default() };
-        let documents = expected(&[a, b]);
+        let documented = expected(&[a, b]);
         // Upstream sums requests and limits before comparing them, so two containers whose differences cancel out pass.
         let sums_up = sums_up(&[a, b]);
-        let expected = if sums_up { QosClass::Guaranteed } else { documents };
+        let expected = if sums_up { QosClass::Guaranteed } else { documented };
         assert_eq!((qos_class(&apps), qos_class(&init)), (expected, expected), "{:?} {:?}", resources(a), resources(b));
     }
 }
 
 /// Returns true if all limits are set and the sums are equal, even if those of a single container are not.
-fn sums_up(containers: &[Says]) -> bool {
+fn sums_up(containers: &[Settings]) -> bool {
     let columns: [Vec<_>; 2] =
-        [containers.iter().map(|says| SAYS[says.0]).collect(), containers.iter().map(|says| SAYS[says.1]).collect()];
+        [containers.iter().map(|settings| SETTINGS[settings.0]).collect(), containers.iter().map(|says| SETTINGS[says.1]).collect()];
     columns.iter().all(|column| {
         let requests: i64 = column.iter().map(|(request, _)| millis(*request)).sum();
         let limits: i64 = column.iter().map(|(_, limit)| millis(*limit)).sum();
@@ -99,7 +99,7 @@ fn sums_up(containers: &[Says]) -> bool {
 #[test]
 fn pod_level_resources_alone_determine_class() {
     for (pods, containers) in every().into_iter().flat_map(|a| every().into_iter().map(move |b| (a, b))) {
-        let says = |says: usize| SAYS[says] != (None, None);
+        let says = |says: usize| SETTINGS[says] != (None, None);
         let whole = resources(pods);
         let pod = PodSpec { resources: Some(whole), containers: vec![container(containers)], ..PodSpec::default() };
         let decides = if says(pods.0) || says(pods.1) { pods } else { containers };

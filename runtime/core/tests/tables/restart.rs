@@ -5,7 +5,7 @@ use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox, StopRe
 use husk_core::spec::{ContainerSpec, ExitCodeOperator, PodSpec, RestartAction, RestartPolicy, RestartRule};
 use husk_core::status::PodStatus;
 
-use super::{POLICIES, container, holds, rows};
+use super::{POLICIES, container, cell_matches, rows};
 
 /// The first matching row decides a case.
 ///
@@ -101,11 +101,11 @@ fn restart_decisions_match_table() {
         let rule = case.rule;
         let code = if case.code == 0 { "0" } else { "!0" };
         let words = [case.kind_word(), case.cause.0, case.policy_word(), rule, code];
-        let decides = table.iter().position(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| holds(cell, word)));
+        let decides = table.iter().position(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| cell_matches(cell, word)));
         let decides = decides.unwrap_or_else(|| panic!("no row for {case:?}"));
         used[decides] += 1;
         let (cells, line) = &table[decides];
-        assert_eq!(case.answer(), cells[5], "{line}\n{case:?}");
+        assert_eq!(case.actual(), cells[5], "{line}\n{case:?}");
     }
     let idle: Vec<_> = table.iter().zip(&used).filter(|(_, used)| **used == 0).map(|((_, line), _)| line).collect();
     assert!(idle.is_empty(), "rows that decide nothing: {idle:#?}");
@@ -174,7 +174,7 @@ impl Case {
     }
 
     /// Returns the decision of the next pod sync.
-    fn answer(&self) -> &'static str {
+    fn actual(&self) -> &'static str {
         let name = "it";
         let it = ContainerSpec { restart_policy_rules: self.rules.clone(), ..container(name, self.own) };
         let (init, mut apps) = match self.kind {

@@ -30,9 +30,9 @@ fn unusable_sandbox_is_replaced() {
                 let newest = Sandbox { ready, attempt: 4, has_ip, host_network };
                 let case = format!("{newest:?}, older {older:?}, hostNetwork: {wanted}");
                 let actions = actions(&spec(wanted), [vec![newest], older].concat(), vec![]);
-                let of_use = ready && alone && wanted == host_network && (has_ip || wanted);
-                assert_eq!((actions.create_sandbox, actions.kill_pod), (!of_use, !of_use), "{case}");
-                assert_eq!(actions.attempt, if of_use { 4 } else { 5 }, "{case}");
+                let is_usable = ready && alone && wanted == host_network && (has_ip || wanted);
+                assert_eq!((actions.create_sandbox, actions.kill_pod), (!is_usable, !is_usable), "{case}");
+                assert_eq!(actions.attempt, if is_usable { 4 } else { 5 }, "{case}");
                 assert_eq!(actions.containers_to_start, [0], "{case}");
             }
         }

@@ -81,14 +81,14 @@ impl Default for Script {
 
 /// Number of steps that a node restored from the records repeats. More would slow down tests that simulate weeks of
 /// probes.
-const STEPS_WITH_HEIR: usize = 400;
+const STEPS_WITH_REPLICA: usize = 400;
 
 pub(crate) struct World {
     pub(crate) node: Node,
     pub(crate) now: Instant,
     pub(crate) uid: PodUid,
     /// All actions so far, except events, status changes and persistence.
-    pub(crate) orders: Vec<(Instant, Action)>,
+    pub(crate) actions: Vec<(Instant, Action)>,
     pub(crate) events: Vec<Event>,
     /// Every status that was published.
     pub(crate) statuses: Vec<(Instant, PodStatus)>,
@@ -98,7 +98,7 @@ pub(crate) struct World {
     pub(crate) sandbox_failures: u32,
     pub(crate) teardown_delay: Duration,
     /// Every response that was delivered so far.
-    pub(crate) said: Vec<Input>,
+    pub(crate) responses: Vec<Input>,
     /// Time and urgency of each persist action.
     pub(crate) persisted: Vec<(Instant, Urgency)>,
     pub(crate) forgotten: BTreeSet<PodUid>,
@@ -106,7 +106,7 @@ pub(crate) struct World {
     config: NodeConfig,
     steps: usize,
     /// Node-level inputs, which a restored node receives before its pods.
-    about_node: Vec<Input>,
+    node_inputs: Vec<Input>,
     /// The error message for each container whose resize fails.
     pub(crate) resize_failures: BTreeMap<String, String>,
     applied: Vec<PodUid>,
@@ -136,20 +136,20 @@ impl World {
             node: Node::new(config.clone()),
             now: Instant::from_secs(1000),
             uid: PodUid::from("u1"),
-            orders: Vec::new(),
+            actions: Vec::new(),
             events: Vec::new(),
             statuses: Vec::new(),
             gone: BTreeSet::new(),
             sandbox_delay: Duration::ZERO,
             sandbox_failures: 0,
             teardown_delay: Duration::ZERO,
-            said: Vec::new(),
+            responses: Vec::new(),
             persisted: Vec::new(),
             forgotten: BTreeSet::new(),
             stored: BTreeMap::new(),
             config,
             steps: 0,
-            about_node: Vec::new(),
+            node_inputs: Vec::new(),
             resize_failures: BTreeMap::new(),
             applied: Vec::new(),
             scripts: scripts.iter().map(|(name, script)| ((*name).to_owned(), script.clone())).collect(),
@@ -176,27 +176,27 @@ impl World {
 
     pub(crate) fn input(&mut self, input: Input) {
         self.step(Some(input));
-        self.check_at_rest(self.now);
+        self.check_settled(self.now);
     }
 
     /// Performs one step on the node and on a copy restored from its records, which must emit the same actions. Returns
     /// true if there were any.
     fn step(&mut self, input: Option<Input>) -> bool {
         self.steps += 1;
-        let mut heir = (self.steps <= STEPS_WITH_HEIR).then(|| self.restored(Interruption::Handover));
-        self.about_node.extend(input.clone().filter(|input| input.pod().is_none()));
-        for node in [&mut self.node].into_iter().chain(&mut heir) {
+        let mut replica = (self.steps <= STEPS_WITH_REPLICA).then(|| self.restored(Interruption::Handover));
+        self.node_inputs.extend(input.clone().filter(|input| input.pod().is_none()));
+        for node in [&mut self.node].into_iter().chain(&mut replica) {
             match &input {
                 Some(input) => node.handle(self.now, input.clone()),
                 None => node.advance(self.now),
             }
         }
-        self.carry_out(heir.as_mut())
+        self.drain_actions(replica.as_mut())
     }
 
     /// Stops comparing with a restored node. Needed for state that no record holds, such as a shutdown in progress.
-    pub(crate) fn without_heir(&mut self) {
-        self.steps = STEPS_WITH_HEIR;
+    pub(crate) fn without_replica(&mut self) {
+        self.steps = STEPS_WITH_REPLICA;
     }
 
     /// Returns the status of the pod with this uid.
@@ -210,9 +210,9 @@ impl World {
     }
 
     /// Runs until a matching action is emitted.
-    pub(crate) fn run_until_ordered(&mut self, what: impl Fn(&Action) -> bool) {
-        let before = self.orders.len();
-        while !self.orders[before..].iter().any(|(_, action)| what(action)) {
+    pub(crate) fn run_until_action(&mut self, predicate: impl Fn(&Action) -> bool) {
+        let before = self.actions.len();
+        while !self.actions[before..].iter().any(|(_, action)| predicate(action)) {
             let next = self.due.pop_first();
             let ((at, _), input) = next.expect("something is to come");
             self.now = self.now.max(at);
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Checks that nothing is overdue: another sync emits no action, and the next wake-up is in the future.
-    fn check_at_rest(&mut self, now: Instant) {
+    fn check_settled(&mut self, now: Instant) {
         for pod in self.applied.clone() {
             self.node.handle(now, Input::TornDown { pod, attempt: u32::MAX });
             assert_eq!(self.node.poll_action(), None, "at {now:?} something was left to be done");
@@ -243,14 +243,14 @@ impl World {
         let end = Instant::from_secs(1000) + Duration::from_secs_f64(seconds);
         let mut steps = 0;
         loop {
-            let fact = self.due.first_key_value().map(|((at, _), _)| *at);
+            let next_input = self.due.first_key_value().map(|((at, _), _)| *at);
             let wake = self.node.next_wake();
-            let Some(next) = [fact, wake].into_iter().flatten().min().filter(|at| *at <= end) else { break };
+            let Some(next) = [next_input, wake].into_iter().flatten().min().filter(|at| *at <= end) else { break };
             steps += 1;
             assert!(steps < 1_000_000, "the world does not settle");
-            self.check_at_rest(self.now.max(Instant::from_nanos(next.as_nanos() - 1)));
+            self.check_settled(self.now.max(Instant::from_nanos(next.as_nanos() - 1)));
             self.now = self.now.max(next);
-            if fact.is_some_and(|at| at <= self.now) {
+            if next_input.is_some_and(|at| at <= self.now) {
                 if let Some((_, input)) = self.due.pop_first() {
                     if let Input::Exited { instance, .. } = &input {
                         // The instance has already exited for another reason.
@@ -258,16 +258,16 @@ impl World {
                             continue;
                         }
                     }
-                    self.said.push(input.clone());
+                    self.responses.push(input.clone());
                     self.step(Some(input));
                 }
             } else {
                 let shut_down = self.node.is_shut_down();
-                let ordered = self.step(None);
-                let had_to = ordered || shut_down != self.node.is_shut_down();
+                let emitted = self.step(None);
+                let had_to = emitted || shut_down != self.node.is_shut_down();
                 assert!(had_to, "at {:?} the node was woken up for nothing", self.now);
             }
-            self.check_at_rest(self.now);
+            self.check_settled(self.now);
         }
         self.now = self.now.max(end);
         self.node.advance(self.now);
@@ -278,7 +278,7 @@ impl World {
     pub(crate) fn oversleep(&mut self, seconds: f64) {
         self.now = Instant::from_secs(1000) + Duration::from_secs_f64(seconds);
         self.step(None);
-        self.check_at_rest(self.now);
+        self.check_settled(self.now);
     }
 
     /// Runs for `seconds`.
@@ -293,12 +293,12 @@ impl World {
     }
 
     /// Performs all pending actions and checks that the restored node emits the same. Returns true if there were any.
-    fn carry_out(&mut self, mut heir: Option<&mut Node>) -> bool {
+    fn drain_actions(&mut self, mut replica: Option<&mut Node>) -> bool {
         let mut any = false;
         loop {
             let action = self.node.poll_action();
-            if let Some(heir) = &mut heir {
-                assert_eq!(heir.poll_action(), action, "the restored node diverged");
+            if let Some(replica) = &mut replica {
+                assert_eq!(replica.poll_action(), action, "the restored node diverged");
             }
             let Some(action) = action else { break };
             any = true;
@@ -330,14 +330,14 @@ impl World {
                 Action::Gone { pod } => {
                     self.gone.insert(pod.clone());
                 }
-                other => self.obey(other.clone()),
+                other => self.perform(other.clone()),
             }
-            self.orders.push((self.now, action));
+            self.actions.push((self.now, action));
         }
-        if let Some(heir) = heir {
-            assert_eq!(heir.next_wake(), self.node.next_wake());
+        if let Some(replica) = replica {
+            assert_eq!(replica.next_wake(), self.node.next_wake());
             for pod in &self.applied {
-                assert_eq!(heir.status(pod), self.node.status(pod));
+                assert_eq!(replica.status(pod), self.node.status(pod));
             }
         }
         any
@@ -363,7 +363,7 @@ impl World {
         assert!(!self.gone.contains(pod), "{action:?} for a pod that is gone");
     }
 
-    fn obey(&mut self, action: Action) {
+    fn perform(&mut self, action: Action) {
         match action {
             Action::SetUp { pod, attempt } => {
                 let answer = if self.sandbox_failures > 0 {
@@ -417,11 +417,11 @@ impl World {
             }
             Action::Teardown { pod, attempt } => self.answer(self.teardown_delay, Input::TornDown { pod, attempt }),
             Action::UpdateResources { instance, revision, .. } => {
-                let answer = match self.resize_failures.get(&*instance.container).cloned() {
+                let response = match self.resize_failures.get(&*instance.container).cloned() {
                     None => Input::ResourcesUpdated { instance, revision },
                     Some(message) => Input::ResourcesFailed { instance, revision, message },
                 };
-                self.answer(Duration::ZERO, answer);
+                self.answer(Duration::ZERO, response);
             }
             Action::CancelHook { .. }
             | Action::StatusChanged { .. }
@@ -528,7 +528,7 @@ impl World {
     }
 
     pub(crate) fn ordered(&self, which: impl Fn(&Action) -> bool) -> Vec<f64> {
-        self.orders.iter().filter(|(_, action)| which(action)).map(|(at, _)| Self::seconds(*at)).collect()
+        self.actions.iter().filter(|(_, action)| which(action)).map(|(at, _)| Self::seconds(*at)).collect()
     }
 
     /// Returns the messages of the events with this reason, in order.

@@ -24,14 +24,14 @@ impl World {
     }
 
     /// Marks an instance as running, for a world that took over its pod from a record.
-    pub(crate) fn runs(&mut self, container: &str, attempt: u32) -> InstanceRef {
+    pub(crate) fn mark_running(&mut self, container: &str, attempt: u32) -> InstanceRef {
         let instance = InstanceRef { pod: self.uid.clone(), container: container.into(), attempt };
         self.running.insert(instance.clone(), self.now);
         instance
     }
 
     /// Schedules the instance to exit in `after` seconds.
-    pub(crate) fn will_end(&mut self, instance: InstanceRef, after: u64, outcome: Outcome) {
+    pub(crate) fn schedule_exit(&mut self, instance: InstanceRef, after: u64, outcome: Outcome) {
         self.answer(Duration::from_secs(after), Input::Exited { instance, outcome, message: String::new() });
     }
 
@@ -40,8 +40,8 @@ impl World {
     pub(super) fn restored(&self, after: Interruption) -> Node {
         let bytes_of = |uid| {
             let bytes = self.node.record(uid)?.to_bytes();
-            let mut room = vec![0; bytes.len()];
-            assert_eq!((self.node.write_record(uid, &mut room), &room), (Some(bytes.len()), &bytes), "without a heap");
+            let mut buffer = vec![0; bytes.len()];
+            assert_eq!((self.node.write_record(uid, &mut buffer), &buffer), (Some(bytes.len()), &bytes), "without a heap");
             Some(bytes)
         };
         let now = || self.applied.iter().filter_map(bytes_of);
@@ -53,7 +53,7 @@ impl World {
         let mut records: Vec<_> = records.collect();
         records.sort_by_key(PodRecord::accepted);
         let mut node = Node::new(self.config.clone());
-        for input in &self.about_node {
+        for input in &self.node_inputs {
             node.handle(self.now, input.clone());
         }
         for record in records.into_iter().map(Box::new) {
@@ -66,13 +66,13 @@ impl World {
     pub(crate) fn interrupt(&mut self, after: Interruption, seconds: f64) {
         self.now = self.now + Duration::from_secs_f64(seconds);
         self.due.clear();
-        self.about_node.retain(|input| !matches!(input, Input::Shutdown { .. }));
+        self.node_inputs.retain(|input| !matches!(input, Input::Shutdown { .. }));
         self.running.clear();
         // The removal of pods that still have a record is reported again.
         self.gone.retain(|pod| !self.stored.contains_key(pod));
-        let mut again = self.restored(after);
+        let mut replica = self.restored(after);
         self.node = self.restored(after);
-        self.carry_out(Some(&mut again));
-        self.check_at_rest(self.now);
+        self.drain_actions(Some(&mut replica));
+        self.check_settled(self.now);
     }
 }

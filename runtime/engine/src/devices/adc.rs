@@ -7,7 +7,7 @@ use wasmtime::component::Resource;
 use super::bindings::adc::{ErrorCode, Host, HostAdcChannel, Sample as Told};
 use super::bindings::claims::OpenError;
 use super::claim::{Claims, Opened};
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::hardware::{Driver, Sample};
 use crate::guest::Guest;
 
@@ -17,7 +17,7 @@ pub struct Channel(Opened);
 
 impl Channel {
     pub(super) fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
-        Opened::of(claims, Kind::Adc, name).map(Self).ok_or(OpenError::NotClaimed)
+        Opened::find(claims, Kind::Adc, name).map(Self).ok_or(OpenError::NotClaimed)
     }
 
     pub(super) async fn read(&self) -> Result<Sample, ErrorCode> {
@@ -34,15 +34,15 @@ impl Host for Guest {}
 impl HostAdcChannel for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<Channel>, OpenError>> {
         let opened = Channel::open(&self.devices, &name);
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn read(&mut self, this: Resource<Channel>) -> wasmtime::Result<Result<Told, ErrorCode>> {
-        let channel = self.kept(&this)?;
+        let channel = self.get_resource(&this)?;
         Ok(channel.read().await.map(|Sample { raw, scaled }| Told { raw, scaled }))
     }
 
     async fn drop(&mut self, this: Resource<Channel>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }

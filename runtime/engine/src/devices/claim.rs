@@ -8,14 +8,14 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
-use super::device::{Device, Kind, State};
+use super::peripheral::{Peripheral, Kind, State};
 use super::hardware::Hardware;
 
 /// Timeout for a previous holder's hardware call to return, both when releasing a peripheral and when claiming it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for opening a peripheral. A container cannot be killed while it is being created, so this prevents a hung
 /// peripheral from blocking it forever.
-const OPENING: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Error returned when a peripheral cannot be claimed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,7 +31,7 @@ pub struct ClaimError {
 #[derive(Debug)]
 pub(crate) struct Claims {
     id: u64,
-    devices: Vec<Device>,
+    devices: Vec<Peripheral>,
     threads: Handle,
     is_released: AtomicBool,
 }
@@ -46,7 +46,7 @@ impl Claims {
     ///
     /// # Errors
     /// Fails if any of them is unavailable, in which case none is claimed.
-    pub(crate) async fn take(devices: Vec<Device>, threads: Handle) -> Result<Self, ClaimError> {
+    pub(crate) async fn take(devices: Vec<Peripheral>, threads: Handle) -> Result<Self, ClaimError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let id = COUNT.fetch_add(1, Ordering::Relaxed);
         let mut taken = Self { id, devices: Vec::new(), threads, is_released: AtomicBool::new(false) };
@@ -60,7 +60,7 @@ impl Claims {
             }
             let opening = device.clone();
             let opened = taken.threads.spawn_blocking(move || {
-                let opened = opening.opened(&mut state).map(drop);
+                let opened = opening.ensure_open(&mut state).map(drop);
                 if opened.is_ok() {
                     state.holder = Some(id);
                 }
@@ -68,7 +68,7 @@ impl Claims {
             });
             // Record it before waiting, so that it is released if the open completes after the timeout.
             taken.devices.push(device.clone());
-            let opened = timeout(OPENING, opened).await.map_err(|_| failed("open timed out".into()))?;
+            let opened = timeout(OPEN_TIMEOUT, opened).await.map_err(|_| failed("open timed out".into()))?;
             opened.unwrap_or_else(|error| Err(error.to_string())).map_err(failed)?;
         }
         Ok(taken)
@@ -80,7 +80,7 @@ impl Claims {
     }
 
     /// Returns the claimed peripheral with the given kind and label.
-    pub(super) fn find(&self, kind: Kind, label: &str) -> Option<Device> {
+    pub(super) fn find(&self, kind: Kind, label: &str) -> Option<Peripheral> {
         self.devices.iter().find(|device| device.kind() == kind && device.label() == label).cloned()
     }
 
@@ -88,7 +88,7 @@ impl Claims {
     /// driver has failed permanently.
     pub(super) async fn with<T: Send + 'static>(
         &self,
-        device: &Device,
+        device: &Peripheral,
         work: impl FnOnce(&mut Hardware) -> T + Send + 'static,
     ) -> Option<T> {
         let mut state = device.state().clone().lock_owned().await;
@@ -106,16 +106,16 @@ impl Claims {
         if self.is_released.swap(true, Ordering::Relaxed) {
             return;
         }
-        let releasing: Vec<_> = self.devices.iter().map(|device| self.let_go(device.clone())).collect();
+        let releasing: Vec<_> = self.devices.iter().map(|device| self.spawn_release(device.clone())).collect();
         for (device, releasing) in self.devices.iter().zip(releasing) {
-            if timeout(PATIENCE, releasing).await.is_err() {
+            if timeout(CALL_TIMEOUT, releasing).await.is_err() {
                 let device = device.name();
                 tracing::warn!(device, "hardware call still in progress; the safe state is set when it returns");
             }
         }
     }
 
-    fn let_go(&self, device: Device) -> tokio::task::JoinHandle<()> {
+    fn spawn_release(&self, device: Peripheral) -> tokio::task::JoinHandle<()> {
         let (id, threads) = (self.id, self.threads.clone());
         self.threads.spawn(async move {
             let state = device.state().clone().lock_owned().await;
@@ -129,12 +129,12 @@ impl Claims {
 impl Drop for Claims {
     fn drop(&mut self) {
         if !*self.is_released.get_mut() {
-            self.devices.drain(..).collect::<Vec<_>>().into_iter().for_each(|device| drop(self.let_go(device)));
+            self.devices.drain(..).collect::<Vec<_>>().into_iter().for_each(|device| drop(self.spawn_release(device)));
         }
     }
 }
 
-fn make_safe(device: &Device, mut state: OwnedMutexGuard<State>) {
+fn make_safe(device: &Peripheral, mut state: OwnedMutexGuard<State>) {
     let made = state.hardware.as_mut().map_or(Ok(()), Hardware::make_safe);
     if let Err(error) = &made {
         tracing::error!(device = device.name(), error, "a device may not be in its safe state");
@@ -145,20 +145,20 @@ fn make_safe(device: &Device, mut state: OwnedMutexGuard<State>) {
     state.holder = None;
 }
 
-async fn lock(device: &Device) -> Option<OwnedMutexGuard<State>> {
-    timeout(PATIENCE, device.state().clone().lock_owned()).await.ok()
+async fn lock(device: &Peripheral) -> Option<OwnedMutexGuard<State>> {
+    timeout(CALL_TIMEOUT, device.state().clone().lock_owned()).await.ok()
 }
 
 /// An instance's handle to an open peripheral.
 #[derive(Clone, Debug)]
 pub(super) struct Opened {
     pub(super) claims: Arc<Claims>,
-    pub(super) device: Device,
+    pub(super) device: Peripheral,
 }
 
 impl Opened {
     /// Looks up the claimed peripheral with the given kind and label.
-    pub(super) fn of(claims: &Arc<Claims>, kind: Kind, label: &str) -> Option<Self> {
+    pub(super) fn find(claims: &Arc<Claims>, kind: Kind, label: &str) -> Option<Self> {
         let device = claims.find(kind, label)?;
         Some(Self { claims: claims.clone(), device })
     }

@@ -11,7 +11,7 @@ use wasmtime_wasi::{WasiCtxView, WasiView as _};
 use super::bindings::claims::OpenError;
 use super::bindings::gpio::{Edge, ErrorCode, Host, HostDigitalInPin, HostDigitalOutPin, HostEdgeWatch, PinState};
 use super::claim::{Claims, Opened};
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::hardware::Driver;
 use crate::guest::Guest;
 
@@ -64,7 +64,7 @@ impl From<bool> for PinState {
 
 /// Looks up a claimed pin, and returns it with whether it is an output.
 async fn direction(claims: &Arc<Claims>, name: &str) -> Result<(Opened, bool), OpenError> {
-    let opened = Opened::of(claims, Kind::Gpio, name).ok_or(OpenError::NotClaimed)?;
+    let opened = Opened::find(claims, Kind::Gpio, name).ok_or(OpenError::NotClaimed)?;
     let is_output = opened.with(|hardware| matches!(hardware.0, Driver::Output(_))).await;
     Ok((opened, is_output.ok_or(OpenError::NotClaimed)?))
 }
@@ -115,7 +115,7 @@ impl InPin {
         let edges = edges.ok_or(ErrorCode::NoEdges)?;
         let mut edges = edges.try_lock_owned().map_err(|_| ErrorCode::AlreadyWatched)?;
         // Discard edges from before the subscription.
-        while let Some(before) = at_once(&mut **edges) {
+        while let Some(before) = try_next_edge(&mut **edges) {
             before.map_err(|_| ErrorCode::Other)?;
         }
         Ok(Watch { edges, active_low, seen: None })
@@ -123,7 +123,7 @@ impl InPin {
 }
 
 /// Returns the next edge if one is pending, without blocking.
-fn at_once(edges: &mut dyn Edges) -> Option<Result<Change, EdgeError>> {
+fn try_next_edge(edges: &mut dyn Edges) -> Option<Result<Change, EdgeError>> {
     match pin!(edges.next()).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(change) => Some(change),
         Poll::Pending => None,
@@ -131,7 +131,7 @@ fn at_once(edges: &mut dyn Edges) -> Option<Result<Change, EdgeError>> {
 }
 
 impl Watch {
-    fn told(&self, change: Result<Change, EdgeError>) -> Result<Edge, ErrorCode> {
+    fn to_edge(&self, change: Result<Change, EdgeError>) -> Result<Edge, ErrorCode> {
         match change {
             Ok(change) if (change == Change::ToHigh) != self.active_low => Ok(Edge::Rising),
             Ok(_) => Ok(Edge::Falling),
@@ -144,7 +144,7 @@ impl Watch {
 
     /// Returns the next edge if one is pending.
     pub(super) fn take(&mut self) -> Result<Option<Edge>, ErrorCode> {
-        let seen = self.seen.take().or_else(|| at_once(&mut **self.edges).map(|change| self.told(change)));
+        let seen = self.seen.take().or_else(|| try_next_edge(&mut **self.edges).map(|change| self.to_edge(change)));
         seen.transpose()
     }
 }
@@ -154,7 +154,7 @@ impl Pollable for Watch {
     async fn ready(&mut self) {
         if self.seen.is_none() {
             let change = self.edges.next().await;
-            self.seen = Some(self.told(change));
+            self.seen = Some(self.to_edge(change));
         }
     }
 }
@@ -164,43 +164,43 @@ impl Host for Guest {}
 impl HostDigitalOutPin for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<OutPin>, OpenError>> {
         let opened = OutPin::open(&self.devices, &name).await;
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn set_state(&mut self, this: Resource<OutPin>, state: PinState) -> wasmtime::Result<Result<(), ErrorCode>> {
-        let pin = self.kept(&this)?;
+        let pin = self.get_resource(&this)?;
         Ok(pin.set(state == PinState::Active).await)
     }
 
     async fn get_state(&mut self, this: Resource<OutPin>) -> wasmtime::Result<Result<PinState, ErrorCode>> {
-        let pin = self.kept(&this)?;
+        let pin = self.get_resource(&this)?;
         Ok(pin.get().await.map(PinState::from))
     }
 
     async fn drop(&mut self, this: Resource<OutPin>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }
 
 impl HostDigitalInPin for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<InPin>, OpenError>> {
         let opened = InPin::open(&self.devices, &name).await;
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn get_state(&mut self, this: Resource<InPin>) -> wasmtime::Result<Result<PinState, ErrorCode>> {
-        let pin = self.kept(&this)?;
+        let pin = self.get_resource(&this)?;
         Ok(pin.get().await.map(PinState::from))
     }
 
     async fn watch(&mut self, this: Resource<InPin>) -> wasmtime::Result<Result<Resource<Watch>, ErrorCode>> {
-        let pin = self.kept(&this)?;
+        let pin = self.get_resource(&this)?;
         let watch = pin.watch().await;
-        self.keep(watch)
+        self.push_resource(watch)
     }
 
     async fn drop(&mut self, this: Resource<InPin>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }
 
@@ -215,6 +215,6 @@ impl HostEdgeWatch for Guest {
     }
 
     async fn drop(&mut self, this: Resource<Watch>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }

@@ -11,7 +11,7 @@ use embedded_hal::{digital, i2c, pwm, spi};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::gpio::Edges;
 use super::serial::Port;
 
@@ -189,7 +189,7 @@ impl PwmChannel {
 /// Adapter that reduces a driver's errors to their embedded-hal kinds, and logs the details.
 struct Erased<T>(T);
 
-fn said<E: fmt::Debug, K>(kind: impl FnOnce(&E) -> K) -> impl FnOnce(E) -> K {
+fn log_error_kind<E: fmt::Debug, K>(kind: impl FnOnce(&E) -> K) -> impl FnOnce(E) -> K {
     move |error| {
         tracing::debug!(?error, "hardware call failed");
         kind(&error)
@@ -202,21 +202,21 @@ impl<T: digital::ErrorType> digital::ErrorType for Erased<T> {
 
 impl<T: OutputPin> OutputPin for Erased<T> {
     fn set_low(&mut self) -> Result<(), digital::ErrorKind> {
-        self.0.set_low().map_err(said(digital::Error::kind))
+        self.0.set_low().map_err(log_error_kind(digital::Error::kind))
     }
 
     fn set_high(&mut self) -> Result<(), digital::ErrorKind> {
-        self.0.set_high().map_err(said(digital::Error::kind))
+        self.0.set_high().map_err(log_error_kind(digital::Error::kind))
     }
 }
 
 impl<T: InputPin> InputPin for Erased<T> {
     fn is_high(&mut self) -> Result<bool, digital::ErrorKind> {
-        self.0.is_high().map_err(said(digital::Error::kind))
+        self.0.is_high().map_err(log_error_kind(digital::Error::kind))
     }
 
     fn is_low(&mut self) -> Result<bool, digital::ErrorKind> {
-        self.0.is_low().map_err(said(digital::Error::kind))
+        self.0.is_low().map_err(log_error_kind(digital::Error::kind))
     }
 }
 
@@ -226,7 +226,7 @@ impl<T: i2c::ErrorType> i2c::ErrorType for Erased<T> {
 
 impl<T: I2c> I2c for Erased<T> {
     fn transaction(&mut self, address: u8, operations: &mut [i2c::Operation<'_>]) -> Result<(), i2c::ErrorKind> {
-        self.0.transaction(address, operations).map_err(said(i2c::Error::kind))
+        self.0.transaction(address, operations).map_err(log_error_kind(i2c::Error::kind))
     }
 }
 
@@ -236,7 +236,7 @@ impl<T: spi::ErrorType> spi::ErrorType for Erased<T> {
 
 impl<T: SpiDevice> SpiDevice for Erased<T> {
     fn transaction(&mut self, operations: &mut [spi::Operation<'_, u8>]) -> Result<(), spi::ErrorKind> {
-        self.0.transaction(operations).map_err(said(spi::Error::kind))
+        self.0.transaction(operations).map_err(log_error_kind(spi::Error::kind))
     }
 }
 
@@ -250,6 +250,6 @@ impl<T: SetDutyCycle> SetDutyCycle for Erased<T> {
     }
 
     fn set_duty_cycle(&mut self, duty: u16) -> Result<(), pwm::ErrorKind> {
-        self.0.set_duty_cycle(duty).map_err(said(pwm::Error::kind))
+        self.0.set_duty_cycle(duty).map_err(log_error_kind(pwm::Error::kind))
     }
 }

@@ -8,13 +8,13 @@ use wasmtime::component::Resource;
 use super::bindings::claims::OpenError;
 use super::bindings::i2c::{ErrorCode, Host, HostI2c, NoAcknowledgeSource as Source, Operation};
 use super::claim::{Claims, Opened};
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::hardware::{Driver, I2cBus};
 use crate::guest::Guest;
 
 /// Limits that Linux places on one transaction.
-const MOST_OPERATIONS: usize = 42;
-const MOST_BYTES: usize = 8192;
+const MAX_OPERATIONS: usize = 42;
+const MAX_BYTES: usize = 8192;
 /// Highest 7-bit address.
 const LAST_ADDRESS: u16 = 0x7f;
 
@@ -47,14 +47,14 @@ enum Message {
 /// are merged, because embedded-hal specifies no start condition between them and many adapters cannot omit one between
 /// messages.
 fn messages(operations: Vec<Operation>) -> Result<(Vec<Message>, Vec<usize>), ErrorCode> {
-    if operations.len() > MOST_OPERATIONS {
+    if operations.len() > MAX_OPERATIONS {
         return Err(ErrorCode::TooLong);
     }
     let (mut messages, mut reads) = (Vec::new(), Vec::new());
     for operation in operations {
         let length = match (operation, messages.last_mut()) {
             (Operation::Read(length), last) => {
-                let length = usize::try_from(length).ok().filter(|length| *length <= MOST_BYTES);
+                let length = usize::try_from(length).ok().filter(|length| *length <= MAX_BYTES);
                 let length = length.ok_or(ErrorCode::TooLong)?;
                 reads.push(length);
                 match last {
@@ -78,7 +78,7 @@ fn messages(operations: Vec<Operation>) -> Result<(Vec<Message>, Vec<usize>), Er
                 length
             }
         };
-        if length > MOST_BYTES {
+        if length > MAX_BYTES {
             return Err(ErrorCode::TooLong);
         }
     }
@@ -88,8 +88,8 @@ fn messages(operations: Vec<Operation>) -> Result<(Vec<Message>, Vec<usize>), Er
 /// Performs a transaction, blocking until it completes.
 fn transfer(bus: &mut I2cBus, address: u16, operations: Vec<Operation>) -> Result<Vec<Vec<u8>>, ErrorCode> {
     let address = u8::try_from(address).ok().filter(|address| u16::from(*address) <= LAST_ADDRESS);
-    let may = |address: &u8| bus.addresses.as_ref().is_none_or(|addresses| addresses.contains(address));
-    let address = address.filter(may).ok_or(ErrorCode::NotAllowed)?;
+    let is_allowed = |address: &u8| bus.addresses.as_ref().is_none_or(|addresses| addresses.contains(address));
+    let address = address.filter(is_allowed).ok_or(ErrorCode::NotAllowed)?;
     let (mut messages, reads) = messages(operations)?;
     let mut hal: Vec<HalOperation<'_>> = messages
         .iter_mut()
@@ -108,7 +108,7 @@ fn transfer(bus: &mut I2cBus, address: u16, operations: Vec<Operation>) -> Resul
 
 impl Bus {
     pub(super) fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
-        Opened::of(claims, Kind::I2c, name).map(Self).ok_or(OpenError::NotClaimed)
+        Opened::find(claims, Kind::I2c, name).map(Self).ok_or(OpenError::NotClaimed)
     }
 
     pub(super) async fn transaction(
@@ -134,7 +134,7 @@ impl Host for Guest {}
 impl HostI2c for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<Bus>, OpenError>> {
         let opened = Bus::open(&self.devices, &name);
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn transaction(
@@ -143,7 +143,7 @@ impl HostI2c for Guest {
         address: u16,
         operations: Vec<Operation>,
     ) -> wasmtime::Result<Result<Vec<Vec<u8>>, ErrorCode>> {
-        let bus = self.kept(&this)?;
+        let bus = self.get_resource(&this)?;
         Ok(bus.transaction(address, operations).await)
     }
 
@@ -153,7 +153,7 @@ impl HostI2c for Guest {
         address: u16,
         len: u64,
     ) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
-        let bus = self.kept(&this)?;
+        let bus = self.get_resource(&this)?;
         Ok(bus.reading(address, vec![Operation::Read(len)]).await)
     }
 
@@ -163,7 +163,7 @@ impl HostI2c for Guest {
         address: u16,
         data: Vec<u8>,
     ) -> wasmtime::Result<Result<(), ErrorCode>> {
-        let bus = self.kept(&this)?;
+        let bus = self.get_resource(&this)?;
         Ok(bus.transaction(address, vec![Operation::Write(data)]).await.map(drop))
     }
 
@@ -174,12 +174,12 @@ impl HostI2c for Guest {
         write: Vec<u8>,
         read_len: u64,
     ) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
-        let bus = self.kept(&this)?;
+        let bus = self.get_resource(&this)?;
         Ok(bus.reading(address, vec![Operation::Write(write), Operation::Read(read_len)]).await)
     }
 
     async fn drop(&mut self, this: Resource<Bus>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }
 
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn transaction_size_is_limited() {
-        for (operations, is_taken) in [
+        for (operations, is_accepted) in [
             (vec![read(1); 42], true),
             (vec![read(1); 43], false),
             (vec![read(8192), write(&[0; 8192])], true),
@@ -217,7 +217,7 @@ mod tests {
             (vec![], true),
         ] {
             let taken = messages(operations.clone());
-            assert_eq!(taken.is_ok(), is_taken, "{} operations", operations.len());
+            assert_eq!(taken.is_ok(), is_accepted, "{} operations", operations.len());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Peripherals that containers claim: GPIO pins, I2C and SPI buses, PWM outputs, ADC channels and serial ports
 //! (RES-14).
 //!
-//! A [`Device`] is a name and a function that opens its [`Hardware`], which can be any implementation of the
+//! A [`Peripheral`] is a name and a function that opens its [`Hardware`], which can be any implementation of the
 //! embedded-hal 1.0 traits. A container has exclusive use of those in
 //! [`ContainerConfig::devices`](crate::ContainerConfig::devices) for its lifetime. When it exits, for any reason, they
 //! return to their safe state.
@@ -12,7 +12,7 @@
 mod adc;
 mod bindings;
 mod claim;
-mod device;
+mod peripheral;
 mod gpio;
 mod hardware;
 mod i2c;
@@ -26,7 +26,7 @@ use wasmtime_wasi::WasiView as _;
 
 pub use self::claim::ClaimError;
 pub(crate) use self::claim::Claims;
-pub use self::device::{Device, Kind};
+pub use self::peripheral::{Peripheral, Kind};
 pub use self::gpio::{Change, EdgeError, Edges};
 pub use self::hardware::{Adc, Hardware, Output, Sample};
 pub(crate) use self::modules::add_to_modules;
@@ -51,7 +51,7 @@ impl bindings::claims::Host for Guest {
 
 impl Guest {
     /// Stores a successfully opened resource in the table and returns its handle.
-    fn keep<T: Send + 'static, E>(&mut self, opened: Result<T, E>) -> wasmtime::Result<Result<Resource<T>, E>> {
+    fn push_resource<T: Send + 'static, E>(&mut self, opened: Result<T, E>) -> wasmtime::Result<Result<Resource<T>, E>> {
         Ok(match opened {
             Ok(opened) => Ok(self.ctx().table.push(opened)?),
             Err(error) => Err(error),
@@ -59,11 +59,11 @@ impl Guest {
     }
 
     /// Returns a clone of the resource for a handle.
-    fn kept<T: Clone + 'static>(&mut self, handle: &Resource<T>) -> wasmtime::Result<T> {
+    fn get_resource<T: Clone + 'static>(&mut self, handle: &Resource<T>) -> wasmtime::Result<T> {
         Ok(self.ctx().table.get(handle)?.clone())
     }
 
-    fn forget<T: 'static>(&mut self, handle: Resource<T>) -> wasmtime::Result<()> {
+    fn delete_resource<T: 'static>(&mut self, handle: Resource<T>) -> wasmtime::Result<()> {
         self.ctx().table.delete(handle)?;
         Ok(())
     }

@@ -112,24 +112,24 @@ impl From<serial::ErrorCode> for Failure {
 }
 
 /// An error code for the guest, or an ABI violation that traps.
-enum Wrong {
-    Told(Failure),
+enum CallError {
+    Code(Failure),
     Trap(wasmtime::Error),
 }
 
-impl<E: Into<Failure>> From<E> for Wrong {
+impl<E: Into<Failure>> From<E> for CallError {
     fn from(error: E) -> Self {
-        Self::Told(error.into())
+        Self::Code(error.into())
     }
 }
 
-type Answer = Result<i32, Wrong>;
+type CallResult = Result<i32, CallError>;
 
-fn answer(answer: Answer) -> wasmtime::Result<i32> {
+fn to_return_value(answer: CallResult) -> wasmtime::Result<i32> {
     match answer {
         Ok(number) => Ok(number),
-        Err(Wrong::Told(failure)) => Ok(failure as i32),
-        Err(Wrong::Trap(error)) => Err(error),
+        Err(CallError::Code(failure)) => Ok(failure as i32),
+        Err(CallError::Trap(error)) => Err(error),
     }
 }
 
@@ -150,7 +150,7 @@ struct Call<'a>(Caller<'a, Guest>);
 /// One operation of a transaction as laid out in guest memory: opcode, address, and length in bytes (nanoseconds for a
 /// delay).
 struct Step {
-    what: u32,
+    opcode: u32,
     at: i32,
     length: u32,
 }
@@ -161,27 +161,27 @@ const TRANSFER: u32 = 2;
 const DELAY: u32 = 3;
 
 /// Maximum number of operations read from guest memory. The buses apply their own limits afterwards.
-const MOST_STEPS: i32 = 64;
+const MAX_STEPS: i32 = 64;
 /// Maximum number of bytes in a transaction. The buses apply lower limits afterwards.
-const MOST_BYTES: u64 = 1 << 20;
+const MAX_BYTES: u64 = 1 << 20;
 
 impl Call<'_> {
-    fn memory(&mut self) -> Result<Memory, Wrong> {
-        memory_of(&mut self.0).map_err(Wrong::Trap)
+    fn memory(&mut self) -> Result<Memory, CallError> {
+        memory_of(&mut self.0).map_err(CallError::Trap)
     }
 
-    fn bytes(&mut self, at: i32, length: u32) -> Result<&mut [u8], Wrong> {
+    fn bytes(&mut self, at: i32, length: u32) -> Result<&mut [u8], CallError> {
         let memory = self.memory()?;
         let place = place(at, length);
         let bytes = memory.data_mut(&mut self.0).get_mut(place);
-        bytes.ok_or_else(|| Wrong::Trap(wasmtime::Error::msg("pointer is outside the guest's memory")))
+        bytes.ok_or_else(|| CallError::Trap(wasmtime::Error::msg("pointer is outside the guest's memory")))
     }
 
-    fn copy(&mut self, at: i32, length: u32) -> Result<Vec<u8>, Wrong> {
+    fn copy(&mut self, at: i32, length: u32) -> Result<Vec<u8>, CallError> {
         Ok(self.bytes(at, length)?.to_vec())
     }
 
-    fn handle(&mut self, handle: i32) -> Result<&mut Handle, Wrong> {
+    fn handle(&mut self, handle: i32) -> Result<&mut Handle, CallError> {
         let found = u32::try_from(handle).ok().map(Resource::new_own);
         let table = self.0.data_mut().ctx().table;
         found.and_then(|handle| table.get_mut(&handle).ok()).ok_or(Failure::Invalid.into())
@@ -189,7 +189,7 @@ impl Call<'_> {
 
     /// Writes the names of the claimed peripherals to guest memory, one per line, truncated to the buffer. Returns the
     /// untruncated length.
-    fn names(&mut self, at: i32, length: i32) -> Answer {
+    fn names(&mut self, at: i32, length: i32) -> CallResult {
         let mut text: String = self.0.data().devices.names().iter().flat_map(|name| [name.as_str(), "\n"]).collect();
         let all = i32::try_from(text.len()).map_err(|_| Failure::TooLong)?;
         // Names are ASCII, so any index is a character boundary.
@@ -199,7 +199,7 @@ impl Call<'_> {
         Ok(all)
     }
 
-    async fn open(&mut self, kind: i32, name: i32, length: i32) -> Answer {
+    async fn open(&mut self, kind: i32, name: i32, length: i32) -> CallResult {
         // No peripheral has a longer name.
         let length = u32::try_from(length).ok().filter(|length| *length < 256).ok_or(Failure::NotClaimed)?;
         let name = String::from_utf8(self.copy(name, length)?).map_err(|_| Failure::NotClaimed)?;
@@ -214,18 +214,18 @@ impl Call<'_> {
             6 => Handle::Serial(serial_port::OpenPort::open(&claims, &name).await?),
             _ => return Err(Failure::Invalid.into()),
         };
-        let kept = self.0.data_mut().ctx().table.push(handle).map_err(|error| Wrong::Trap(error.into()))?;
+        let kept = self.0.data_mut().ctx().table.push(handle).map_err(|error| CallError::Trap(error.into()))?;
         i32::try_from(kept.rep()).map_err(|_| Failure::Invalid.into())
     }
 
-    fn close(&mut self, handle: i32) -> Answer {
+    fn close(&mut self, handle: i32) -> CallResult {
         self.handle(handle)?;
         let owned = Resource::<Handle>::new_own(handle.cast_unsigned());
         let deleted = self.0.data_mut().ctx().table.delete(owned);
-        deleted.map(|_| 0).map_err(|error| Wrong::Trap(error.into()))
+        deleted.map(|_| 0).map_err(|error| CallError::Trap(error.into()))
     }
 
-    async fn gpio_get(&mut self, handle: i32) -> Answer {
+    async fn gpio_get(&mut self, handle: i32) -> CallResult {
         let is_active = match self.handle(handle)? {
             Handle::Out(pin) => {
                 let pin = pin.clone();
@@ -240,7 +240,7 @@ impl Call<'_> {
         Ok(i32::from(is_active))
     }
 
-    async fn gpio_set(&mut self, handle: i32, is_active: i32) -> Answer {
+    async fn gpio_set(&mut self, handle: i32, is_active: i32) -> CallResult {
         let Handle::Out(pin) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let pin = pin.clone();
         pin.set(is_active != 0).await?;
@@ -248,14 +248,14 @@ impl Call<'_> {
     }
 
     /// Waits for the next edge since the first call. Returns 1 for rising, 2 for falling, or 0 on timeout.
-    async fn gpio_edge(&mut self, handle: i32, timeout: i64) -> Answer {
+    async fn gpio_edge(&mut self, handle: i32, timeout: i64) -> CallResult {
         let Handle::In(pin, watch) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let (pin, watch) = (pin.clone(), watch.take());
         let mut watch = match watch {
             Some(watch) => watch,
             None => pin.watch().await?,
         };
-        within(timeout, watch.ready()).await;
+        with_timeout(timeout, watch.ready()).await;
         let taken = watch.take();
         if let Handle::In(_, kept) = self.handle(handle)? {
             *kept = Some(watch);
@@ -267,23 +267,23 @@ impl Call<'_> {
         })
     }
 
-    fn steps(&mut self, at: i32, count: i32) -> Result<Vec<Step>, Wrong> {
-        let count = Some(count).filter(|count| (0..=MOST_STEPS).contains(count)).ok_or(Failure::TooLong)?;
+    fn steps(&mut self, at: i32, count: i32) -> Result<Vec<Step>, CallError> {
+        let count = Some(count).filter(|count| (0..=MAX_STEPS).contains(count)).ok_or(Failure::TooLong)?;
         let bytes = self.copy(at, count.cast_unsigned() * 12)?;
         let word = |bytes: &[u8]| bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
         let steps = bytes.chunks_exact(12).map(|step| Step {
-            what: word(&step[..4]),
+            opcode: word(&step[..4]),
             at: word(&step[4..8]).cast_signed(),
             length: word(&step[8..]),
         });
         let steps: Vec<Step> = steps.collect();
-        let moved = steps.iter().filter(|step| step.what != DELAY).map(|step| u64::from(step.length)).sum::<u64>();
-        if moved > MOST_BYTES { Err(Failure::TooLong.into()) } else { Ok(steps) }
+        let moved = steps.iter().filter(|step| step.opcode != DELAY).map(|step| u64::from(step.length)).sum::<u64>();
+        if moved > MAX_BYTES { Err(Failure::TooLong.into()) } else { Ok(steps) }
     }
 
     /// Copies the data of each read or transfer operation to guest memory.
-    fn put(&mut self, steps: &[Step], read: Vec<Vec<u8>>) -> Answer {
-        let reading = steps.iter().filter(|step| matches!(step.what, READ | TRANSFER));
+    fn put(&mut self, steps: &[Step], read: Vec<Vec<u8>>) -> CallResult {
+        let reading = steps.iter().filter(|step| matches!(step.opcode, READ | TRANSFER));
         for (step, read) in reading.zip(read) {
             let length = u32::try_from(read.len()).map_err(|_| Failure::Other)?;
             self.bytes(step.at, length)?.copy_from_slice(&read);
@@ -291,14 +291,14 @@ impl Call<'_> {
         Ok(0)
     }
 
-    async fn i2c_transaction(&mut self, handle: i32, address: i32, steps: i32, count: i32) -> Answer {
+    async fn i2c_transaction(&mut self, handle: i32, address: i32, steps: i32, count: i32) -> CallResult {
         let Handle::I2c(bus) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let bus = bus.clone();
         let address = u16::try_from(address).map_err(|_| Failure::NotAllowed)?;
         let steps = self.steps(steps, count)?;
         let mut operations = Vec::new();
         for step in &steps {
-            operations.push(match step.what {
+            operations.push(match step.opcode {
                 READ => {
                     // Validate the destination buffer before reading from the bus.
                     self.bytes(step.at, step.length)?;
@@ -312,13 +312,13 @@ impl Call<'_> {
         self.put(&steps, read)
     }
 
-    async fn spi_transaction(&mut self, handle: i32, steps: i32, count: i32) -> Answer {
+    async fn spi_transaction(&mut self, handle: i32, steps: i32, count: i32) -> CallResult {
         let Handle::Spi(device) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let device = device.clone();
         let steps = self.steps(steps, count)?;
         let mut operations = Vec::new();
         for step in &steps {
-            operations.push(match step.what {
+            operations.push(match step.opcode {
                 READ => {
                     self.bytes(step.at, step.length)?;
                     spi::Operation::Read(step.length.into())
@@ -333,13 +333,13 @@ impl Call<'_> {
         self.put(&steps, read)
     }
 
-    async fn pwm_max(&mut self, handle: i32) -> Answer {
+    async fn pwm_max(&mut self, handle: i32) -> CallResult {
         let Handle::Pwm(channel) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let channel = channel.clone();
         Ok(channel.max_duty().await?.into())
     }
 
-    async fn pwm_set(&mut self, handle: i32, duty: i32) -> Answer {
+    async fn pwm_set(&mut self, handle: i32, duty: i32) -> CallResult {
         let Handle::Pwm(channel) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let channel = channel.clone();
         let duty = u16::try_from(duty).map_err(|_| Failure::OutOfRange)?;
@@ -348,7 +348,7 @@ impl Call<'_> {
     }
 
     /// Writes a sample to guest memory: the raw value (4 bytes), padding (4 bytes) and the scaled value (8 bytes).
-    async fn adc_read(&mut self, handle: i32, at: i32) -> Answer {
+    async fn adc_read(&mut self, handle: i32, at: i32) -> CallResult {
         let Handle::Adc(channel) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let channel = channel.clone();
         let sample = channel.read().await.map_err(|_| Failure::Other)?;
@@ -359,13 +359,13 @@ impl Call<'_> {
     }
 
     /// Reads from a serial port and returns the number of bytes read, or 0 on timeout.
-    async fn serial_read(&mut self, handle: i32, at: i32, length: i32, timeout: i64) -> Answer {
+    async fn serial_read(&mut self, handle: i32, at: i32, length: i32, timeout: i64) -> CallResult {
         let Handle::Serial(port) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let port = port.clone();
         let length = u32::try_from(length).map_err(|_| Failure::Invalid)?;
         self.bytes(at, length)?;
         if length > 0
-            && let Some(filled) = within(timeout, port.filled()).await
+            && let Some(filled) = with_timeout(timeout, port.readable()).await
         {
             filled?;
         }
@@ -375,7 +375,7 @@ impl Call<'_> {
         Ok(count.cast_signed())
     }
 
-    async fn serial_write(&mut self, handle: i32, at: i32, length: i32) -> Answer {
+    async fn serial_write(&mut self, handle: i32, at: i32, length: i32) -> CallResult {
         let Handle::Serial(port) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let port = port.clone();
         let length = u32::try_from(length).map_err(|_| Failure::Invalid)?;
@@ -392,7 +392,7 @@ fn place(at: i32, length: u32) -> Range<usize> {
 }
 
 /// Awaits a future for at most `timeout` milliseconds, or indefinitely if it is negative.
-async fn within<T>(timeout: i64, waiting: impl Future<Output = T>) -> Option<T> {
+async fn with_timeout<T>(timeout: i64, waiting: impl Future<Output = T>) -> Option<T> {
     match u64::try_from(timeout) {
         Err(_) => Some(waiting.await),
         Ok(timeout) => tokio::time::timeout(Duration::from_millis(timeout), waiting).await.ok(),
@@ -402,16 +402,16 @@ async fn within<T>(timeout: i64, waiting: impl Future<Output = T>) -> Option<T> 
 /// Adds the peripheral functions to the core module linker.
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
     linker.func_wrap(MODULE, "names", |caller: Caller<'_, Guest>, at: i32, length: i32| {
-        answer(Call(caller).names(at, length))
+        to_return_value(Call(caller).names(at, length))
     })?;
-    linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| answer(Call(caller).close(handle)))?;
+    linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| to_return_value(Call(caller).close(handle)))?;
     macro_rules! add {
         ($function:ident($($argument:ident: $type:ty),*)) => {
             linker.func_wrap_async(
                 MODULE,
                 stringify!($function),
                 |caller: Caller<'_, Guest>, ($($argument,)*): ($($type,)*)| {
-                    Box::new(async move { answer(Call(caller).$function($($argument),*).await) })
+                    Box::new(async move { to_return_value(Call(caller).$function($($argument),*).await) })
                 },
             )?;
         };

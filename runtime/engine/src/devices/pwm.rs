@@ -7,7 +7,7 @@ use wasmtime::component::Resource;
 use super::bindings::claims::OpenError;
 use super::bindings::pwm::{ErrorCode, Host, HostPwmChannel};
 use super::claim::{Claims, Opened};
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::hardware::{Driver, PwmChannel};
 use crate::guest::Guest;
 
@@ -17,7 +17,7 @@ pub struct Channel(Opened);
 
 impl Channel {
     pub(super) fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
-        Opened::of(claims, Kind::Pwm, name).map(Self).ok_or(OpenError::NotClaimed)
+        Opened::find(claims, Kind::Pwm, name).map(Self).ok_or(OpenError::NotClaimed)
     }
 
     async fn with<T: Send + 'static>(
@@ -51,20 +51,20 @@ impl Host for Guest {}
 impl HostPwmChannel for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<Channel>, OpenError>> {
         let opened = Channel::open(&self.devices, &name);
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn max_duty(&mut self, this: Resource<Channel>) -> wasmtime::Result<Result<u16, ErrorCode>> {
-        let channel = self.kept(&this)?;
+        let channel = self.get_resource(&this)?;
         Ok(channel.max_duty().await)
     }
 
     async fn set_duty(&mut self, this: Resource<Channel>, duty: u16) -> wasmtime::Result<Result<(), ErrorCode>> {
-        let channel = self.kept(&this)?;
+        let channel = self.get_resource(&this)?;
         Ok(channel.set_duty(duty).await)
     }
 
     async fn drop(&mut self, this: Resource<Channel>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }

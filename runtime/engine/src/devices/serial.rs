@@ -13,12 +13,12 @@ use wasmtime_wasi::{WasiCtxView, WasiView as _};
 use super::bindings::claims::OpenError;
 use super::bindings::serial::{ErrorCode, Host, HostSerialPort};
 use super::claim::{Claims, Opened};
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::hardware::Driver;
 use crate::guest::Guest;
 
 /// Maximum number of bytes returned by one read.
-const MOST_BYTES: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 
 /// A port opened for one container. The next container opens it again.
 pub(super) struct Port {
@@ -53,42 +53,42 @@ impl Port {
     }
 
     /// Waits until data is available.
-    async fn filled(&self) -> Result<(), ErrorCode> {
+    async fn readable(&self) -> Result<(), ErrorCode> {
         let filling = async {
             match self.reader.lock().await.fill_buf().await {
                 Ok([]) => Err(ErrorCode::Closed),
                 Ok(_) => Ok(()),
-                Err(error) => Err(said(&error)),
+                Err(error) => Err(to_error_code(&error)),
             }
         };
         self.while_open(filling).await
     }
 
-    async fn take(&self, most: usize) -> Result<Vec<u8>, ErrorCode> {
-        match pin!(self.filled()).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(filled) => filled?,
+    async fn try_read(&self, max_len: usize) -> Result<Vec<u8>, ErrorCode> {
+        match pin!(self.readable()).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(readable) => readable?,
             Poll::Pending => return Ok(Vec::new()),
         }
         let mut reader = self.reader.lock().await;
-        let taken: Vec<u8> = reader.buffer().iter().copied().take(most).collect();
+        let taken: Vec<u8> = reader.buffer().iter().copied().take(max_len).collect();
         reader.consume(taken.len());
         Ok(taken)
     }
 
-    async fn give(&self, data: &[u8]) -> Result<(), ErrorCode> {
+    async fn write_all(&self, data: &[u8]) -> Result<(), ErrorCode> {
         let giving = async {
             let mut writer = self.writer.lock().await;
             let given = async {
                 writer.write_all(data).await?;
                 writer.flush().await
             };
-            given.await.map_err(|error| said(&error))
+            given.await.map_err(|error| to_error_code(&error))
         };
         self.while_open(giving).await
     }
 }
 
-fn said(error: &std::io::Error) -> ErrorCode {
+fn to_error_code(error: &std::io::Error) -> ErrorCode {
     tracing::debug!(%error, "serial port I/O failed");
     match error.kind() {
         std::io::ErrorKind::BrokenPipe | std::io::ErrorKind::UnexpectedEof => ErrorCode::Closed,
@@ -104,7 +104,7 @@ pub struct OpenPort(Arc<Port>);
 
 impl OpenPort {
     pub(super) async fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
-        let opened = Opened::of(claims, Kind::Serial, name).ok_or(OpenError::NotClaimed)?;
+        let opened = Opened::find(claims, Kind::Serial, name).ok_or(OpenError::NotClaimed)?;
         let port = opened.with(|hardware| match &hardware.0 {
             Driver::Serial(port) => Some(port.clone()),
             _ => None,
@@ -113,20 +113,20 @@ impl OpenPort {
     }
 
     /// Reads the available data without blocking.
-    pub(super) async fn read(&self, most: u64) -> Result<Vec<u8>, ErrorCode> {
-        match usize::try_from(most).unwrap_or(usize::MAX).min(MOST_BYTES) {
+    pub(super) async fn read(&self, max_len: u64) -> Result<Vec<u8>, ErrorCode> {
+        match usize::try_from(max_len).unwrap_or(usize::MAX).min(MAX_BYTES) {
             0 => Ok(Vec::new()),
-            most => self.0.take(most).await,
+            max_len => self.0.try_read(max_len).await,
         }
     }
 
     /// Waits until data is available.
-    pub(super) async fn filled(&self) -> Result<(), ErrorCode> {
-        self.0.filled().await
+    pub(super) async fn readable(&self) -> Result<(), ErrorCode> {
+        self.0.readable().await
     }
 
     pub(super) async fn write(&self, data: &[u8]) -> Result<(), ErrorCode> {
-        self.0.give(data).await
+        self.0.write_all(data).await
     }
 }
 
@@ -134,7 +134,7 @@ impl OpenPort {
 impl Pollable for OpenPort {
     async fn ready(&mut self) {
         // The next read reports any error.
-        let _ = self.filled().await;
+        let _ = self.readable().await;
     }
 }
 
@@ -143,16 +143,16 @@ impl Host for Guest {}
 impl HostSerialPort for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<OpenPort>, OpenError>> {
         let opened = OpenPort::open(&self.devices, &name).await;
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn read(&mut self, this: Resource<OpenPort>, len: u64) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
-        let port = self.kept(&this)?;
+        let port = self.get_resource(&this)?;
         Ok(port.read(len).await)
     }
 
     async fn write(&mut self, this: Resource<OpenPort>, data: Vec<u8>) -> wasmtime::Result<Result<(), ErrorCode>> {
-        let port = self.kept(&this)?;
+        let port = self.get_resource(&this)?;
         Ok(port.write(&data).await)
     }
 
@@ -162,6 +162,6 @@ impl HostSerialPort for Guest {
     }
 
     async fn drop(&mut self, this: Resource<OpenPort>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }

@@ -8,14 +8,14 @@ use wasmtime::component::Resource;
 use super::bindings::claims::OpenError;
 use super::bindings::spi::{ErrorCode, Host, HostSpiDevice, Operation};
 use super::claim::{Claims, Opened};
-use super::device::Kind;
+use super::peripheral::Kind;
 use super::hardware::Driver;
 use crate::guest::Guest;
 
-const MOST_OPERATIONS: usize = 64;
-const MOST_BYTES: usize = 64 << 10;
+const MAX_OPERATIONS: usize = 64;
+const MAX_BYTES: usize = 64 << 10;
 /// Maximum total delay in a transaction. Delays cannot be interrupted.
-const MOST_DELAY_NS: u64 = 1_000_000_000;
+const MAX_DELAY_NS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
@@ -42,7 +42,7 @@ enum Step {
 }
 
 fn steps(operations: Vec<Operation>) -> Result<Vec<Step>, ErrorCode> {
-    if operations.len() > MOST_OPERATIONS {
+    if operations.len() > MAX_OPERATIONS {
         return Err(ErrorCode::TooLong);
     }
     let (mut bytes, mut delay) = (0_u64, 0_u64);
@@ -53,7 +53,7 @@ fn steps(operations: Vec<Operation>) -> Result<Vec<Step>, ErrorCode> {
             Operation::DelayNs(ns) => delay += u64::from(*ns),
         }
     }
-    if bytes > MOST_BYTES as u64 || delay > MOST_DELAY_NS {
+    if bytes > MAX_BYTES as u64 || delay > MAX_DELAY_NS {
         return Err(ErrorCode::TooLong);
     }
     let step = |operation| match operation {
@@ -90,7 +90,7 @@ fn transfer(
 
 impl Selected {
     pub(super) fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
-        Opened::of(claims, Kind::Spi, name).map(Self).ok_or(OpenError::NotClaimed)
+        Opened::find(claims, Kind::Spi, name).map(Self).ok_or(OpenError::NotClaimed)
     }
 
     pub(super) async fn transaction(&self, operations: Vec<Operation>) -> Result<Vec<Vec<u8>>, ErrorCode> {
@@ -112,7 +112,7 @@ impl Host for Guest {}
 impl HostSpiDevice for Guest {
     async fn open(&mut self, name: String) -> wasmtime::Result<Result<Resource<Selected>, OpenError>> {
         let opened = Selected::open(&self.devices, &name);
-        self.keep(opened)
+        self.push_resource(opened)
     }
 
     async fn transaction(
@@ -120,17 +120,17 @@ impl HostSpiDevice for Guest {
         this: Resource<Selected>,
         operations: Vec<Operation>,
     ) -> wasmtime::Result<Result<Vec<Vec<u8>>, ErrorCode>> {
-        let device = self.kept(&this)?;
+        let device = self.get_resource(&this)?;
         Ok(device.transaction(operations).await)
     }
 
     async fn read(&mut self, this: Resource<Selected>, len: u64) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
-        let device = self.kept(&this)?;
+        let device = self.get_resource(&this)?;
         Ok(device.one(Operation::Read(len)).await)
     }
 
     async fn write(&mut self, this: Resource<Selected>, data: Vec<u8>) -> wasmtime::Result<Result<(), ErrorCode>> {
-        let device = self.kept(&this)?;
+        let device = self.get_resource(&this)?;
         Ok(device.one(Operation::Write(data)).await.map(drop))
     }
 
@@ -139,12 +139,12 @@ impl HostSpiDevice for Guest {
         this: Resource<Selected>,
         data: Vec<u8>,
     ) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
-        let device = self.kept(&this)?;
+        let device = self.get_resource(&this)?;
         Ok(device.one(Operation::Transfer(data)).await)
     }
 
     async fn drop(&mut self, this: Resource<Selected>) -> wasmtime::Result<()> {
-        self.forget(this)
+        self.delete_resource(this)
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn transaction_size_is_limited() {
-        for (operations, is_taken) in [
+        for (operations, is_accepted) in [
             (vec![Operation::Read(1); 64], true),
             (vec![Operation::Read(1); 65], false),
             (vec![Operation::Read(1 << 15), Operation::Transfer(vec![0; 1 << 15])], true),
@@ -163,7 +163,7 @@ mod tests {
             (vec![Operation::DelayNs(500_000_000); 2], true),
             (vec![Operation::DelayNs(500_000_001); 2], false),
         ] {
-            assert_eq!(steps(operations).is_ok(), is_taken);
+            assert_eq!(steps(operations).is_ok(), is_accepted);
         }
     }
 }

@@ -18,13 +18,13 @@ pub(super) const MAX_MODULE: u64 = 256 << 20;
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     let bytes = read_bounded(path, MAX_MODULE)?;
     if bytes.starts_with(MAGIC) {
-        look_for_truncation(path, &bytes)?;
+        check_truncation(path, &bytes)?;
         return Ok(bytes);
     }
     #[cfg(feature = "compile")]
     if path.extension().is_some_and(|extension| extension == "wat") || bytes.trim_ascii_start().starts_with(b"(") {
         let text = wat::parse_bytes(&bytes)
-            .map_err(|error| ImageError::Text { path: path.to_path_buf(), detail: text_mistake(&error.to_string()) })?;
+            .map_err(|error| ImageError::Text { path: path.to_path_buf(), detail: summarize_wat_error(&error.to_string()) })?;
         return Ok(text.into_owned());
     }
     Err(ImageError::NotWasm { path: path.to_path_buf(), found: describe(&bytes) })
@@ -82,14 +82,14 @@ fn special(kind: fs::FileType) -> Option<&'static str> {
 
 #[cfg(feature = "compile")]
 /// Reduces a multi-line `wat` error with a source excerpt to one line with the position and message.
-fn text_mistake(message: &str) -> String {
+fn summarize_wat_error(message: &str) -> String {
     let mut lines = message.lines();
-    let mistake = lines.next().unwrap_or_default();
+    let summary = lines.next().unwrap_or_default();
     let mut place =
         lines.find_map(|line| line.trim_start().strip_prefix("-->")).into_iter().flat_map(|at| at.rsplit(':'));
     match (place.next(), place.next()) {
-        (Some(column), Some(line)) => format!("line {line}, column {column}: {mistake}"),
-        _ => mistake.to_string(),
+        (Some(column), Some(line)) => format!("line {line}, column {column}: {summary}"),
+        _ => summary.to_string(),
     }
 }
 
@@ -114,7 +114,7 @@ fn describe(bytes: &[u8]) -> String {
 }
 
 /// Detects a truncated file by walking its sections, whose framing is the same in modules and components.
-fn look_for_truncation(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
+fn check_truncation(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
     let truncated = |detail: String| ImageError::Truncated { path: path.to_path_buf(), detail };
     if bytes.len() < 8 {
         return Err(truncated(format!("it ends after {} bytes, within the header", bytes.len())));

@@ -17,7 +17,7 @@ use wiggle::{GuestMemory, GuestPtr};
 use super::{STREAMS, may_match, stream_at};
 use crate::guest::{Guest, memory_of};
 use crate::log::Stream;
-use crate::turns;
+use crate::scheduler;
 
 const MODULE: &str = "wasi_snapshot_preview1";
 /// Maximum length of a path that is compared with the two paths, in bytes.
@@ -198,7 +198,7 @@ async fn write(
         let mut writer = guest.proc_fds.writer(stream);
         for chunk in memory.as_cow(buf.as_array(buf_len))?.chunks(CHUNK) {
             writer.blocking_write_and_flush(Bytes::copy_from_slice(chunk)).await?;
-            turns::pause_if_long().await;
+            scheduler::yield_if_quantum_expired().await;
         }
         return Ok(buf_len);
     }

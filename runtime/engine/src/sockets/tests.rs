@@ -18,18 +18,18 @@ use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
 
 use super::{ErrorCode, IpAddressFamily, Network, SocketResult, Sockets, TcpSocket, sockets, udp};
 use crate::account::Account;
-use crate::attach::OwnOutput;
+use crate::attach::ContainerOutput;
 use crate::buffers::Buffers;
 use crate::devices::Claims;
 use crate::guest::Guest;
-use crate::handles::{Handles, Lease};
-use crate::limits::Meter;
+use crate::handles::{HandlePool, Lease};
+use crate::limits::MemoryLimiter;
 use crate::log::{Log, Stream};
 use crate::net::{Egress, PodAddress, PodNet, Ports};
 use crate::proc_fd::ProcFds;
 use crate::signal::Pending;
-use crate::stdio::{Nowhere, Stdio};
-use crate::wasi::{self, Setting};
+use crate::stdio::{NullSink, Stdio};
+use crate::wasi::{self, WasiConfig};
 
 /// Creates a pod at `ip`. Each test uses its own addresses, so that tests do not interfere.
 fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
@@ -40,22 +40,22 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         egress: Egress::Deny,
         ports: ports.clone(),
     });
-    let stdio = Stdio { stdin: None, stdout: Arc::new(Nowhere), stderr: Arc::new(Nowhere), is_terminal: false };
-    let buffers = Buffers::new(Arc::new(Account::of_node(None)), crate::Bounds::default().socket_buffer, &stdio);
+    let stdio = Stdio { stdin: None, stdout: Arc::new(NullSink), stderr: Arc::new(NullSink), is_terminal: false };
+    let buffers = Buffers::new(Arc::new(Account::for_node(None)), crate::Bounds::default().socket_buffer, &stdio);
     let wasi =
-        wasi::context(Setting { argv: &[], env: &[], working_dir: None, mounts: &[], address: Some(&address), stdio })
+        wasi::context(WasiConfig { argv: &[], env: &[], working_dir: None, mounts: &[], address: Some(&address), stdio })
             .expect("context");
     Guest {
         wasi,
         buffers,
-        meter: Meter::new(Arc::new(Account::of_node(None))),
-        handles: Lease::new(Arc::new(Handles::new(100, 0))),
+        meter: MemoryLimiter::new(Arc::new(Account::for_node(None))),
+        handles: Lease::new(Arc::new(HandlePool::new(100, 0))),
         signals: Arc::new(Pending::default()),
         ready: watch::Sender::new(None),
         devices: Arc::new(Claims::none()),
         net: PodNet::new(address),
         proc_fds: ProcFds::new(
-            [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(OwnOutput::new(Log::default(), stream))),
+            [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(ContainerOutput::new(Log::default(), stream))),
         ),
     }
 }
@@ -76,7 +76,7 @@ fn borrow<T: 'static>(handle: u32) -> Resource<T> {
 }
 
 /// Retries `call` while it returns `WouldBlock`.
-async fn again<T>(mut call: impl FnMut() -> SocketResult<T>) -> SocketResult<T> {
+async fn retry<T>(mut call: impl FnMut() -> SocketResult<T>) -> SocketResult<T> {
     loop {
         match call().map_err(|error| error.downcast().expect("an error code")) {
             Err(ErrorCode::WouldBlock) => tokio::task::yield_now().await,
@@ -108,7 +108,7 @@ impl Sockets<'_> {
         let family = if address(to).is_ipv6() { IpAddressFamily::Ipv6 } else { IpAddressFamily::Ipv4 };
         let (network, socket) = (self.network(), self.create_tcp_socket(family)?);
         self.start_connect(borrow(socket.rep()), network, address(to).into())?;
-        again(|| self.finish_connect(borrow(socket.rep()))).await?;
+        retry(|| self.finish_connect(borrow(socket.rep()))).await?;
         Ok(socket)
     }
 
@@ -121,7 +121,7 @@ impl Sockets<'_> {
     }
 
     async fn accepted(&mut self, listener: &Resource<TcpSocket>) -> (Resource<TcpSocket>, Resource<DynInputStream>) {
-        let (socket, input, _) = again(|| self.accept(borrow(listener.rep()))).await.expect("accepted");
+        let (socket, input, _) = retry(|| self.accept(borrow(listener.rep()))).await.expect("accepted");
         (socket, input)
     }
 
@@ -157,10 +157,10 @@ async fn pods_share_port_number_and_reach_each_other() {
     assert_eq!(one.local(&listener), address("127.77.1.1:8080"));
     assert_eq!(other.local(&others), address("127.77.1.2:8080"));
 
-    let call = other.connected("127.77.1.1:8080").await.expect("reaches the other pod");
+    let connection = other.connected("127.77.1.1:8080").await.expect("reaches the other pod");
     let (accepted, _) = one.accepted(&listener).await;
-    assert_eq!(one.remote(&accepted), other.local(&call), "the source is the client pod's address");
-    assert_eq!(other.local(&call).ip(), Ipv4Addr::new(127, 77, 1, 2));
+    assert_eq!(one.remote(&accepted), other.local(&connection), "the source is the client pod's address");
+    assert_eq!(other.local(&connection).ip(), Ipv4Addr::new(127, 77, 1, 2));
 
     let call = one.connected("127.0.0.1:8080").await.expect("its own localhost");
     assert_eq!(one.remote(&call), address("127.77.1.1:8080"));
@@ -319,24 +319,24 @@ async fn only_pod_host_list_resolves() {
 }
 
 /// Drops `CAP_NET_BIND_SERVICE`. Capabilities are per thread, and each test has its own thread.
-fn give_up_low_ports() {
+fn drop_net_bind_capability() {
     const VERSION_3: u32 = 0x2008_0522;
     const NET_BIND_SERVICE: u32 = 10;
     let mut header = [VERSION_3, 0];
     // Effective, permitted and inheritable sets: the three lower halves, then the three upper halves.
-    let mut rights = [0_u32; 6];
+    let mut capabilities = [0_u32; 6];
     // SAFETY: both arrays have the layout that this version of the calls expects, and outlive the calls.
-    let answers = unsafe {
-        let got = libc::syscall(libc::SYS_capget, header.as_mut_ptr(), rights.as_mut_ptr());
-        rights[0] &= !(1 << NET_BIND_SERVICE);
-        [got, libc::syscall(libc::SYS_capset, header.as_mut_ptr(), rights.as_ptr())]
+    let results = unsafe {
+        let got = libc::syscall(libc::SYS_capget, header.as_mut_ptr(), capabilities.as_mut_ptr());
+        capabilities[0] &= !(1 << NET_BIND_SERVICE);
+        [got, libc::syscall(libc::SYS_capset, header.as_mut_ptr(), capabilities.as_ptr())]
     };
-    assert_eq!(answers, [0, 0], "{}", std::io::Error::last_os_error());
+    assert_eq!(results, [0, 0], "{}", std::io::Error::last_os_error());
 }
 
 #[tokio::test]
 async fn unprivileged_node_emulates_low_ports() {
-    give_up_low_ports();
+    drop_net_bind_capability();
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 8, 1]), pod(&ports, [127, 77, 8, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
@@ -354,6 +354,6 @@ async fn unprivileged_node_emulates_low_ports() {
     let at = ports.locate(super::Protocol::Tcp, wanted).expect("open");
     TcpStream::connect(at).expect("the agent can locate the port");
     let first = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").expect("Linux");
-    let everybodys = first.trim().parse::<u16>().expect("a port") <= 80;
-    assert_eq!(at == wanted, everybodys, "substituted unless port 80 is unprivileged on this system");
+    let is_unprivileged = first.trim().parse::<u16>().expect("a port") <= 80;
+    assert_eq!(at == wanted, is_unprivileged, "substituted unless port 80 is unprivileged on this system");
 }

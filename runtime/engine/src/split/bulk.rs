@@ -15,7 +15,7 @@ pub(super) enum Bulk {
 }
 
 impl Bulk {
-    pub(super) fn of(operator: &Operator<'_>) -> Option<Self> {
+    pub(super) fn from_operator(operator: &Operator<'_>) -> Option<Self> {
         Some(match *operator {
             Operator::MemoryFill { mem } => Self::MemoryFill { mem },
             Operator::MemoryCopy { dst_mem: to, src_mem: from } => Self::MemoryCopy { to, from },

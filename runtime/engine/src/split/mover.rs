@@ -5,10 +5,10 @@ use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
 use super::bulk::Bulk;
 
 /// Generator of the helper function for one bulk instruction.
-pub(super) struct Mover {
+pub(super) struct HelperGenerator {
     pub(super) bulk: Bulk,
     pub(super) params: [ValType; 3],
-    pub(super) piece: u32,
+    pub(super) chunk: u32,
 }
 
 /// Indices of the helper function's parameters.
@@ -16,13 +16,13 @@ const TO: u32 = 0;
 const FROM: u32 = 1;
 const COUNT: u32 = 2;
 
-impl Mover {
+impl HelperGenerator {
     pub(super) fn function(&self) -> Function {
         let mut function = Function::new([]);
         let mut code = function.instructions();
         // A length of at most one chunk needs no loop.
         code.local_get(COUNT);
-        self.constant(&mut code, COUNT, self.piece);
+        self.constant(&mut code, COUNT, self.chunk);
         self.unsigned(&mut code, COUNT, Compare::LessOrEqual);
         self.all_and_return_if(&mut code);
         self.trap_if_out_of_bounds(&mut code);
@@ -45,14 +45,14 @@ impl Mover {
     /// Returns whether source and destination may overlap, in which case the copy direction matters. They can overlap
     /// under different indices too, because the same memory or table can be imported twice.
     fn may_overlap(&self) -> bool {
-        matches!(self.bulk, Bulk::MemoryCopy { .. } | Bulk::TableCopy { .. }) && self.of(TO) == self.of(FROM)
+        matches!(self.bulk, Bulk::MemoryCopy { .. } | Bulk::TableCopy { .. }) && self.type_of(TO) == self.type_of(FROM)
     }
 
     /// Emits code that traps before anything is written if the last element is out of bounds.
     fn trap_if_out_of_bounds(&self, code: &mut InstructionSink<'_>) {
-        self.trap_if_beyond_all(code, TO);
+        self.trap_on_overflow(code, TO);
         if self.bulk.has_source() {
-            self.trap_if_beyond_all(code, FROM);
+            self.trap_on_overflow(code, FROM);
         }
         self.last(code, TO);
         match self.bulk {
@@ -85,54 +85,54 @@ impl Mover {
     fn upwards(&self, code: &mut InstructionSink<'_>) {
         code.loop_(BlockType::Empty);
         code.local_get(TO).local_get(FROM);
-        self.constant(code, COUNT, self.piece);
+        self.constant(code, COUNT, self.chunk);
         self.bulk.encode(code);
-        let places = if self.bulk.has_source() { &[TO, FROM][..] } else { &[TO] };
-        for place in places {
-            code.local_get(*place);
-            self.constant(code, *place, self.piece);
-            self.add(code, *place);
-            code.local_set(*place);
+        let offsets = if self.bulk.has_source() { &[TO, FROM][..] } else { &[TO] };
+        for offset in offsets {
+            code.local_get(*offset);
+            self.constant(code, *offset, self.chunk);
+            self.add(code, *offset);
+            code.local_set(*offset);
         }
-        self.less_to_do(code);
-        self.again_if_much_is_left(code);
+        self.decrement_count(code);
+        self.loop_if_over_one_chunk(code);
         code.end();
     }
 
     /// Emits a loop that moves chunks from the end until at most one chunk remains.
     fn downwards(&self, code: &mut InstructionSink<'_>) {
         code.loop_(BlockType::Empty);
-        self.less_to_do(code);
-        for place in [TO, FROM] {
-            code.local_get(place);
-            self.count_as(code, place);
-            self.add(code, place);
+        self.decrement_count(code);
+        for offset in [TO, FROM] {
+            code.local_get(offset);
+            self.count_as(code, offset);
+            self.add(code, offset);
         }
-        self.constant(code, COUNT, self.piece);
+        self.constant(code, COUNT, self.chunk);
         self.bulk.encode(code);
-        self.again_if_much_is_left(code);
+        self.loop_if_over_one_chunk(code);
         code.end();
     }
 
-    fn less_to_do(&self, code: &mut InstructionSink<'_>) {
+    fn decrement_count(&self, code: &mut InstructionSink<'_>) {
         code.local_get(COUNT);
-        self.constant(code, COUNT, self.piece);
+        self.constant(code, COUNT, self.chunk);
         self.subtract(code, COUNT);
         code.local_set(COUNT);
     }
 
-    fn again_if_much_is_left(&self, code: &mut InstructionSink<'_>) {
+    fn loop_if_over_one_chunk(&self, code: &mut InstructionSink<'_>) {
         code.local_get(COUNT);
-        self.constant(code, COUNT, self.piece);
+        self.constant(code, COUNT, self.chunk);
         self.unsigned(code, COUNT, Compare::Greater);
         code.br_if(0);
     }
 
     /// Emits code that runs the original instruction, which then traps, if the end of the range overflows.
-    fn trap_if_beyond_all(&self, code: &mut InstructionSink<'_>, place: u32) {
-        self.last(code, place);
-        code.local_get(place);
-        self.unsigned(code, place, Compare::Less);
+    fn trap_on_overflow(&self, code: &mut InstructionSink<'_>, offset: u32) {
+        self.last(code, offset);
+        code.local_get(offset);
+        self.unsigned(code, offset, Compare::Less);
         self.all_and_return_if(code);
     }
 
@@ -148,49 +148,49 @@ impl Mover {
     }
 
     /// Emits the count, extended to the type of the given offset, which is never narrower.
-    fn count_as(&self, code: &mut InstructionSink<'_>, place: u32) {
+    fn count_as(&self, code: &mut InstructionSink<'_>, offset: u32) {
         code.local_get(COUNT);
-        if (self.of(place), self.of(COUNT)) == (ValType::I64, ValType::I32) {
+        if (self.type_of(offset), self.type_of(COUNT)) == (ValType::I64, ValType::I32) {
             code.i64_extend_i32_u();
         }
     }
 
     /// Emits the offset of the last element.
-    fn last(&self, code: &mut InstructionSink<'_>, place: u32) {
-        code.local_get(place);
-        self.count_as(code, place);
-        self.add(code, place);
-        self.constant(code, place, 1);
-        self.subtract(code, place);
+    fn last(&self, code: &mut InstructionSink<'_>, offset: u32) {
+        code.local_get(offset);
+        self.count_as(code, offset);
+        self.add(code, offset);
+        self.constant(code, offset, 1);
+        self.subtract(code, offset);
     }
 
-    fn of(&self, local: u32) -> ValType {
+    fn type_of(&self, local: u32) -> ValType {
         self.params[local as usize]
     }
 
     fn constant(&self, code: &mut InstructionSink<'_>, like: u32, value: u32) {
-        match self.of(like) {
+        match self.type_of(like) {
             ValType::I64 => code.i64_const(i64::from(value)),
             _ => code.i32_const(value.cast_signed()),
         };
     }
 
     fn add(&self, code: &mut InstructionSink<'_>, like: u32) {
-        match self.of(like) {
+        match self.type_of(like) {
             ValType::I64 => code.i64_add(),
             _ => code.i32_add(),
         };
     }
 
     fn subtract(&self, code: &mut InstructionSink<'_>, like: u32) {
-        match self.of(like) {
+        match self.type_of(like) {
             ValType::I64 => code.i64_sub(),
             _ => code.i32_sub(),
         };
     }
 
     fn unsigned(&self, code: &mut InstructionSink<'_>, like: u32, compare: Compare) {
-        match (self.of(like), compare) {
+        match (self.type_of(like), compare) {
             (ValType::I64, Compare::Less) => code.i64_lt_u(),
             (ValType::I64, Compare::LessOrEqual) => code.i64_le_u(),
             (ValType::I64, Compare::Greater) => code.i64_gt_u(),

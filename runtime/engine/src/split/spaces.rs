@@ -8,7 +8,7 @@ use super::{Result, Section, SplitError, sum};
 
 /// The parts of a module's index spaces that bulk instructions depend on.
 #[derive(Default)]
-pub(super) struct Spaces {
+pub(super) struct IndexSpaces {
     pub(super) types: u32,
     pub(super) functions: u32,
     /// Index type of each memory.
@@ -21,7 +21,7 @@ pub(super) struct Spaces {
     elements: Vec<u32>,
 }
 
-impl Spaces {
+impl IndexSpaces {
     pub(super) fn read(&mut self, id: u8, content: &[u8]) -> Result<()> {
         let reader = BinaryReader::new(content, 0);
         match id {
@@ -42,7 +42,7 @@ impl Spaces {
             }
             Section::FUNCTIONS => {
                 let count = SectionLimited::<u32>::new(reader)?.count();
-                self.functions = self.functions.checked_add(count).ok_or(SplitError::TooMuch)?;
+                self.functions = self.functions.checked_add(count).ok_or(SplitError::TooLarge)?;
             }
             Section::TABLES => {
                 for table in wasmparser::TableSectionReader::new(reader)? {
@@ -78,7 +78,7 @@ impl Spaces {
 
     /// Returns an instruction's operand types: destination, source or value, and length. Returns `None` if it is
     /// invalid in this module, or its segment is too short to need splitting.
-    pub(super) fn params(&self, bulk: Bulk, piece: u32) -> Option<[ValType; 3]> {
+    pub(super) fn params(&self, bulk: Bulk, threshold: u32) -> Option<[ValType; 3]> {
         let memory = |index: u32| self.memories.get(index as usize).copied();
         let table = |index: u32| self.tables.get(index as usize).map(|table| table.0);
         let copied = |to, from| [to, from, if (to, from) == (ValType::I64, ValType::I64) { to } else { ValType::I32 }];
@@ -86,7 +86,7 @@ impl Spaces {
             Bulk::MemoryFill { mem } => [memory(mem)?, ValType::I32, memory(mem)?],
             Bulk::MemoryCopy { to, from } => copied(memory(to)?, memory(from)?),
             Bulk::MemoryInit { mem, data } => {
-                self.data.get(data as usize).filter(|length| **length > piece as usize)?;
+                self.data.get(data as usize).filter(|length| **length > threshold as usize)?;
                 [memory(mem)?, ValType::I32, ValType::I32]
             }
             Bulk::TableFill { table: index } => {
@@ -95,7 +95,7 @@ impl Spaces {
             }
             Bulk::TableCopy { to, from } => copied(table(to)?, table(from)?),
             Bulk::TableInit { table: index, elem } => {
-                self.elements.get(elem as usize).filter(|count| **count > piece)?;
+                self.elements.get(elem as usize).filter(|count| **count > threshold)?;
                 [table(index)?, ValType::I32, ValType::I32]
             }
         })

@@ -58,18 +58,18 @@ static ENGINE: LazyLock<Engine> = LazyLock::new(Engine::default);
 static MODULES: LazyLock<[[Module; 2]; 2]> = LazyLock::new(|| {
     ["i32", "i64"].map(|index| {
         let whole = wat::parse_str(everything(index)).expect("text");
-        let pieces = split_by(&whole, super::Cut { piece: TINY, little: TINY }, 0)
+        let rewritten = split_by(&whole, super::SplitConfig { chunk: TINY, threshold: TINY }, 0)
             .expect("readable")
             .expect("something to split");
-        [whole, pieces].map(|binary| Module::from_binary(&ENGINE, &binary).expect("valid"))
+        [whole, rewritten].map(|binary| Module::from_binary(&ENGINE, &binary).expect("valid"))
     })
 });
 
 /// An instantiated module.
-struct Life(Store<()>, Instance);
+struct TestInstance(Store<()>, Instance);
 
-impl Life {
-    fn of(module: &Module) -> Self {
+impl TestInstance {
+    fn new(module: &Module) -> Self {
         let mut store = Store::new(&ENGINE, ());
         let instance = Instance::new(&mut store, module, &[]).expect("instance");
         Self(store, instance)
@@ -112,13 +112,13 @@ proptest! {
         is_64 in any::<bool>(),
         steps in proptest::collection::vec((0..OPERATIONS.len(), place(), place(), count()), 1..12),
     ) {
-        let mut lives = MODULES[usize::from(is_64)].each_ref().map(Life::of);
+        let mut instances = MODULES[usize::from(is_64)].each_ref().map(TestInstance::new);
         for (which, to, from, count) in steps {
             let name = OPERATIONS[which].0;
-            let [whole, pieces] = lives.each_mut().map(|life| life.call(name, (to, from, count)));
-            prop_assert_eq!(whole, pieces, "{} of {} from {} to {}", name, count, from, to);
-            let [whole, pieces] = lives.each_mut().map(|life| (life.memories(), life.tables()));
-            prop_assert!(whole == pieces, "{name} of {count} from {from} to {to}");
+            let [whole, rewritten] = instances.each_mut().map(|instance| instance.call(name, (to, from, count)));
+            prop_assert_eq!(whole, rewritten, "{} of {} from {} to {}", name, count, from, to);
+            let [whole, rewritten] = instances.each_mut().map(|instance| (instance.memories(), instance.tables()));
+            prop_assert!(whole == rewritten, "{name} of {count} from {from} to {to}");
         }
     }
 
@@ -130,9 +130,9 @@ proptest! {
         binary.truncate(length.index(binary.len() * 4));
         let is_valid = Module::validate(&ENGINE, &binary).is_ok();
         match split(&binary, crate::Target::X86_64) {
-            Ok(Some(pieces)) => {
-                let of_pieces = Module::validate(&ENGINE, &pieces);
-                prop_assert_eq!(of_pieces.is_ok(), is_valid, "{:?} {:?}", of_pieces, Module::validate(&ENGINE, &binary));
+            Ok(Some(rewritten)) => {
+                let validation = Module::validate(&ENGINE, &rewritten);
+                prop_assert_eq!(validation.is_ok(), is_valid, "{:?} {:?}", validation, Module::validate(&ENGINE, &binary));
             }
             Ok(None) => {}
             Err(error) => prop_assert!(!is_valid, "{}", error),
@@ -145,7 +145,7 @@ fn small_constant_lengths_are_not_split() {
     let module = |count: &str| {
         let text =
             format!(r#"(module (memory 1) (func (param i32) (memory.fill (i32.const 0) (i32.const 0) {count})))"#);
-        pieces_of(&text)
+        split_text(&text)
     };
     assert_eq!(module("(i32.const 65536)"), None);
     assert!(module("(i32.const 65537)").is_some());
@@ -153,17 +153,17 @@ fn small_constant_lengths_are_not_split() {
     assert!(module("(local.get 0)").is_some());
     // In unreachable code the operands can have any type.
     assert!(module("(local.get 0) unreachable").is_some());
-    assert_eq!(pieces_of("(module (memory 1) (func))"), None);
+    assert_eq!(split_text("(module (memory 1) (func))"), None);
     assert!(split(b"short", crate::Target::X86_64).is_err());
 }
 
 /// Returns the split binary for a module's text, or `None` if there is nothing to split. Asserts that both binaries are
 /// valid.
-fn pieces_of(text: &str) -> Option<Vec<u8>> {
+fn split_text(text: &str) -> Option<Vec<u8>> {
     let whole = wat::parse_str(text).expect("text");
     wasmtime::Module::validate(&ENGINE, &whole).expect("valid");
-    let pieces = split(&whole, crate::Target::X86_64).expect("readable");
-    pieces.inspect(|pieces| wasmtime::Module::validate(&ENGINE, pieces).expect("still valid"))
+    let rewritten = split(&whole, crate::Target::X86_64).expect("readable");
+    rewritten.inspect(|rewritten| wasmtime::Module::validate(&ENGINE, rewritten).expect("still valid"))
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn modules_of_all_kinds_are_split() {
             (table.fill $typed (i32.const 0) (ref.null $f) (local.get 0)))",
         ),
     ];
-    for (what, parts) in kinds {
+    for (name, parts) in kinds {
         let text = format!(
             "(module {parts} (func (param i32)
             (memory.fill (i32.const 0) (i32.const 0) (local.get 0))
@@ -199,7 +199,7 @@ fn modules_of_all_kinds_are_split() {
             (memory.copy (i32.const 0) (i32.const 0) (local.get 0))
             (table.copy (i32.const 0) (i32.const 0) (local.get 0)) unreachable (memory.fill)))"
         );
-        assert!(pieces_of(&text).is_some(), "{what}");
+        assert!(split_text(&text).is_some(), "{name}");
     }
 }
 
@@ -207,7 +207,7 @@ fn modules_of_all_kinds_are_split() {
 fn small_segments_are_not_split() {
     let with = |bytes: usize| {
         let data = "x".repeat(bytes);
-        pieces_of(&format!(
+        split_text(&format!(
             r#"(module (memory 2) (data $d "{data}") (func (param i32) (memory.init $d (i32.const 0) (i32.const 0) (local.get 0))))"#
         ))
     };
@@ -228,11 +228,11 @@ fn excessive_nesting_and_counts_are_rejected() {
     assert!(matches!(split(&nested, crate::Target::X86_64), Err(SplitError::TooDeep)));
     let module = wat::parse_str("(module)").expect("text");
     let sections = |section: &[u8], count: usize| [module.clone(), section.repeat(count)].concat();
-    assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS), crate::Target::X86_64), Ok(None)));
-    assert!(matches!(split(&sections(&[0, 1, 0], MOST_SECTIONS + 1), crate::Target::X86_64), Err(SplitError::TooMuch)));
+    assert!(matches!(split(&sections(&[0, 1, 0], MAX_SECTIONS), crate::Target::X86_64), Ok(None)));
+    assert!(matches!(split(&sections(&[0, 1, 0], MAX_SECTIONS + 1), crate::Target::X86_64), Err(SplitError::TooLarge)));
     // The function count overflows `u32`.
     let functions = [Section::FUNCTIONS, 5, 0xff, 0xff, 0xff, 0xff, 0x0f];
-    assert!(matches!(split(&sections(&functions, 2), crate::Target::X86_64), Err(SplitError::TooMuch)));
+    assert!(matches!(split(&sections(&functions, 2), crate::Target::X86_64), Err(SplitError::TooLarge)));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn module_cannot_reference_added_functions() {
     let text = r#"(module (memory 1)
         (func (param i32) (memory.fill (i32.const 0) (i32.const 0) (local.get 0))) (export "x" (func 0)))"#;
     let mut binary = wat::parse_str(text).expect("text");
-    assert!(split(&binary, crate::Target::X86_64).is_ok_and(|pieces| pieces.is_some()));
+    assert!(split(&binary, crate::Target::X86_64).is_ok_and(|rewritten| rewritten.is_some()));
     let export = [1, b'x', 0, 0];
     let at = binary.windows(4).position(|four| four == export).expect("the export");
     binary[at + 3] = 1;
@@ -278,21 +278,21 @@ fn overlapping_copy_between_aliased_imports_is_correct() {
         (func (export "byte") (param "at" u32) (result s32) (canon lift (core func $used "byte")))
         (func (export "call") (param "at" u32) (result s32) (canon lift (core func $used "call"))))"#;
     let whole = wat::parse_str(text).expect("text");
-    let pieces =
-        split_by(&whole, super::Cut { piece: TINY, little: TINY }, 0).expect("readable").expect("something to split");
+    let rewritten =
+        split_by(&whole, super::SplitConfig { chunk: TINY, threshold: TINY }, 0).expect("readable").expect("something to split");
     for (to, from) in [(0, 3), (3, 0), (7, 7)] {
-        let seen = [&whole, &pieces].map(|binary| {
+        let seen = [&whole, &rewritten].map(|binary| {
             let component = wasmtime::component::Component::from_binary(&ENGINE, binary).expect("valid");
             let mut store = Store::new(&ENGINE, ());
             let linker = wasmtime::component::Linker::new(&ENGINE);
             let instance = linker.instantiate(&mut store, &component).expect("instance");
-            for what in ["memory", "table"] {
-                let copy = instance.get_typed_func::<(u32, u32, u32), ()>(&mut store, what).expect("function");
+            for name in ["memory", "table"] {
+                let copy = instance.get_typed_func::<(u32, u32, u32), ()>(&mut store, name).expect("function");
                 copy.call(&mut store, (to, from, 22)).expect("in bounds");
             }
-            ["byte", "call"].map(|what| {
-                let look = instance.get_typed_func::<(u32,), (i32,)>(&mut store, what).expect("function");
-                (0..40).map(|at| look.call(&mut store, (at,)).expect("there").0).collect::<Vec<_>>()
+            ["byte", "call"].map(|name| {
+                let read = instance.get_typed_func::<(u32,), (i32,)>(&mut store, name).expect("function");
+                (0..40).map(|at| read.call(&mut store, (at,)).expect("there").0).collect::<Vec<_>>()
             })
         });
         assert_eq!(seen[0], seen[1], "22 from {from} to {to}");
@@ -305,19 +305,19 @@ fn modules_within_components_are_split() {
         (component (core module (memory 1) (func (param i32) (memory.fill (i32.const 0) (i32.const 0) (local.get 0)))))
         (core module (memory i64 1) (func (param i64) (memory.copy (i64.const 0) (i64.const 1) (local.get 0)))))"#;
     let whole = wat::parse_str(text).expect("text");
-    let pieces = split(&whole, crate::Target::X86_64).expect("readable").expect("something to split");
-    wasmtime::component::Component::from_binary(&ENGINE, &pieces).expect("valid");
+    let rewritten = split(&whole, crate::Target::X86_64).expect("readable").expect("something to split");
+    wasmtime::component::Component::from_binary(&ENGINE, &rewritten).expect("valid");
     // Both nested modules were rewritten.
     let found = |binary: &[u8]| binary.windows(2).filter(|two| *two == [CALL, 1]).count();
-    assert_eq!((found(&whole), found(&pieces)), (0, 2));
+    assert_eq!((found(&whole), found(&rewritten)), (0, 2));
 }
 
 #[test]
 fn backtrace_names_the_bulk_instruction() {
     let text = r#"(module (memory 1)
         (func $clear (export "clear") (param i32) (memory.fill (i32.const 9) (i32.const 0) (local.get 0))))"#;
-    let pieces = pieces_of(text).expect("something to split");
-    let module = Module::from_binary(&ENGINE, &pieces).expect("valid");
+    let rewritten = split_text(text).expect("something to split");
+    let module = Module::from_binary(&ENGINE, &rewritten).expect("valid");
     let mut store = Store::new(&ENGINE, ());
     let instance = Instance::new(&mut store, &module, &[]).expect("instance");
     let clear = instance.get_typed_func::<i32, ()>(&mut store, "clear").expect("function");

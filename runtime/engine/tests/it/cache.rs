@@ -20,7 +20,7 @@ async fn run(engine: &Engine, image: &Image) -> Outcome {
     engine.start(ContainerConfig::new(image.clone()), Log::default()).await.expect("started").wait().await
 }
 
-fn kept(directory: &Path) -> Vec<PathBuf> {
+fn cached_files(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).expect("directory").map(|entry| entry.expect("entry").path()).collect()
 }
 
@@ -31,7 +31,7 @@ async fn cached_code_is_reused_and_rebuilt_if_corrupt() {
     let file = file("app.wat", module("(call $exit (i32.const 7))"));
     let image = Image::open(&file.path).expect("image");
     assert_eq!(run(&with_cache(&cache), &image).await, Outcome::Code(7));
-    let [code] = kept(&cache).try_into().expect("one file");
+    let [code] = cached_files(&cache).try_into().expect("one file");
     assert_eq!(fs::metadata(&code).expect("file").permissions().mode() & 0o077, 0);
 
     // A cache hit does not read the module, so it works even if the file is gone.
@@ -60,7 +60,7 @@ async fn incompatible_and_oldest_code_is_evicted() {
     let cache = directory.path().join("cache");
     let (one, two) = (file("one.wat", module("")), file("two.wat", module("unreachable")));
     run(&with_cache(&cache), &Image::open(&one.path).expect("image")).await;
-    let [code] = kept(&cache).try_into().expect("one file");
+    let [code] = cached_files(&cache).try_into().expect("one file");
     let name = code.file_name().and_then(OsStr::to_str).expect("name");
     let [module, compatibility, digest] = name.split('-').collect::<Vec<_>>().try_into().expect("three parts");
 
@@ -72,9 +72,9 @@ async fn incompatible_and_oldest_code_is_evicted() {
     fs::write(cache.join("notes"), "of somebody else").expect("written");
 
     run(&with_cache(&cache), &Image::open(&two.path).expect("image")).await;
-    assert!(!other_engine.exists() && !long_unused.exists(), "{:?}", kept(&cache));
-    assert!(code.exists() && cache.join("notes").exists(), "{:?}", kept(&cache));
-    assert_eq!(kept(&cache).len(), 3);
+    assert!(!other_engine.exists() && !long_unused.exists(), "{:?}", cached_files(&cache));
+    assert!(code.exists() && cache.join("notes").exists(), "{:?}", cached_files(&cache));
+    assert_eq!(cached_files(&cache).len(), 3);
 }
 
 /// A file has a valid name and digest but contains another program. Being able to place it must not be enough to have
@@ -87,9 +87,9 @@ async fn untrusted_cache_file_is_never_run() {
         (file("7.wat", module("(call $exit (i32.const 7))")), file("8.wat", module("(call $exit (i32.const 8))")));
     let (seven, eight) = (Image::open(&seven.path).expect("image"), Image::open(&eight.path).expect("image"));
     run(&with_cache(&cache), &seven).await;
-    let [own] = kept(&cache).try_into().expect("one file");
+    let [own] = cached_files(&cache).try_into().expect("one file");
     run(&with_cache(&cache), &eight).await;
-    let foreign = kept(&cache).into_iter().find(|path| *path != own).expect("two files");
+    let foreign = cached_files(&cache).into_iter().find(|path| *path != own).expect("two files");
     let name = |path: &Path| path.file_name().and_then(OsStr::to_str).expect("name").to_string();
     let (own_name, foreign_name) = (name(&own), name(&foreign));
     let (prefix, _) = own_name.rsplit_once('-').expect("three parts");
@@ -110,9 +110,9 @@ async fn untrusted_cache_file_is_never_run() {
         fs::remove_file(&own).expect("removed");
         disguise();
         assert_eq!(run(&with_cache(&cache), &seven).await, Outcome::Code(7));
-        assert!(own.is_file(), "{:?}", kept(&cache));
+        assert!(own.is_file(), "{:?}", cached_files(&cache));
         let _ = fs::remove_dir(&disguised);
-        assert!(fs::symlink_metadata(&disguised).is_err(), "{:?}", kept(&cache));
+        assert!(fs::symlink_metadata(&disguised).is_err(), "{:?}", cached_files(&cache));
     }
 }
 
@@ -146,7 +146,7 @@ async fn cache_size_limit_is_enforced() {
     for code in 0..3 {
         let file = file("app.wat", module(&format!("(call $exit (i32.const {code}))")));
         engine.prepare(&Image::open(&file.path).expect("image")).await.expect("prepared");
-        assert_eq!(kept(&cache).len(), 1, "only the newest entry remains");
+        assert_eq!(cached_files(&cache).len(), 1, "only the newest entry remains");
     }
 }
 
@@ -157,8 +157,8 @@ async fn world_writable_cache_dir_is_rejected() {
     let config = EngineConfig { cache_dir: Some(directory.path().into()), ..EngineConfig::default() };
     let error = Engine::new(config).expect_err("refused");
     assert!(matches!(error, EngineError::Cache(_)), "callers can recognise a cache error: {error:?}");
-    let words = error.to_string();
-    assert!(words.contains("0700") && words.contains(&*directory.path().to_string_lossy()), "{words}");
+    let message = error.to_string();
+    assert!(message.contains("0700") && message.contains(&*directory.path().to_string_lossy()), "{message}");
 }
 
 // spec: RES-09
@@ -172,10 +172,10 @@ async fn unused_code_is_removed_on_request() {
     let images = [&used, &unused].map(|file| Image::open(&file.path).expect("image"));
     let container = engine.start(ContainerConfig::new(images[0].clone()), Log::default()).await.expect("started");
     assert_eq!(run(&engine, &images[1]).await, Outcome::Code(7));
-    let sizes = || kept(&cache).iter().map(|code| fs::metadata(code).expect("a file").len()).sum::<u64>();
+    let sizes = || cached_files(&cache).iter().map(|code| fs::metadata(code).expect("a file").len()).sum::<u64>();
     let before = sizes();
     let freed = engine.forget_unused_code();
-    assert_eq!((kept(&cache).len(), sizes()), (1, before - freed));
+    assert_eq!((cached_files(&cache).len(), sizes()), (1, before - freed));
     assert!(freed > 0);
     assert_eq!(engine.forget_unused_code(), 0, "code in use is kept");
     container.kill();

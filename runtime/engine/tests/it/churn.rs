@@ -40,8 +40,8 @@ fn ten_thousand_leaky_instances_leave_nothing_behind() {
     if std::env::var_os(ALONE).is_none() {
         let mut command = Command::new(std::env::current_exe().expect("tests have a path"));
         let output = command.args([name, "--exact"]).env(ALONE, "yes").output().expect("it starts");
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && said.contains("1 passed"), "{said}");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
         return;
     }
     let rounds = std::env::var(ROUNDS).ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(3334);
@@ -49,9 +49,9 @@ fn ten_thousand_leaky_instances_leave_nothing_behind() {
 }
 
 async fn churn(rounds: u32) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a folder");
     let mut config = ContainerConfig::new(image(LEAKS).await);
-    config.mounts = vec![Mount::new(folder.path(), "/data", false)];
+    config.mounts = vec![Mount::new(dir.path(), "/data", false)];
     let end = |body: &str| module(&format!("(drop (memory.grow (i32.const 10))) {body}"));
     let ends = [
         (config, Outcome::Code(0)),
@@ -74,15 +74,15 @@ async fn churn(rounds: u32) {
     }
     let mut now = held();
     // Cleanup runs on blocking threads, which exit after ten idle seconds.
-    let is_over = |now: &Held| now.files <= before.files && now.threads <= before.threads + 8;
+    let is_settled = |now: &Held| now.files <= before.files && now.threads <= before.threads + 8;
     for _ in 0..6000 {
-        if is_over(&now) {
+        if is_settled(&now) {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         now = held();
     }
-    assert!(is_over(&now), "{before:?}, then {now:?}");
+    assert!(is_settled(&now), "{before:?}, then {now:?}");
     assert!(now.memory <= before.memory + GROWTH, "{before:?}, then {now:?}");
 }
 

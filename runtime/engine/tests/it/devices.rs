@@ -1,7 +1,7 @@
 //! Tests of peripherals from components and core modules, against register-level fakes.
 
 use husk_core::io::{Outcome, Trap};
-use husk_engine::{Container, ContainerConfig, Device, DeviceKind, Hardware, Log, OutputWiring, Sample, StartError};
+use husk_engine::{Container, ContainerConfig, Peripheral, DeviceKind, Hardware, Log, OutputWiring, Sample, StartError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
@@ -9,39 +9,39 @@ use crate::support::{engine, guest, next_line, start, text};
 
 const KINDS: [&str; 2] = ["device-tool", "device-tool.p1"];
 
-fn config(kind: &str, devices: &[Device], words: &[&str]) -> ContainerConfig {
+fn config(kind: &str, devices: &[Peripheral], args: &[&str]) -> ContainerConfig {
     let mut config = ContainerConfig::new(guest(kind));
-    config.args = words.iter().map(ToString::to_string).collect();
+    config.args = args.iter().map(ToString::to_string).collect();
     config.devices = devices.to_vec();
     config
 }
 
 /// Runs the guest to completion, and returns its output and outcome.
-async fn run(kind: &str, devices: &[Device], words: &[&str]) -> (Vec<String>, Outcome) {
-    let (container, log) = start(config(kind, devices, words)).await;
+async fn run(kind: &str, devices: &[Peripheral], args: &[&str]) -> (Vec<String>, Outcome) {
+    let (container, log) = start(config(kind, devices, args)).await;
     let outcome = container.wait().await;
     (text(&log), outcome)
 }
 
-async fn says(devices: &[Device], words: &[&str], expected: &[&str]) {
+async fn assert_output(devices: &[Peripheral], args: &[&str], expected: &[&str]) {
     for kind in KINDS {
-        let (said, outcome) = run(kind, devices, words).await;
-        assert_eq!((said, outcome), (expected.iter().map(ToString::to_string).collect(), Outcome::Code(0)), "{kind}");
+        let (output, outcome) = run(kind, devices, args).await;
+        assert_eq!((output, outcome), (expected.iter().map(ToString::to_string).collect(), Outcome::Code(0)), "{kind}");
     }
 }
 
-async fn fails(devices: &[Device], words: &[&str], expected: &str) {
+async fn assert_fails(devices: &[Peripheral], args: &[&str], expected: &str) {
     for kind in KINDS {
-        let (said, outcome) = run(kind, devices, words).await;
-        assert_eq!(outcome, Outcome::Code(1), "{kind} {words:?}: {said:?}");
-        assert!(said.last().is_some_and(|last| last.contains(expected)), "{kind} {words:?}: {said:?}");
+        let (output, outcome) = run(kind, devices, args).await;
+        assert_eq!(outcome, Outcome::Code(1), "{kind} {args:?}: {output:?}");
+        assert!(output.last().is_some_and(|last| last.contains(expected)), "{kind} {args:?}: {output:?}");
     }
 }
 
 /// Waits for a condition that another thread makes true.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
-        while !is_so() {
+        while !condition() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     };
@@ -53,9 +53,9 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 async fn guest_sees_only_claimed_peripherals() {
     let relay = Line::default().output("relay-1", OutputWiring::default());
     let sensor = Sensor::default().bus("bus0", None);
-    says(&[relay.clone(), sensor.clone()], &["names"], &["gpio.husk.dev/relay-1", "i2c.husk.dev/bus0"]).await;
-    says(&[], &["names"], &[]).await;
-    for (words, resource) in [
+    assert_output(&[relay.clone(), sensor.clone()], &["names"], &["gpio.husk.dev/relay-1", "i2c.husk.dev/bus0"]).await;
+    assert_output(&[], &["names"], &[]).await;
+    for (args, resource) in [
         (&["set", "relay-2", "high"][..], "gpio.husk.dev/relay-2"),
         (&["get", "bus0"], "gpio.husk.dev/bus0"),
         (&["i2c", "relay-1", "0x48", "r2"], "i2c.husk.dev/relay-1"),
@@ -67,7 +67,7 @@ async fn guest_sees_only_claimed_peripherals() {
         (&["send", "modem", "AT"], "serial.husk.dev/modem"),
     ] {
         let expected = format!("{resource}: the container doesn't claim it");
-        fails(&[relay.clone(), sensor.clone()], words, &expected).await;
+        assert_fails(&[relay.clone(), sensor.clone()], args, &expected).await;
     }
 }
 
@@ -78,8 +78,8 @@ async fn pins_honour_active_low() {
         let wiring = OutputWiring { active_low, safe: false };
         let devices = [relay.output("relay", wiring), button.input("button", active_low)];
         for kind in KINDS {
-            let words = ["get", "relay", "set", "relay", "high", "get", "relay", "say", "moved", "forever"];
-            let (container, log) = start(config(kind, &devices, &words)).await;
+            let args = ["get", "relay", "set", "relay", "high", "get", "relay", "say", "moved", "forever"];
+            let (container, log) = start(config(kind, &devices, &args)).await;
             until("moved", || text(&log).last().is_some_and(|last| last == "moved")).await;
             assert_eq!(text(&log), ["low", "high", "moved"]);
             assert_eq!(relay.is_high(), !active_low);
@@ -88,17 +88,17 @@ async fn pins_honour_active_low() {
             assert_eq!(relay.is_high(), active_low, "its safe state is inactive");
         }
         button.set(true);
-        says(&devices, &["get", "button"], &[if active_low { "low" } else { "high" }]).await;
+        assert_output(&devices, &["get", "button"], &[if active_low { "low" } else { "high" }]).await;
         button.set(false);
-        says(&devices, &["get", "button"], &[if active_low { "high" } else { "low" }]).await;
+        assert_output(&devices, &["get", "button"], &[if active_low { "high" } else { "low" }]).await;
     }
 }
 
 #[tokio::test]
 async fn wrong_pin_direction_is_rejected() {
     let devices = [Line::default().output("relay", OutputWiring::default()), Line::default().input("button", false)];
-    fails(&devices, &["set", "button", "high"], "gpio.husk.dev/button: wrong pin direction").await;
-    fails(&devices, &["edges", "relay", "1", "1s"], "gpio.husk.dev/relay: wrong pin direction").await;
+    assert_fails(&devices, &["set", "button", "high"], "gpio.husk.dev/button: wrong pin direction").await;
+    assert_fails(&devices, &["edges", "relay", "1", "1s"], "gpio.husk.dev/relay: wrong pin direction").await;
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn guest_waits_for_pin_edges() {
         assert_eq!(text(&log), ["watching", "rising", "falling", "rising"], "{kind}");
     }
     let silent = Line::default().input_without_edges("button");
-    fails(&[silent], &["edges", "button", "1", "1s"], "the GPIO controller raises no interrupts").await;
+    assert_fails(&[silent], &["edges", "button", "1", "1s"], "the GPIO controller raises no interrupts").await;
     // A waiting guest can be killed.
     for kind in KINDS {
         let (container, log) =
@@ -136,10 +136,10 @@ async fn i2c_operations_form_one_transaction() {
     let sensor = Sensor::default();
     sensor.set(0, 0x1940);
     let bus = [sensor.bus("bus0", None)];
-    says(&bus, &["i2c", "bus0", "0x48", "w00", "r2"], &["1940"]).await;
-    says(&bus, &["i2c", "bus0", "0x48", "w02", "w4b00"], &[]).await;
+    assert_output(&bus, &["i2c", "bus0", "0x48", "w00", "r2"], &["1940"]).await;
+    assert_output(&bus, &["i2c", "bus0", "0x48", "w02", "w4b00"], &[]).await;
     assert_eq!(sensor.get(2), 0x4b00, "two writes are one message");
-    says(&bus, &["i2c", "bus0", "0x48", "w00", "r1", "r1", "r2"], &["19", "40", "1940"]).await;
+    assert_output(&bus, &["i2c", "bus0", "0x48", "w00", "r1", "r1", "r2"], &["19", "40", "1940"]).await;
     let seen = sensor.seen.lock().expect("a lock").clone();
     assert_eq!(seen, ["w1r2", "w1r2", "w3", "w3", "w1r4", "w1r4"]);
 }
@@ -149,23 +149,23 @@ async fn i2c_errors_keep_their_kind() {
     let sensor = Sensor::default();
     let bus = [sensor.bus("bus0", None)];
     let all: Vec<&str> = ["i2c", "bus0", "0x48"].into_iter().chain(["r1"; 43]).collect();
-    fails(&bus, &all, "more than 42 reads and writes").await;
-    fails(&bus, &["i2c", "bus0", "0x48", "r8193"], "more than 42 reads and writes, or 8192 bytes").await;
-    fails(&bus, &["i2c", "bus0", "0x49", "r1"], "I2C address not acknowledged").await;
-    fails(&bus, &["i2c", "bus0", "0x80", "r1"], "I2C address not allowed for this container").await;
+    assert_fails(&bus, &all, "more than 42 reads and writes").await;
+    assert_fails(&bus, &["i2c", "bus0", "0x48", "r8193"], "more than 42 reads and writes, or 8192 bytes").await;
+    assert_fails(&bus, &["i2c", "bus0", "0x49", "r1"], "I2C address not acknowledged").await;
+    assert_fails(&bus, &["i2c", "bus0", "0x80", "r1"], "I2C address not allowed for this container").await;
     let part = [sensor.bus("bus0", Some(vec![0x50]))];
-    fails(&part, &["i2c", "bus0", "0x48", "r1"], "I2C address not allowed for this container").await;
-    fails(&part, &["i2c", "bus0", "0x50", "r1"], "I2C address not acknowledged").await;
+    assert_fails(&part, &["i2c", "bus0", "0x48", "r1"], "I2C address not allowed for this container").await;
+    assert_fails(&part, &["i2c", "bus0", "0x50", "r1"], "I2C address not acknowledged").await;
     assert!(sensor.seen.lock().expect("a lock").is_empty());
 }
 
 #[tokio::test]
 async fn spi_device_reads_and_writes() {
     let flash = [Flash::device("flash")];
-    says(&flash, &["spi", "flash", "w9f", "r3"], &["ef4018"]).await;
-    says(&flash, &["spi", "flash", "x00f0", "d5", "x55"], &["ff0f", "aa"]).await;
-    fails(&flash, &["spi", "flash", "wff"], "Multiple devices on the SPI bus").await;
-    fails(&flash, &["spi", "flash", "d1000001"], "a second of delays").await;
+    assert_output(&flash, &["spi", "flash", "w9f", "r3"], &["ef4018"]).await;
+    assert_output(&flash, &["spi", "flash", "x00f0", "d5", "x55"], &["ff0f", "aa"]).await;
+    assert_fails(&flash, &["spi", "flash", "wff"], "Multiple devices on the SPI bus").await;
+    assert_fails(&flash, &["spi", "flash", "d1000001"], "a second of delays").await;
 }
 
 // spec: RES-14
@@ -191,9 +191,9 @@ async fn unclaimed_pwm_has_safe_duty_cycle() {
 async fn delay_waits_long_enough_without_claim() {
     for kind in KINDS {
         for (count, unit) in [("50000000", "ns"), ("50000", "us"), ("50", "ms")] {
-            let (said, outcome) = run(kind, &[], &["delay", count, unit]).await;
-            assert_eq!(outcome, Outcome::Code(0), "{kind} {unit}: {said:?}");
-            assert!(said[0].parse::<u64>().expect("nanoseconds") >= 50_000_000, "{kind} {unit}: {said:?}");
+            let (output, outcome) = run(kind, &[], &["delay", count, unit]).await;
+            assert_eq!(outcome, Outcome::Code(0), "{kind} {unit}: {output:?}");
+            assert!(output[0].parse::<u64>().expect("nanoseconds") >= 50_000_000, "{kind} {unit}: {output:?}");
         }
     }
 }
@@ -201,19 +201,19 @@ async fn delay_waits_long_enough_without_claim() {
 #[tokio::test]
 async fn adc_returns_sample_or_error() {
     let sample = Sample { raw: -12, scaled: -9.5 };
-    says(&[adc("light", Ok(sample))], &["adc", "light"], &["-12 -9.5"]).await;
-    fails(&[adc("light", Err("timed out".into()))], &["adc", "light"], "ADC read failed").await;
+    assert_output(&[adc("light", Ok(sample))], &["adc", "light"], &["-12 -9.5"]).await;
+    assert_fails(&[adc("light", Err("timed out".into()))], &["adc", "light"], "ADC read failed").await;
 }
 
 #[tokio::test]
 async fn serial_port_is_bidirectional_until_closed() {
     for kind in KINDS {
         let (device, mut far) = serial("modem");
-        let words = ["send", "modem", "AT+CSQ", "receive", "modem", "4", "1m", "receive", "modem", "1", "1m"];
-        let (container, log) = start(config(kind, &[device], &words)).await;
-        let mut asked = [0; 7];
-        far.read_exact(&mut asked).await.expect("a line");
-        assert_eq!(&asked, b"AT+CSQ\n");
+        let args = ["send", "modem", "AT+CSQ", "receive", "modem", "4", "1m", "receive", "modem", "1", "1m"];
+        let (container, log) = start(config(kind, &[device], &args)).await;
+        let mut request = [0; 7];
+        far.read_exact(&mut request).await.expect("a line");
+        assert_eq!(&request, b"AT+CSQ\n");
         far.write_all(b"O").await.expect("written");
         far.write_all(b"K\r\n").await.expect("written");
         assert_eq!(next_line(&log).await, "OK");
@@ -237,18 +237,18 @@ async fn safe_state_is_restored_after_any_exit() {
         (&["loop"], Some("SIGKILL"), Outcome::Signal(9)),
     ];
     for kind in KINDS {
-        for (words, signal, expected) in &ends {
-            let words = [&["set", "relay", "high", "say", "on"], *words].concat();
-            let mut config = config(kind, std::slice::from_ref(&relay), &words);
+        for (args, signal, expected) in &ends {
+            let args = [&["set", "relay", "high", "say", "on"], *args].concat();
+            let mut config = config(kind, std::slice::from_ref(&relay), &args);
             config.memory_limit = Some(32 << 20);
             let (container, log) = start(config).await;
             assert_eq!(next_line(&log).await, "on");
             if let Some(signal) = signal {
-                assert!(line.is_high(), "{words:?}");
+                assert!(line.is_high(), "{args:?}");
                 container.signal(signal).expect("a signal");
             }
-            assert_eq!(container.wait().await, *expected, "{words:?}");
-            assert!(!line.is_high(), "{kind} {words:?}");
+            assert_eq!(container.wait().await, *expected, "{args:?}");
+            assert!(!line.is_high(), "{kind} {args:?}");
         }
         // Dropping the last handle to the container also restores the safe state.
         let (container, log) =
@@ -303,7 +303,7 @@ async fn missing_peripheral_fails_container_creation() {
     assert_eq!(devices[1].check(), Err("/dev/nowhere: no such file".into()));
     let error = refused(engine().start(config(KINDS[0], &devices, &["names"]), Log::default()).await);
     assert_eq!(error.message, "device i2c.husk.dev/bus0: /dev/nowhere: no such file");
-    let mistaken = Device::new(DeviceKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
+    let mistaken = Peripheral::new(DeviceKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
     assert_eq!(mistaken.check(), Err("opened as the wrong kind: Pwm".into()));
 }
 
@@ -315,11 +315,11 @@ async fn hung_call_blocks_only_its_container() {
     let (bus, relay) = (sensor.bus("bus0", None), line.output("relay", OutputWiring::default()));
     for kind in KINDS {
         sensor.hang(true);
-        let words = ["set", "relay", "high", "say", "on", "i2c", "bus0", "0x48", "r2"];
-        let (stuck, log) = start(config(kind, &[bus.clone(), relay.clone()], &words)).await;
+        let args = ["set", "relay", "high", "say", "on", "i2c", "bus0", "0x48", "r2"];
+        let (stuck, log) = start(config(kind, &[bus.clone(), relay.clone()], &args)).await;
         assert_eq!(next_line(&log).await, "on");
         // Other containers and peripherals are unaffected.
-        says(&[adc("light", Ok(Sample::default()))], &["adc", "light"], &["0 0"]).await;
+        assert_output(&[adc("light", Ok(Sample::default()))], &["adc", "light"], &["0 0"]).await;
         stuck.kill();
         assert_eq!(stuck.wait().await, Outcome::Signal(9));
         assert!(!line.is_high(), "the other peripheral is in its safe state");
@@ -328,7 +328,7 @@ async fn hung_call_blocks_only_its_container() {
         assert!(error.message.contains("has not returned yet"), "{error}");
         sensor.hang(false);
         sensor.set(0, 0x1234);
-        says(std::slice::from_ref(&bus), &["i2c", "bus0", "0x48", "w00", "r2"], &["1234"]).await;
+        assert_output(std::slice::from_ref(&bus), &["i2c", "bus0", "0x48", "w00", "r2"], &["1234"]).await;
     }
 }
 
@@ -337,7 +337,7 @@ async fn hung_call_blocks_only_its_container() {
 async fn hung_open_times_out_and_is_released() {
     let (free, hung) = std::sync::mpsc::channel::<()>();
     let hung = std::sync::Mutex::new(hung);
-    let devices = [Device::new(DeviceKind::Pwm, "fan", move || {
+    let devices = [Peripheral::new(DeviceKind::Pwm, "fan", move || {
         let _ = hung.lock().expect("a lock").recv();
         Ok(Hardware::pwm(Fan::default(), 0))
     })];
@@ -368,9 +368,9 @@ async fn exec_shares_peripherals_until_container_exits() {
         assert_eq!(exec.wait().await.outcome, Outcome::Code(0));
         assert!(line.is_high(), "the claim belongs to the container, which is still running");
         // An exec process cannot drive the pin after the container has exited.
-        let words =
+        let args =
             ["device-tool"].into_iter().chain(["set", "relay", "high", "set", "relay", "low"].repeat(500).into_iter());
-        let command: Vec<String> = words.map(String::from).collect();
+        let command: Vec<String> = args.map(String::from).collect();
         let mut exec = container.exec(&command).await.expect("started");
         container.kill();
         container.wait().await;
@@ -385,7 +385,7 @@ async fn pin_failure_is_reported_to_guest() {
     let relay = line.output("relay", OutputWiring::default());
     relay.check().expect("it works still");
     line.break_down();
-    fails(std::slice::from_ref(&relay), &["set", "relay", "high"], "GPIO pin failed").await;
+    assert_fails(std::slice::from_ref(&relay), &["set", "relay", "high"], "GPIO pin failed").await;
     assert!(relay.check().is_err());
 }
 

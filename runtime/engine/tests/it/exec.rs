@@ -45,7 +45,7 @@ async fn pod() -> (Container, tempfile::TempDir) {
     (start(ContainerConfig::new(image)).await.0, directory)
 }
 
-fn words(text: &[u8]) -> Vec<String> {
+fn split_nul(text: &[u8]) -> Vec<String> {
     String::from_utf8_lossy(text).split_terminator('\0').map(String::from).collect()
 }
 
@@ -60,7 +60,7 @@ async fn exec_finds_module_on_path() {
         let argv = command(&[name, "a b", ""]);
         let output = container.exec(&argv).await.expect("exec").wait().await;
         assert_eq!(output.outcome, Outcome::Code(3));
-        assert_eq!(words(&output.output), argv);
+        assert_eq!(split_nul(&output.output), argv);
     }
     let output = container.exec(&command(&["trap"])).await.expect("exec").wait().await;
     assert_eq!(output.outcome, Outcome::Trap(Trap::Unreachable));
@@ -110,13 +110,13 @@ async fn command_and_args_become_argv() {
         (&[], &["a", "b"], &["multi", "a", "b"]),
         (&["sh", "-c"], &["echo hi"], &["sh", "-c", "echo hi"]),
     ];
-    for (command_words, args, argv) in cases {
+    for (command_args, args, argv) in cases {
         let mut config = ContainerConfig::new(image.clone());
-        config.command = command(command_words);
+        config.command = command(command_args);
         config.args = command(args);
         let (container, log) = start(config).await;
         assert_eq!(container.wait().await, Outcome::Code(argv.len() as i32));
-        assert_eq!(words(log.lines()[0].text.as_bytes()), *argv);
+        assert_eq!(split_nul(log.lines()[0].text.as_bytes()), *argv);
     }
 }
 
@@ -130,5 +130,5 @@ async fn environment_includes_defaults() {
     config.working_dir = Some("/data".into());
     let (container, log) = start(config).await;
     container.wait().await;
-    assert_eq!(words(log.lines()[0].text.as_bytes()), ["PATH=/opt", "EMPTY=", "HOSTNAME=web-0", "PWD=/data"]);
+    assert_eq!(split_nul(log.lines()[0].text.as_bytes()), ["PATH=/opt", "EMPTY=", "HOSTNAME=web-0", "PWD=/data"]);
 }

@@ -10,20 +10,20 @@ use husk_engine::{Image, ImageError};
 use crate::support::{engine, file};
 
 /// Returns the message with which a file is rejected, and asserts that it names the file.
-async fn refusal(name: &str, content: impl AsRef<[u8]>) -> String {
+async fn rejection_message(name: &str, content: impl AsRef<[u8]>) -> String {
     let file = file(name, content);
     let error = match Image::open(&file.path) {
         Ok(image) => engine().prepare(&image).await.expect_err("refused"),
         Err(error) => error,
     };
-    let words = error.to_string();
-    assert!(words.contains(name), "names the file: {words}");
-    words
+    let message = error.to_string();
+    assert!(message.contains(name), "names the file: {message}");
+    message
 }
 
-fn has(words: &str, parts: &[&str]) {
+fn assert_contains(message: &str, parts: &[&str]) {
     for part in parts {
-        assert!(words.contains(part), "`{part}` in: {words}");
+        assert!(message.contains(part), "`{part}` in: {message}");
     }
 }
 
@@ -31,7 +31,7 @@ fn has(words: &str, parts: &[&str]) {
 async fn missing_file_is_rejected() {
     let error = Image::open("/nowhere/app.wasm").expect_err("refused");
     assert!(matches!(error, ImageError::NotFound { .. }));
-    has(&error.to_string(), &["/nowhere/app.wasm", "not found"]);
+    assert_contains(&error.to_string(), &["/nowhere/app.wasm", "not found"]);
 }
 
 #[tokio::test]
@@ -44,9 +44,9 @@ async fn non_wasm_file_is_described() {
         (b"\0as", "magic number"),
     ];
     for (content, part) in cases {
-        has(&refusal("app.wasm", content).await, &["not a Wasm file", part, "wasm32-wasip2"]);
+        assert_contains(&rejection_message("app.wasm", content).await, &["not a Wasm file", part, "wasm32-wasip2"]);
     }
-    has(&refusal("app.wat", "(module\n (func (result i33)))").await, &["line 2, column 16: "]);
+    assert_contains(&rejection_message("app.wat", "(module\n (func (result i33)))").await, &["line 2, column 16: "]);
 }
 
 /// Creates a FIFO without a writer, on which a blocking open would hang.
@@ -59,21 +59,21 @@ fn pipe(path: &Path) {
 
 #[test]
 fn special_and_oversized_files_are_not_read() {
-    has(&Image::open("/dev/zero").expect_err("refused").to_string(), &["/dev/zero", "a device, not a file"]);
+    assert_contains(&Image::open("/dev/zero").expect_err("refused").to_string(), &["/dev/zero", "a device, not a file"]);
 
     let directory = tempfile::tempdir().expect("directory");
     let big = directory.path().join("big.wasm");
     fs::File::create(&big).and_then(|file| file.set_len((256 << 20) + 1)).expect("made");
-    has(&Image::open(&big).expect_err("refused").to_string(), &["big.wasm", "exceeds this node's size limit"]);
+    assert_contains(&Image::open(&big).expect_err("refused").to_string(), &["big.wasm", "exceeds this node's size limit"]);
     fs::remove_file(&big).expect("removed");
 
     pipe(&directory.path().join("app.wasm"));
-    has(&Image::open(directory.path().join("app.wasm")).expect_err("refused").to_string(), &["app.wasm", "a pipe"]);
+    assert_contains(&Image::open(directory.path().join("app.wasm")).expect_err("refused").to_string(), &["app.wasm", "a pipe"]);
     pipe(&directory.path().join("data"));
     fs::write(directory.path().join("one.wat"), r#"(module (func (export "_start")))"#).expect("written");
     assert_eq!(Image::open(directory.path()).expect("image").entry_name(), "one");
     pipe(&directory.path().join("entrypoint"));
-    has(&Image::open(directory.path()).expect_err("refused").to_string(), &["entrypoint", "a pipe"]);
+    assert_contains(&Image::open(directory.path()).expect_err("refused").to_string(), &["entrypoint", "a pipe"]);
 }
 
 #[tokio::test]
@@ -83,25 +83,25 @@ async fn truncated_module_is_rejected() {
     let names = whole.windows(5).position(|bytes| bytes == b"\x04name").expect("a section of names");
     let names = whole[..names].iter().rposition(|byte| *byte == 0).expect("kind of the section");
     for length in 5..names {
-        let words = refusal("app.wasm", &whole[..length]).await;
+        let message = rejection_message("app.wasm", &whole[..length]).await;
         assert!(
-            ["truncated", "not valid", "has no entry"].iter().any(|part| words.contains(part)),
-            "{length}: {words}"
+            ["truncated", "not valid", "has no entry"].iter().any(|part| message.contains(part)),
+            "{length}: {message}"
         );
     }
-    has(&refusal("app.wasm", &whole[..whole.len() - 1]).await, &["truncated", "again"]);
+    assert_contains(&rejection_message("app.wasm", &whole[..whole.len() - 1]).await, &["truncated", "again"]);
 }
 
 #[tokio::test]
 async fn invalid_module_is_rejected() {
     let invalid = wat::parse_str(r#"(module (func (export "_start") (result i32) (i64.const 0)))"#).expect("encodes");
-    has(&refusal("app.wasm", invalid).await, &["not valid", "type mismatch"]);
+    assert_contains(&rejection_message("app.wasm", invalid).await, &["not valid", "type mismatch"]);
 }
 
 #[tokio::test]
 async fn unknown_import_is_named() {
     let module = r#"(module (import "env" "host_call" (func)) (func (export "_start")))"#;
-    has(&refusal("app.wat", module).await, &["`env::host_call`", "does not provide"]);
+    assert_contains(&rejection_message("app.wat", module).await, &["`env::host_call`", "does not provide"]);
 
     let component = r#"(component
         (import "acme:robot/arm@1.2.0" (instance (export "lift" (func))))
@@ -109,20 +109,20 @@ async fn unknown_import_is_named() {
         (core instance $i (instantiate $m))
         (func $run (result (result)) (canon lift (core func $i "run")))
         (instance (export "wasi:cli/run@0.2.0") (export "run" (func $run))))"#;
-    has(&refusal("app.wat", component).await, &["`acme:robot/arm@1.2.0`", "does not provide"]);
+    assert_contains(&rejection_message("app.wat", component).await, &["`acme:robot/arm@1.2.0`", "does not provide"]);
 
     let wrong = component.replace("acme:robot/arm@1.2.0", "wasi:cli/exit@0.2.0");
-    has(&refusal("app.wat", wrong).await, &["`wasi:cli/exit@0.2.0`", "lift"]);
+    assert_contains(&rejection_message("app.wat", wrong).await, &["`wasi:cli/exit@0.2.0`", "lift"]);
 
     let wrong = r#"(module (import "wasi_snapshot_preview1" "proc_exit" (func (param i64))) (func (export "_start")))"#;
-    has(&refusal("app.wat", wrong).await, &["`wasi_snapshot_preview1::proc_exit`"]);
+    assert_contains(&rejection_message("app.wat", wrong).await, &["`wasi_snapshot_preview1::proc_exit`"]);
 }
 
 #[tokio::test]
 async fn module_without_entry_point_is_rejected() {
-    has(&refusal("lib.wat", r#"(module (func (export "add")))"#).await, &["no entry", "`_start`", "not as a library"]);
-    has(&refusal("lib.wat", r#"(module (func (export "_start") (param i32)))"#).await, &["no entry", "`_start`"]);
-    has(&refusal("lib.wat", "(component)").await, &["no entry", "`wasi:cli/run`"]);
+    assert_contains(&rejection_message("lib.wat", r#"(module (func (export "add")))"#).await, &["no entry", "`_start`", "not as a library"]);
+    assert_contains(&rejection_message("lib.wat", r#"(module (func (export "_start") (param i32)))"#).await, &["no entry", "`_start`"]);
+    assert_contains(&rejection_message("lib.wat", "(component)").await, &["no entry", "`wasi:cli/run`"]);
 }
 
 #[tokio::test]
@@ -139,17 +139,17 @@ async fn directory_image_resolves_entry_module() {
     let start = r#"(module (func (export "_start")))"#;
     let directory = tempfile::tempdir().expect("directory");
     let root = directory.path();
-    let words = |error: ImageError| error.to_string();
-    has(&words(Image::open(root).expect_err("empty")), &["no Wasm module"]);
+    let message = |error: ImageError| error.to_string();
+    assert_contains(&message(Image::open(root).expect_err("empty")), &["no Wasm module"]);
 
     fs::write(root.join("one.wat"), start).expect("written");
     assert_eq!(Image::open(root).expect("image").entry_name(), "one");
 
     fs::write(root.join("two.wat"), r#"(module (func (export "_start") unreachable))"#).expect("written");
-    has(&words(Image::open(root).expect_err("which one?")), &["2 modules", "entrypoint", "one.wat"]);
+    assert_contains(&message(Image::open(root).expect_err("which one?")), &["2 modules", "entrypoint", "one.wat"]);
 
     fs::write(root.join("entrypoint"), "three.wat\n").expect("written");
-    has(&words(Image::open(root).expect_err("no such module")), &["entrypoint", "`three.wat`"]);
+    assert_contains(&message(Image::open(root).expect_err("no such module")), &["entrypoint", "`three.wat`"]);
 
     fs::write(root.join("entrypoint"), "./two.wat --flag\n").expect("written");
     assert_eq!(Image::open(root).expect("image").entry_name(), "two");

@@ -25,7 +25,7 @@ const RECURSION: &str = "(call $twice (i32.const 90))";
 const FLOOD: &str = "(drop (memory.grow (i32.const 1000)))
     (loop $l (memory.fill (i32.const 4096) (i32.const 7) (i32.const 65000000)) (br $l))";
 /// Writes output forever.
-const CHATTER: &str = "(loop $l (call $write (i32.const 1) (i32.const 0) (i32.const 3)) (br $l))";
+const ENDLESS_OUTPUT: &str = "(loop $l (call $write (i32.const 1) (i32.const 0) (i32.const 3)) (br $l))";
 
 // The `kill` example measures the latency.
 // spec: TERM-04
@@ -37,7 +37,7 @@ async fn kill_ends_any_guest() {
         ("read of an open stdin", READ),
         ("recursion", RECURSION),
         ("flood of memory", FLOOD),
-        ("endless output", CHATTER),
+        ("endless output", ENDLESS_OUTPUT),
     ];
     for (what, body) in guests {
         let mut config = ContainerConfig::new(image(&announced(body)).await);
@@ -52,7 +52,7 @@ async fn kill_ends_any_guest() {
 }
 
 /// Prints a line every few fuel slices.
-const NOW_AND_THEN: &str = "(loop $l
+const PERIODIC_OUTPUT: &str = "(loop $l
     (i32.store (i32.const 8) (i32.add (i32.load (i32.const 8)) (i32.const 1)))
     (if (i32.eqz (i32.rem_u (i32.load (i32.const 8)) (i32.const 100000)))
         (then (call $write (i32.const 1) (i32.const 0) (i32.const 3))))
@@ -72,18 +72,18 @@ async fn bulk_instruction_yields_to_other_guests() {
     let engine = Engine::new(EngineConfig { workers: 1, scratch_dir, ..EngineConfig::default() }).expect("engine");
     // The other guest prints many lines during its CPU share, so the log must be large.
     let log = Log::new(LogConfig { max_bytes: 64 << 20, max_lines: 4 << 20, ..LogConfig::default() });
-    let others = engine.start(ContainerConfig::new(image(&announced(NOW_AND_THEN)).await), log.clone()).await;
+    let others = engine.start(ContainerConfig::new(image(&announced(PERIODIC_OUTPUT)).await), log.clone()).await;
     let others = others.expect("started");
     next_line(&log).await;
     for (what, instruction) in moves {
-        let said = |word: &str| {
+        let print = |word: &str| {
             format!(
                 "(i32.store (i32.const 0) (i32.const 0x0a{word})) (call $write (i32.const 1) (i32.const 0) (i32.const 3))"
             )
         };
-        let (begun, done) = (said("6262"), said("6464"));
+        let (print_start, done) = (print("6262"), print("6464"));
         let body = format!(
-            "(drop (memory.grow (i32.const 1000))) (drop (table.grow (ref.null func) (i32.const 1000000))) {begun} {instruction} {done}"
+            "(drop (memory.grow (i32.const 1000))) (drop (table.grow (ref.null func) (i32.const 1000000))) {print_start} {instruction} {done}"
         );
         let container = engine.start(ContainerConfig::new(image(&module(&body)).await), log.clone()).await;
         assert_eq!(container.expect("started").wait().await, Outcome::Code(0), "{what}");
@@ -263,14 +263,14 @@ async fn repeated_kill_does_not_deadlock() {
     let image = image(&module("(loop $l (call $sleep (i64.const 0)) (br $l))")).await;
     for _ in 0..200 {
         let (container, _) = start(ContainerConfig::new(image.clone())).await;
-        let impatient = container.clone();
-        let impatient = std::thread::spawn(move || {
-            while impatient.outcome().is_none() {
-                impatient.kill();
+        let killer = container.clone();
+        let killer = std::thread::spawn(move || {
+            while killer.outcome().is_none() {
+                killer.kill();
             }
         });
         let ended = tokio::time::timeout(Duration::from_secs(60), container.wait()).await;
         assert_eq!(ended.expect("no deadlock"), Outcome::Signal(9));
-        impatient.join().expect("the killing thread finishes");
+        killer.join().expect("the killing thread finishes");
     }
 }

@@ -62,18 +62,18 @@ async fn two_pods_listen_on_same_port() {
 
     // Another container of the first pod reaches the server on localhost. A third pod does not, but can use addresses
     // and known names.
-    let (neighbour, stranger) = (shell(one).await, shell(Ipv4Addr::new(127, 78, 1, 3)).await);
+    let (neighbour, other_pod) = (shell(one).await, shell(Ipv4Addr::new(127, 78, 1, 3)).await);
     for (container, host, reached) in [
         (&neighbour, "localhost", true),
         (&neighbour, "127.0.0.1", true),
-        (&stranger, "localhost", false),
-        (&stranger, "127.78.1.2", true),
-        (&stranger, "server", true),
-        (&stranger, "nobody.example", false),
+        (&other_pod, "localhost", false),
+        (&other_pod, "127.78.1.2", true),
+        (&other_pod, "server", true),
+        (&other_pod, "nobody.example", false),
     ] {
         let output = sh(container, &format!("wget -q -O - http://{host}:8080/healthz")).await;
-        let said = String::from_utf8_lossy(&output.output);
-        assert_eq!(output.outcome == Outcome::Code(0) && said == "ok\n", reached, "{host}: {output:?} {said}");
+        let response = String::from_utf8_lossy(&output.output);
+        assert_eq!(output.outcome == Outcome::Code(0) && response == "ok\n", reached, "{host}: {output:?} {response}");
     }
 
     // A pod's port is released when its container exits.
@@ -86,12 +86,12 @@ async fn two_pods_listen_on_same_port() {
 // spec: NET-01
 #[tokio::test]
 async fn host_services_are_unreachable() {
-    let stranger = shell(Ipv4Addr::new(127, 78, 2, 1)).await;
+    let other_pod = shell(Ipv4Addr::new(127, 78, 2, 1)).await;
     for everywhere in ["127.0.0.1:0", "0.0.0.0:0"] {
         let host = TcpListener::bind(everywhere).expect("host's service");
         let port = host.local_addr().expect("bound").port();
         for name in ["localhost", "127.0.0.1", "127.78.2.1"] {
-            let output = sh(&stranger, &format!("wget -q -O - http://{name}:{port}/")).await;
+            let output = sh(&other_pod, &format!("wget -q -O - http://{name}:{port}/")).await;
             assert!(matches!(output.outcome, Outcome::Code(code) if code != 0), "{name}: {output:?}");
         }
         host.set_nonblocking(true).expect("set");

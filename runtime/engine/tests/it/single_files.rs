@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::support::{engine, guest, start, text};
 
 /// Creates a directory on the same file system as the engine's scratch directory, so that its files can be hard-linked.
-fn folder() -> TempDir {
+fn temp_dir() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir")
 }
 
@@ -34,62 +34,62 @@ fn directory_image(folder: &Path) -> Image {
 
 #[tokio::test]
 async fn writable_file_mount_writes_through() {
-    let folder = folder();
+    let folder = temp_dir();
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     let script = "cat /etc/app/settings; echo of the guest > /etc/app/settings; echo x > /etc/app/other && echo made";
     let mounts = vec![Mount::new(&file, "/etc/app/settings", false)];
-    let (outcome, said) = shell(guest("toolbox"), mounts, script).await;
-    assert_eq!((outcome, said), (Outcome::Code(0), vec!["of the host".into(), "made".into()]));
+    let (outcome, output) = shell(guest("toolbox"), mounts, script).await;
+    assert_eq!((outcome, output), (Outcome::Code(0), vec!["of the host".into(), "made".into()]));
     assert_eq!(fs::read_to_string(&file).expect("there"), "of the guest\n");
 }
 
 #[tokio::test]
 async fn read_only_file_mount_protects_original() {
-    let folder = folder();
+    let folder = temp_dir();
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     let script = "cat /settings; echo of the guest > /settings; rm /settings; mkdir /settings";
     let mounts = vec![Mount::new(&file, "/settings", true)];
-    let (_, said) = shell(guest("toolbox"), mounts, script).await;
-    assert_eq!(said[0], "of the host");
+    let (_, output) = shell(guest("toolbox"), mounts, script).await;
+    assert_eq!(output[0], "of the host");
     assert_eq!(fs::read_to_string(&file).expect("there"), "of the host\n");
 }
 
 #[tokio::test]
 async fn fd_mount_survives_rename() {
-    let folder = folder();
+    let folder = temp_dir();
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
-    let held = Mount::of(File::open(&file).expect("open").into(), "/settings", true);
+    let held = Mount::from_fd(File::open(&file).expect("open").into(), "/settings", true);
     fs::rename(&file, folder.path().join("other")).expect("renamed");
     std::os::unix::fs::symlink("/etc/passwd", &file).expect("linked");
-    let (outcome, said) = shell(guest("toolbox"), vec![held], "cat /settings").await;
-    assert_eq!((outcome, said), (Outcome::Code(0), vec!["of the host".into()]));
+    let (outcome, output) = shell(guest("toolbox"), vec![held], "cat /settings").await;
+    assert_eq!((outcome, output), (Outcome::Code(0), vec!["of the host".into()]));
 }
 
 #[tokio::test]
 async fn file_mount_keeps_image_files_visible() {
-    let folder = folder();
+    let folder = temp_dir();
     let image = directory_image(&folder.path().join("image"));
     let file = folder.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     for read_only in [true, false] {
         let mounts = vec![Mount::new(&file, "/etc/settings", read_only)];
         let script = "cat /etc/settings /etc/own /etc/sub/deep; echo x > /etc/own; echo x > /etc/sub/deep";
-        let (_, said) = shell(image.clone(), mounts, script).await;
-        assert_eq!(said[..3], ["of the host", "of the image", "deep in it"], "{said:?}");
+        let (_, output) = shell(image.clone(), mounts, script).await;
+        assert_eq!(output[..3], ["of the host", "of the image", "deep in it"], "{output:?}");
     }
     let mounts = vec![Mount::new(&file, "/settings", true)];
-    let (_, said) = shell(image, mounts, "cat /settings /etc/own").await;
-    assert_eq!(said, ["of the host", "of the image"], "mounted in the image's root");
+    let (_, output) = shell(image, mounts, "cat /settings /etc/own").await;
+    assert_eq!(output, ["of the host", "of the image"], "mounted in the image's root");
     let own = |name: &str| fs::read_to_string(folder.path().join("image/etc").join(name)).expect("there");
     assert_eq!((own("own").as_str(), own("sub/deep").as_str()), ("of the image\n", "deep in it\n"));
 }
 
 #[tokio::test]
 async fn unsupported_mount_is_reported() {
-    let folder = folder();
+    let folder = temp_dir();
     let file = folder.path().join("settings");
     fs::write(&file, "").expect("written");
     let volume = folder.path().join("volume");

@@ -14,24 +14,24 @@ async fn shell(script: &str) -> (Container, Log) {
     start(config).await
 }
 
-fn command(words: &[&str]) -> Vec<String> {
-    words.iter().map(ToString::to_string).collect()
+fn command(args: &[&str]) -> Vec<String> {
+    args.iter().map(ToString::to_string).collect()
 }
 
-async fn all(mut pieces: mpsc::Receiver<Bytes>) -> Vec<u8> {
+async fn all(mut chunks: mpsc::Receiver<Bytes>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    while let Some(piece) = pieces.recv().await {
-        bytes.extend_from_slice(&piece);
+    while let Some(chunk) = chunks.recv().await {
+        bytes.extend_from_slice(&chunk);
     }
     bytes
 }
 
 /// Reads until the output contains `wanted`.
-async fn until(pieces: &mut mpsc::Receiver<Bytes>, wanted: &str) -> String {
+async fn until(chunks: &mut mpsc::Receiver<Bytes>, wanted: &str) -> String {
     let mut seen = String::new();
     while !seen.contains(wanted) {
-        let piece = pieces.recv().await.unwrap_or_else(|| panic!("{wanted:?} in {seen:?}"));
-        seen.push_str(&String::from_utf8_lossy(&piece));
+        let chunk = chunks.recv().await.unwrap_or_else(|| panic!("{wanted:?} in {seen:?}"));
+        seen.push_str(&String::from_utf8_lossy(&chunk));
     }
     seen
 }
@@ -46,8 +46,8 @@ async fn stdout_and_stderr_are_separate_and_stdin_closes() {
     let script = "while read line; do echo \"got $line\"; done; echo done >&2; exit 7";
     let mut process = container.spawn(&command(&["sh", "-c", script]), streams).await.expect("spawned");
     let typing = tokio::spawn(async move {
-        for piece in ["o", "ne\ntw", "o\n"] {
-            keys.send(piece.into()).await.expect("it reads");
+        for chunk in ["o", "ne\ntw", "o\n"] {
+            keys.send(chunk.into()).await.expect("it reads");
         }
     });
     let (out, err) = tokio::join!(all(out), all(err));
@@ -69,28 +69,28 @@ async fn slow_reader_blocks_guest() {
     let (container, _) =
         start(ContainerConfig::new(image(&module(&format!("{FLOOD} (call $sleep (i64.const 86400))"))).await)).await;
     let flood = async || {
-        let (stdout, pieces) = mpsc::channel(1);
+        let (stdout, chunks) = mpsc::channel(1);
         let full = stdout.downgrade();
         let streams = Streams { stdout: Some(stdout), ..Streams::default() };
         let process = container.spawn(&command(&["flood"]), streams).await.expect("spawned");
         while full.upgrade().expect("it runs").capacity() > 0 {
             tokio::task::yield_now().await;
         }
-        (process, pieces)
+        (process, chunks)
     };
-    let (mut process, mut pieces) = flood().await;
+    let (mut process, mut chunks) = flood().await;
     let mut read = 0;
     while read < 6_000_000 {
-        read += pieces.recv().await.expect("more").len();
+        read += chunks.recv().await.expect("more").len();
     }
     process.kill();
     assert_eq!(process.wait().await.0, Outcome::Signal(9));
-    assert_eq!(read + all(pieces).await.len(), 6_000_000, "nothing is lost or duplicated");
+    assert_eq!(read + all(chunks).await.len(), 6_000_000, "nothing is lost or duplicated");
 
-    let (mut process, pieces) = flood().await;
+    let (mut process, chunks) = flood().await;
     process.kill();
     process.wait().await;
-    let left = all(pieces).await.len();
+    let left = all(chunks).await.len();
     assert!(left < 128 * 1024, "{left} bytes were buffered without a reader");
 }
 
@@ -101,13 +101,13 @@ async fn dropping_process_handle_kills_it() {
     // The container may still allocate buffers when it starts to sleep. Allow half a page for that: every instance uses
     // at least a whole one.
     let before = container.memory().used + (32 << 10);
-    let (stdout, mut pieces) = mpsc::channel(1);
+    let (stdout, mut chunks) = mpsc::channel(1);
     let streams = Streams { stdout: Some(stdout), ..Streams::default() };
     let process = container.spawn(&command(&["sh", "-c", "echo up; sleep 86400"]), streams).await.expect("spawned");
-    assert_eq!(pieces.recv().await.expect("a word"), "up\n");
+    assert_eq!(chunks.recv().await.expect("a word"), "up\n");
     assert!(container.memory().used > before);
     drop(process);
-    assert_eq!(pieces.recv().await, None);
+    assert_eq!(chunks.recv().await, None);
     while container.memory().used > before {
         tokio::task::yield_now().await;
     }

@@ -33,8 +33,8 @@ pub(crate) fn file(name: &str, content: impl AsRef<[u8]>) -> File {
 /// Creates an image from a text module. The file outlives the test, because each compilation reads it again.
 pub(crate) async fn image(text: &str) -> Image {
     static FILES: OnceLock<TempDir> = OnceLock::new();
-    let folder = FILES.get_or_init(|| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temporary directory"));
-    let mut file = tempfile::Builder::new().suffix(".wat").tempfile_in(folder).expect("a file");
+    let dir = FILES.get_or_init(|| tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temporary directory"));
+    let mut file = tempfile::Builder::new().suffix(".wat").tempfile_in(dir).expect("a file");
     file.write_all(text.as_bytes()).expect("file written");
     let (_, path) = file.keep().expect("kept");
     let image = Image::open(&path).expect("image");

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::error::BundleError;
-use super::pods::{ForNode, PodFile, Wanted, check, join};
+use super::pods::{ForNode, PodFile, ImageUse, check, join};
 use super::read::Bundle;
 use super::write::{Content, Contents, write};
 use super::{NAME, is_bundle_name};
@@ -54,13 +54,13 @@ pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
         return Err(BundleError::refused(to, detail));
     }
     plan.pods.sort_by(|a, b| a.0.name.cmp(&b.0.name));
-    let images = plan.look_at_pods()?;
-    let workshop = Workshop::open().map_err(at(to))?;
+    let images = plan.resolve_images()?;
+    let staging = StagingStore::open().map_err(io_error_at(to))?;
     let mut contents = Contents::new();
     contents.insert("oci-layout".into(), Content::Bytes(br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
     let mut manifests = vec![plan.pods_manifest(&mut contents)?];
     for (name, image) in &images {
-        let mut descriptor = workshop.image(&plan, image, &mut contents)?;
+        let mut descriptor = staging.image(&plan, image, &mut contents)?;
         descriptor.annotations.insert(REF_NAME.into(), name.clone());
         manifests.push(descriptor);
     }
@@ -73,19 +73,19 @@ pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
 }
 
 /// An image reference that was resolved to a file.
-struct Known {
+struct ResolvedImage {
     reference: Reference,
     path: PathBuf,
     /// First place in the manifests that references the image.
-    wanted: Wanted,
+    wanted: ImageUse,
 }
 
 impl Plan<'_> {
     /// Validates the pods and returns the images they reference, keyed by full name.
-    fn look_at_pods(&self) -> Result<BTreeMap<String, Known>, BundleError> {
+    fn resolve_images(&self) -> Result<BTreeMap<String, ResolvedImage>, BundleError> {
         let files: Vec<PodFile> = self.pods.iter().map(|(file, _)| file.clone()).collect();
-        let twice = files.windows(2).find(|pair| pair[0].name == pair[1].name).map(|pair| &pair[0].name);
-        if let Some(name) = twice {
+        let duplicate = files.windows(2).find(|pair| pair[0].name == pair[1].name).map(|pair| &pair[0].name);
+        if let Some(name) = duplicate {
             let message = "two files have this name: rename one of them".to_owned();
             let problem = Problem { file: name.clone(), document: 1, line: None, path: String::new(), message };
             return Err(BundleError::Pods(vec![problem]));
@@ -98,7 +98,7 @@ impl Plan<'_> {
             let pods = check(std::slice::from_ref(file), &node).map_err(BundleError::Pods)?;
             for wanted in pods.images {
                 match self.find(&wanted, base) {
-                    Ok((reference, path)) => self.want(Known { reference, path, wanted }, &mut images, &mut problems),
+                    Ok((reference, path)) => self.add_image(ResolvedImage { reference, path, wanted }, &mut images, &mut problems),
                     Err(problem) => problems.push(problem),
                 }
             }
@@ -107,19 +107,19 @@ impl Plan<'_> {
     }
 
     /// Adds an image, or reports a problem if its name already refers to a different image.
-    fn want(&self, known: Known, images: &mut BTreeMap<String, Known>, problems: &mut Vec<Problem>) {
-        let name = known.reference.tagged();
+    fn add_image(&self, resolved: ResolvedImage, images: &mut BTreeMap<String, ResolvedImage>, problems: &mut Vec<Problem>) {
+        let name = resolved.reference.tagged();
         let first = images.get(&name);
-        if first.is_some_and(|first| (&first.path, &first.reference) != (&known.path, &known.reference)) {
+        if first.is_some_and(|first| (&first.path, &first.reference) != (&resolved.path, &resolved.reference)) {
             problems.push(
-                known.wanted.problem(format!("another image in this bundle is named {name}: rename one of them")),
+                resolved.wanted.problem(format!("another image in this bundle is named {name}: rename one of them")),
             );
         } else if first.is_none() {
-            images.insert(name, known);
+            images.insert(name, resolved);
         }
     }
 
-    fn find(&self, wanted: &Wanted, base: &Path) -> Result<(Reference, PathBuf), Problem> {
+    fn find(&self, wanted: &ImageUse, base: &Path) -> Result<(Reference, PathBuf), Problem> {
         let image = &wanted.image;
         let reference: Reference =
             image.parse().map_err(|error: crate::InvalidName| wanted.problem(error.to_string()))?;
@@ -149,22 +149,22 @@ impl Plan<'_> {
 }
 
 /// A temporary image store in which the referenced files are converted to images. It is deleted on drop.
-struct Workshop {
-    folder: TempDir,
+struct StagingStore {
+    dir: TempDir,
     store: ImageStore,
 }
 
-impl Workshop {
+impl StagingStore {
     fn open() -> std::io::Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let store = ImageStore::at(folder.path().join("images"));
-        Ok(Self { folder, store })
+        let dir = tempfile::tempdir()?;
+        let store = ImageStore::at(dir.path().join("images"));
+        Ok(Self { dir, store })
     }
 
     /// Adds an image, its blobs and its precompiled code for each target to `contents`.
-    fn image(&self, plan: &Plan<'_>, known: &Known, contents: &mut Contents<'_>) -> Result<Descriptor, BundleError> {
-        let Known { reference, path, wanted } = known;
-        let path = &self.binary(&crate::builtin::importable(path, self.folder.path()).map_err(at(path))?)?;
+    fn image(&self, plan: &Plan<'_>, resolved: &ResolvedImage, contents: &mut Contents<'_>) -> Result<Descriptor, BundleError> {
+        let ResolvedImage { reference, path, wanted } = resolved;
+        let path = &self.binary(&crate::builtin::importable(path, self.dir.path()).map_err(io_error_at(path))?)?;
         let imported = self.store.import(path, Some(&reference.to_string()))?;
         let refused = |detail: String| BundleError::refused(path, detail);
         let [imported] = imported.as_slice() else {
@@ -174,8 +174,8 @@ impl Workshop {
             let message = format!("{} has the digest {}, not {digest}", path.display(), imported.digest);
             return Err(BundleError::Pods(vec![wanted.problem(message)]));
         }
-        let of_store = self.store.blob(imported.digest);
-        let text = files::read(&of_store, MAX_DOCUMENT).map_err(at(&of_store))?;
+        let manifest_path = self.store.blob(imported.digest);
+        let text = files::read(&manifest_path, MAX_DOCUMENT).map_err(io_error_at(&manifest_path))?;
         let manifest = Manifest::parse(&text).map_err(refused)?;
         for blob in manifest.blobs() {
             contents.insert(blob_name(blob.digest), Content::File(self.store.blob(blob.digest)));
@@ -200,7 +200,7 @@ impl Workshop {
         if plan.targets.is_empty() {
             return Ok(Vec::new());
         }
-        let held = self.store.hold(&reference.of_content(digest))?;
+        let held = self.store.hold(&reference.with_digest(digest))?;
         let held = held.ok_or_else(|| BundleError::refused(path, "the image was removed during the build"))?;
         let mut layers = Vec::new();
         for (file, module) in held.image.module_files() {
@@ -214,9 +214,9 @@ impl Workshop {
                 })?;
                 // Write the code to disk, because the code of all modules for all targets may not fit in memory.
                 let (digest, size) = (Digest::of(&code), code.len() as u64);
-                let kept = self.folder.path().join(digest.hex());
-                fs::write(&kept, &code).map_err(at(&kept))?;
-                contents.insert(blob_name(digest), Content::File(kept));
+                let code_path = self.dir.path().join(digest.hex());
+                fs::write(&code_path, &code).map_err(io_error_at(&code_path))?;
+                contents.insert(blob_name(digest), Content::File(code_path));
                 let mut layer = Descriptor::new(CODE_LAYER, digest, size);
                 layer.annotations = CodeLayer::new(module.into(), *target, plan.metering).annotations();
                 layers.push(layer);
@@ -227,18 +227,18 @@ impl Workshop {
 
     /// Converts a module in text format to binary format, because a node may be built without the text parser.
     fn binary(&self, path: &Path) -> Result<PathBuf, BundleError> {
-        if !path.is_file() || is_tar(path).map_err(at(path))? {
+        if !path.is_file() || is_tar(path).map_err(io_error_at(path))? {
             return Ok(path.to_path_buf());
         }
         let mut magic = [0; 4];
-        let read = files::open(path).map_err(at(path))?.read(&mut magic).map_err(at(path))?;
+        let read = files::open(path).map_err(io_error_at(path))?.read(&mut magic).map_err(io_error_at(path))?;
         if magic[..read] == *b"\0asm" {
             return Ok(path.to_path_buf());
         }
         let bytes = Image::read_module(path).map_err(StoreError::from)?;
-        let folder = tempfile::tempdir_in(self.folder.path()).map_err(at(path))?.keep();
-        let binary = folder.join(path.file_name().unwrap_or_default()).with_extension("wasm");
-        fs::write(&binary, bytes).map_err(at(&binary))?;
+        let dir = tempfile::tempdir_in(self.dir.path()).map_err(io_error_at(path))?.keep();
+        let binary = dir.join(path.file_name().unwrap_or_default()).with_extension("wasm");
+        fs::write(&binary, bytes).map_err(io_error_at(&binary))?;
         Ok(binary)
     }
 }
@@ -269,6 +269,6 @@ fn json(value: &impl serde::Serialize) -> Result<Vec<u8>, BundleError> {
     serde_json::to_vec(value).map_err(|error| BundleError::refused(Path::new("index.json"), error.to_string()))
 }
 
-fn at(path: &Path) -> impl FnOnce(std::io::Error) -> BundleError {
+fn io_error_at(path: &Path) -> impl FnOnce(std::io::Error) -> BundleError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
 }

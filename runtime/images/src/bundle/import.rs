@@ -2,7 +2,7 @@
 //!
 //! Everything is validated and staged first. The commit point is the atomic replacement of the store's index, which
 //! records the digest of the bundle's pods file. That file already exists under a temporary name and is renamed
-//! afterwards. If power is lost between the two steps, [`finish`] completes the import.
+//! afterwards. If power is lost between the two steps, [`finish_interrupted_import`] completes the import.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,12 +21,12 @@ use crate::{Digest, ImageStore, StoreError, files};
 /// Directory for the pods of bundles, relative to the data directory.
 const PODS: &str = "bundle-pods";
 /// File name suffix of a pods file.
-const ENDING: &str = ".yaml";
+const PODS_SUFFIX: &str = ".yaml";
 /// File name suffix of a staged pods file that is not yet committed.
-const NEW: &str = ".new";
+const STAGED_SUFFIX: &str = ".new";
 
 /// Lock file that is held while a bundle is imported or removed.
-const TURN: &str = ".turn";
+const LOCK_FILE: &str = ".turn";
 
 /// Result of importing a bundle.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub struct InstalledBundle {
 }
 
 /// Returns the directory that holds the pods of bundles.
-pub fn pods_folder(data_dir: &Path) -> PathBuf {
+pub fn pods_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(PODS)
 }
 
@@ -72,33 +72,33 @@ pub fn pods_folder(data_dir: &Path) -> PathBuf {
 /// Fails if the bundle is incomplete, lacks a required signature, or has content that this node does not support.
 /// Nothing is changed in that case, except that unused images may have been deleted if the disk was full.
 pub fn take(path: &Path, data_dir: &Path, trust: &Trust, node: &ForNode) -> Result<TakenBundle, BundleError> {
-    take_noting(path, data_dir, trust, node, &|_, _| {})
+    import_with(path, data_dir, trust, node, &|_, _| {})
 }
 
-/// Like `take`, and applies `note` to the index in the same commit.
-pub(super) fn take_noting(
+/// Like `take`, and applies `update_index` to the index in the same commit.
+pub(super) fn import_with(
     path: &Path,
     data_dir: &Path,
     trust: &Trust,
     node: &ForNode,
-    note: &Note<'_>,
+    update_index: &IndexUpdate<'_>,
 ) -> Result<TakenBundle, BundleError> {
-    let take = || take_once(path, data_dir, trust, node, note);
+    let take = || import_once(path, data_dir, trust, node, update_index);
     match take() {
-        Err(BundleError::Layout(error)) if ImageStore::of(data_dir).makes_room_after(&error) => take(),
+        Err(BundleError::Layout(error)) if ImageStore::of(data_dir).prune_if_disk_full(&error) => take(),
         taken => taken,
     }
 }
 
 /// Callback that updates the index, given the digest of the imported bundle.
-type Note<'a> = dyn Fn(&mut Index, Digest) + 'a;
+type IndexUpdate<'a> = dyn Fn(&mut Index, Digest) + 'a;
 
-fn take_once(
+fn import_once(
     path: &Path,
     data_dir: &Path,
     trust: &Trust,
     node: &ForNode,
-    note: &Note<'_>,
+    update_index: &IndexUpdate<'_>,
 ) -> Result<TakenBundle, BundleError> {
     let store = ImageStore::of(data_dir);
     let signed_only = trust.is_signed_only() || store.is_signed_only();
@@ -109,8 +109,8 @@ fn take_once(
         true => None,
         false => Some(join(bundle.name(), bundle.digest(), &head, &bundle.pods, node).map_err(BundleError::Pods)?),
     };
-    let _turn = Turn::take(data_dir)?;
-    follow_all(data_dir)?;
+    let _lock = ImportLock::take(data_dir)?;
+    recover_staged_files(data_dir)?;
     let images = bundle.images.iter().map(|image| {
         let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
         let staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
@@ -134,15 +134,15 @@ fn take_once(
         signed_by: signed.key(),
     };
     let mut replaces = None;
-    let note = |index: &mut Index| {
-        note(index, bundle.digest());
+    let update_index = |index: &mut Index| {
+        update_index(index, bundle.digest());
         let before = index.bundles.insert(bundle.name().to_owned(), record);
         replaces = before.map(|before| before.digest).filter(|before| *before != bundle.digest());
         Ok(())
     };
-    let committed = store.commit(images, note, || place.put(file.is_some()));
+    let committed = store.commit(images, update_index, || place.put(file.is_some()));
     if committed.is_err() {
-        place.forget_new();
+        place.discard_staged();
     }
     committed?;
     let (name, digest) = (bundle.name().to_owned(), bundle.digest());
@@ -152,14 +152,14 @@ fn take_once(
 /// Returns the bundles installed on a node, sorted by name.
 pub fn installed(data_dir: &Path) -> Result<Vec<InstalledBundle>, BundleError> {
     let known = ImageStore::of(data_dir).bundles()?;
-    let of = |(name, record): (String, BundleRecord)| InstalledBundle {
+    let to_installed = |(name, record): (String, BundleRecord)| InstalledBundle {
         name,
         digest: record.digest,
         imported: UNIX_EPOCH + Duration::from_secs(record.imported),
         images: record.images.len(),
         signed_by: record.signed_by,
     };
-    Ok(known.into_iter().map(of).collect())
+    Ok(known.into_iter().map(to_installed).collect())
 }
 
 /// Removes a bundle, which terminates its pods. Its images stay until disk space is needed. Returns `false` if there is
@@ -169,7 +169,7 @@ pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
     if !store.bundles()?.contains_key(name) {
         return Ok(false);
     }
-    let _turn = Turn::take(data_dir)?;
+    let _lock = ImportLock::take(data_dir)?;
     let removed = store.change(|index| {
         PodsFile::new(data_dir, name).put(false)?;
         Ok(index.bundles.remove(name).is_some())
@@ -178,112 +178,112 @@ pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
 }
 
 /// Completes an import that a power loss interrupted, by making the pods files match the index.
-pub fn finish(data_dir: &Path) -> Result<(), StoreError> {
+pub fn finish_interrupted_import(data_dir: &Path) -> Result<(), StoreError> {
     // Staged files may belong to a running import that is about to rename them, so take the lock before touching them.
-    if left_behind(&pods_folder(data_dir)).is_empty() {
+    if staged_files(&pods_dir(data_dir)).is_empty() {
         return Ok(());
     }
-    let _turn = Turn::take(data_dir)?;
-    follow_all(data_dir)
+    let _lock = ImportLock::take(data_dir)?;
+    recover_staged_files(data_dir)
 }
 
 /// Exclusive lock, across processes, for importing or removing a bundle.
-struct Turn(#[expect(dead_code, reason = "the lock is held while the file is open")] File);
+struct ImportLock(#[expect(dead_code, reason = "the lock is held while the file is open")] File);
 
-impl Turn {
+impl ImportLock {
     fn take(data_dir: &Path) -> Result<Self, StoreError> {
-        let path = pods_folder(data_dir).join(TURN);
-        let take = || {
-            files::make_folder(&pods_folder(data_dir))?;
+        let path = pods_dir(data_dir).join(LOCK_FILE);
+        let lock = || {
+            files::make_dir(&pods_dir(data_dir))?;
             let file = File::options().create(true).append(true).open(&path)?;
             file.lock()?;
             Ok(Self(file))
         };
-        take().map_err(at(&path))
+        lock().map_err(io_error_at(&path))
     }
 }
 
-fn left_behind(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.filter(|path| path.to_str().is_some_and(|name| name.ends_with(NEW))).collect()
+fn staged_files(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| path.to_str().is_some_and(|name| name.ends_with(STAGED_SUFFIX))).collect()
 }
 
 /// Commits or deletes every staged pods file. The caller must hold the lock.
-fn follow_all(data_dir: &Path) -> Result<(), StoreError> {
-    let folder = pods_folder(data_dir);
-    let left_behind = left_behind(&folder);
-    if left_behind.is_empty() {
+fn recover_staged_files(data_dir: &Path) -> Result<(), StoreError> {
+    let dir = pods_dir(data_dir);
+    let staged_files = staged_files(&dir);
+    if staged_files.is_empty() {
         return Ok(());
     }
     ImageStore::of(data_dir).change(|index| {
-        for path in &left_behind {
-            follow(path, &folder, &index.bundles)?;
+        for path in &staged_files {
+            recover_staged_file(path, &dir, &index.bundles)?;
         }
-        files::sync_folder(&folder).map_err(at(&folder))
+        files::sync_dir(&dir).map_err(io_error_at(&dir))
     })
 }
 
 /// Renames a staged pods file if the index records its digest, and deletes it otherwise.
-fn follow(new: &Path, folder: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
+fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
     let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(NEW)?.strip_suffix(ENDING));
+    let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(STAGED_SUFFIX)?.strip_suffix(PODS_SUFFIX));
     let wanted = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
     let is_wanted = wanted.is_some() && Digest::of_file(new).ok() == wanted;
     match name.filter(|_| is_wanted) {
-        Some(name) => fs::rename(new, folder.join(format!("{name}{ENDING}"))).map_err(at(new)),
-        None => files::remove(new).map_err(at(new)),
+        Some(name) => fs::rename(new, dir.join(format!("{name}{PODS_SUFFIX}"))).map_err(io_error_at(new)),
+        None => files::remove(new).map_err(io_error_at(new)),
     }
 }
 
 /// The file that holds the pods of a bundle.
 struct PodsFile {
-    folder: PathBuf,
+    dir: PathBuf,
     path: PathBuf,
     new: PathBuf,
 }
 
 impl PodsFile {
     fn new(data_dir: &Path, bundle: &str) -> Self {
-        let folder = pods_folder(data_dir);
-        let path = folder.join(format!("{bundle}{ENDING}"));
-        let new = folder.join(format!(".{bundle}{ENDING}{NEW}"));
-        Self { folder, path, new }
+        let dir = pods_dir(data_dir);
+        let path = dir.join(format!("{bundle}{PODS_SUFFIX}"));
+        let new = dir.join(format!(".{bundle}{PODS_SUFFIX}{STAGED_SUFFIX}"));
+        Self { dir, path, new }
     }
 
     /// Writes the file under a hidden name that the static pod source ignores.
     fn prepare(&self, text: Option<&str>) -> Result<(), StoreError> {
         let prepare = || {
-            files::make_folder(&self.folder)?;
+            files::make_dir(&self.dir)?;
             files::remove(&self.new)?;
             let Some(text) = text else { return Ok(()) };
             files::write(&self.new, text.as_bytes())?;
             // Backdate the file, so that the static pod source does not wait for it to stop changing.
             File::options().write(true).open(&self.new)?.set_modified(UNIX_EPOCH)
         };
-        prepare().map_err(at(&self.new))
+        prepare().map_err(io_error_at(&self.new))
     }
 
     /// Renames the staged file to its final name, or deletes the final file if the bundle has no pods.
-    fn put(&self, is_there: bool) -> Result<(), StoreError> {
+    fn put(&self, has_pods: bool) -> Result<(), StoreError> {
         let put = || {
-            match is_there {
+            match has_pods {
                 true => fs::rename(&self.new, &self.path)?,
                 false => files::remove(&self.path)?,
             }
-            match files::sync_folder(&self.folder) {
+            match files::sync_dir(&self.dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 synced => synced,
             }
         };
-        put().map_err(at(&self.path))
+        put().map_err(io_error_at(&self.path))
     }
 
-    fn forget_new(&self) {
+    fn discard_staged(&self) {
         let _ = files::remove(&self.new);
     }
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }
 }
 
@@ -310,8 +310,8 @@ mod tests {
 
     #[test]
     fn code_imported_later_replaces_cached_image() {
-        let place = tempfile::tempdir().expect("temp dir");
-        let path = |name: &str| place.path().join(name);
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = |name: &str| dir.path().join(name);
         let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
         fs::write(path("app.wasm"), module).expect("written");
         let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: app, image: 'app:1'}]}";

@@ -5,9 +5,9 @@
 use std::path::Path;
 
 use super::error::BundleError;
-use super::import::{TakenBundle, take_noting};
+use super::import::{TakenBundle, import_with};
 use super::pods::ForNode;
-use super::read::Outline;
+use super::read::BundleHeader;
 use super::trust::{Signed, Trust};
 use crate::index::Index;
 use crate::{Digest, ImageStore, StoreError};
@@ -18,7 +18,7 @@ use crate::{Digest, ImageStore, StoreError};
 /// signature has become trusted.
 pub fn import_once(
     path: &Path,
-    outline: &Outline,
+    outline: &BundleHeader,
     data_dir: &Path,
     trust: &Trust,
     node: &ForNode,
@@ -27,7 +27,7 @@ pub fn import_once(
     let store = ImageStore::of(data_dir);
     let installed = store.bundles()?.remove(&outline.name).filter(|installed| installed.digest == outline.digest);
     let became_trusted = installed.as_ref().is_some_and(|installed| installed.signed_by.is_none())
-        && matches!(trust.check_outline(outline), Ok(Signed::By(_)));
+        && matches!(trust.check_header(outline), Ok(Signed::By(_)));
     if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&outline.digest) {
         return Ok(None);
     }
@@ -42,7 +42,7 @@ pub fn import_once(
         })?;
         return Ok(None);
     }
-    take_noting(path, data_dir, trust, node, &record).map(Some)
+    import_with(path, data_dir, trust, node, &record).map(Some)
 }
 
 /// Removes the records of all files other than `present`, so that a file is imported again if it returns.

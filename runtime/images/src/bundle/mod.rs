@@ -30,10 +30,10 @@ mod write;
 pub use build::{CompileFor, Plan, build};
 pub use error::BundleError;
 pub use import::{InstalledBundle, TakenBundle, installed, remove, take};
-pub use import::{finish, pods_folder};
+pub use import::{finish_interrupted_import, pods_dir};
 pub use keys::{PrivateKey, PublicKey};
 pub use pods::{ForNode, PodFile};
-pub use read::{Bundle, Outline};
+pub use read::{Bundle, BundleHeader};
 pub use sign::sign;
 pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
 pub use trust::{Signed, Trust, trusted_keys};
@@ -45,7 +45,7 @@ const MAX_NAME: usize = 100;
 /// Directory that holds the signatures.
 const SIGNATURES: &str = "signatures";
 /// File name suffix of a signature.
-const SIGNATURE_ENDING: &str = ".sig";
+const SIGNATURE_SUFFIX: &str = ".sig";
 
 /// Returns whether `name` is a valid bundle name.
 pub fn is_bundle_name(name: &str) -> bool {

@@ -11,7 +11,7 @@ use super::read::Image;
 use crate::{Digest, ImageTable, Reference};
 
 /// Maximum number of problems reported, since a file may consist entirely of errors.
-const MOST_PROBLEMS: usize = 50;
+const MAX_PROBLEMS: usize = 50;
 
 /// A pod manifest file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,22 +47,22 @@ pub(crate) struct Pods {
     /// Pod names as written in the manifests, as `namespace/name`.
     pub(crate) names: Vec<String>,
     /// Images that the pods reference.
-    pub(crate) images: Vec<Wanted>,
+    pub(crate) images: Vec<ImageUse>,
 }
 
 /// A reference from a pod to an image.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct ImageUse {
     pub(crate) image: String,
     /// The referencing pod, as `namespace/name`.
     pod: String,
-    place: Problem,
+    location: Problem,
 }
 
-impl Wanted {
+impl ImageUse {
     /// Creates a problem located at this reference in its manifest.
     pub(crate) fn problem(&self, message: impl Into<String>) -> Problem {
-        Problem { message: message.into(), ..self.place.clone() }
+        Problem { message: message.into(), ..self.location.clone() }
     }
 }
 
@@ -70,7 +70,7 @@ impl Wanted {
 pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Problem>> {
     let mut problems = Vec::new();
     let mut pods = Pods { names: Vec::new(), images: Vec::new() };
-    let mut first_of: BTreeMap<String, &str> = BTreeMap::new();
+    let mut defined_in: BTreeMap<String, &str> = BTreeMap::new();
     for file in files {
         if let Err(found) = static_pod::identities(&file.text, Path::new(&file.name), &node.name, &node.gates) {
             problems.extend(found);
@@ -78,7 +78,7 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
         }
         let decoded = husk_api::check_for_agent(&file.text, &file.name, &node.gates);
         if decoded.documents.is_empty() {
-            problems.push(at(&file.name, "the file contains no pod: omit it or add one"));
+            problems.push(file_problem(&file.name, "the file contains no pod: omit it or add one"));
         }
         for document in &decoded.documents {
             let Object::Pod(pod) = &document.object else { continue };
@@ -86,13 +86,13 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
             let namespace = meta.namespace.as_deref().filter(|name| !name.is_empty());
             let name = meta.name.as_deref().unwrap_or_default();
             let name = format!("{}/{name}", namespace.unwrap_or(husk_api::DEFAULT_NAMESPACE));
-            if let Some(first) = first_of.insert(name.clone(), &file.name).filter(|first| *first != file.name) {
+            if let Some(first) = defined_in.insert(name.clone(), &file.name).filter(|first| *first != file.name) {
                 let message = format!("pod {name} is already defined in {first}: rename one of them");
                 problems.push(field(file, document, "metadata.name", message));
             }
             for (path, image) in images(pod.spec.as_ref()) {
-                let place = field(file, document, &path, String::new());
-                pods.images.push(Wanted { image: image.to_owned(), pod: name.clone(), place });
+                let location = field(file, document, &path, String::new());
+                pods.images.push(ImageUse { image: image.to_owned(), pod: name.clone(), location });
             }
             pods.names.push(name);
         }
@@ -104,7 +104,7 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
     if problems.is_empty() {
         return Ok(pods);
     }
-    problems.truncate(MOST_PROBLEMS);
+    problems.truncate(MAX_PROBLEMS);
     Err(problems)
 }
 
@@ -140,20 +140,20 @@ pub(crate) fn join(
     let mut joined = format!(
         "# Pods of the bundle {bundle} ({digest}), written by `husk bundle import`: the next import overwrites any edits.\n{head}"
     );
-    let mut apart = Vec::new();
+    let mut separate = Vec::new();
     for file in files {
         let text = file.text.trim_start_matches('\u{feff}').trim_end();
         joined.push_str(&format!("---\n# {}\n{text}\n", file.name.escape_debug()));
-        apart.extend(static_pod::identities(&file.text, Path::new(&file.name), &node.name, &node.gates)?);
+        separate.extend(static_pod::identities(&file.text, Path::new(&file.name), &node.name, &node.gates)?);
     }
     let name = format!("{bundle}.yaml");
     let together = static_pod::identities(&joined, Path::new(&name), &node.name, &node.gates).map_err(|problems| {
-        let said = problems.first().map(|problem| problem.message.clone()).unwrap_or_default();
-        vec![at(&name, format!("the manifests cannot be joined into one file: {said}"))]
+        let message = problems.first().map(|problem| problem.message.clone()).unwrap_or_default();
+        vec![file_problem(&name, format!("the manifests cannot be joined into one file: {message}"))]
     })?;
-    match together == apart {
+    match together == separate {
         true => Ok(joined),
-        false => Err(vec![at(
+        false => Err(vec![file_problem(
             &name,
             "joining the manifests changes their meaning: remove lines that begin with % or ..., and end each document",
         )]),
@@ -165,16 +165,16 @@ fn images(spec: Option<&PodSpec>) -> Vec<(String, &str)> {
     let Some(spec) = spec else { return Vec::new() };
     let lists =
         [("initContainers", spec.init_containers.as_deref().unwrap_or_default()), ("containers", &spec.containers)];
-    let of_containers = lists.into_iter().flat_map(|(list, containers)| {
+    let container_images = lists.into_iter().flat_map(|(list, containers)| {
         containers.iter().enumerate().filter_map(move |(n, container)| {
             let path = format!("spec.{list}[{n}].image");
             Some((path, container.image.as_deref()?))
         })
     });
-    let of_volumes = spec.volumes.iter().flatten().enumerate().filter_map(|(n, volume)| {
+    let volume_images = spec.volumes.iter().flatten().enumerate().filter_map(|(n, volume)| {
         Some((format!("spec.volumes[{n}].image.reference"), volume.image.as_ref()?.reference.as_deref()?))
     });
-    of_containers.chain(of_volumes).collect()
+    container_images.chain(volume_images).collect()
 }
 
 fn field(file: &PodFile, document: &Document, path: &str, message: String) -> Problem {
@@ -182,7 +182,7 @@ fn field(file: &PodFile, document: &Document, path: &str, message: String) -> Pr
     Problem { file: file.name.clone(), document: document.index, line, path: path.to_owned(), message }
 }
 
-fn at(file: &str, message: impl Into<String>) -> Problem {
+fn file_problem(file: &str, message: impl Into<String>) -> Problem {
     Problem { file: file.to_owned(), document: 1, line: None, path: String::new(), message: message.into() }
 }
 
@@ -240,8 +240,8 @@ mod tests {
         ] {
             let files: Vec<_> = texts.iter().zip(1..).map(|(text, n)| file(&format!("{n}.yaml"), text)).collect();
             let problems = check(&files, &ForNode::default()).expect_err(wanted);
-            let said = problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n");
-            assert!(said.contains(wanted), "{said}");
+            let message = problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n");
+            assert!(message.contains(wanted), "{message}");
         }
     }
 
@@ -249,7 +249,7 @@ mod tests {
     fn all_images_of_a_pod_are_found() {
         let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  initContainers: [{name: i, image: init:1}]\n  containers: [{name: c, image: app:1}]\n  volumes: [{name: v, image: {reference: 'data:1'}}]\n";
         let pods = check(&[file("a.yaml", text)], &ForNode::default()).expect("valid");
-        let found: Vec<_> = pods.images.iter().map(|wanted| (&*wanted.place.path, &*wanted.image)).collect();
+        let found: Vec<_> = pods.images.iter().map(|wanted| (&*wanted.location.path, &*wanted.image)).collect();
         assert_eq!(
             found,
             [

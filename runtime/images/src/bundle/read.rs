@@ -9,10 +9,10 @@ use serde::Deserialize;
 use super::error::BundleError;
 use super::pods::PodFile;
 use super::trust::{Signed, Trust};
-use super::{NAME, SIGNATURE_ENDING, SIGNATURES, is_bundle_name};
+use super::{NAME, SIGNATURE_SUFFIX, SIGNATURES, is_bundle_name};
 use crate::code::CodeLayer;
 use crate::digest::Hashing;
-use crate::layout::{Care, Layout, wrong_digest};
+use crate::layout::{Strictness, Layout, wrong_digest};
 use crate::oci::{
     CONFIG, CONTAINERD_NAME, Descriptor, EMPTY_CONFIG, MANIFEST, Manifest, PODS, REF_NAME, TITLE, WASM_CONFIG,
     YAML_LAYER,
@@ -21,9 +21,9 @@ use crate::store::layer_limit;
 use crate::{Digest, Reference, StoreError};
 
 /// Maximum numbers of images, pod files and signatures in a bundle.
-const MOST_IMAGES: usize = 500;
-const MOST_FILES: usize = 500;
-const MOST_SIGNATURES: usize = 50;
+const MAX_IMAGES: usize = 500;
+const MAX_FILES: usize = 500;
+const MAX_SIGNATURES: usize = 50;
 
 /// Marker file of an OCI image layout, and the supported layout version.
 const LAYOUT_FILE: &str = "oci-layout";
@@ -31,7 +31,7 @@ const LAYOUT_VERSION: &str = "1.0.0";
 
 /// A verified bundle: every blob that its index references exists and matches its digest.
 pub struct Bundle {
-    pub(super) outline: Outline,
+    pub(super) header: BundleHeader,
     pub(super) images: Vec<Image>,
     pub(super) pods: Vec<PodFile>,
     /// Digests of all blobs in the bundle.
@@ -54,7 +54,7 @@ pub(super) struct Signature {
 }
 
 /// The identity and signatures of a bundle, which can be read without reading its blobs.
-pub struct Outline {
+pub struct BundleHeader {
     pub(super) layout: Layout,
     /// Name of the bundle.
     pub name: String,
@@ -63,10 +63,10 @@ pub struct Outline {
     pub(super) signatures: Vec<Signature>,
 }
 
-impl Outline {
+impl BundleHeader {
     /// Reads the index and the signatures of a bundle, without verifying its blobs.
     pub fn open(path: &Path) -> Result<Self, BundleError> {
-        let layout = Layout::open_with(path, Care::Strict)?;
+        let layout = Layout::open_with(path, Strictness::Strict)?;
         check_version(&layout)?;
         let Some(name) = layout.index().annotations.get(NAME).cloned() else {
             return Err(BundleError::NoBundle { path: path.to_path_buf() });
@@ -89,7 +89,7 @@ impl Bundle {
     /// Fails if a blob that the index references is missing, does not match its digest, or has a type that bundles do
     /// not allow.
     pub fn open(path: &Path) -> Result<Self, BundleError> {
-        Self::of(Outline::open(path)?)
+        Self::from_header(BundleHeader::open(path)?)
     }
 
     /// Like [`open`](Self::open), but checks the signatures first and reads no blob if that check fails.
@@ -97,17 +97,17 @@ impl Bundle {
     /// # Errors
     /// Returns the errors of [`open`](Self::open) and [`Trust::check`].
     pub fn open_trusted(path: &Path, trust: &Trust) -> Result<(Self, Signed), BundleError> {
-        let outline = Outline::open(path)?;
-        let signed = trust.check_outline(&outline)?;
-        Ok((Self::of(outline)?, signed))
+        let header = BundleHeader::open(path)?;
+        let signed = trust.check_header(&header)?;
+        Ok((Self::from_header(header)?, signed))
     }
 
-    fn of(outline: Outline) -> Result<Self, BundleError> {
-        let mut bundle = Self { outline, images: Vec::new(), pods: Vec::new(), blobs: BTreeSet::new() };
+    fn from_header(header: BundleHeader) -> Result<Self, BundleError> {
+        let mut bundle = Self { header, images: Vec::new(), pods: Vec::new(), blobs: BTreeSet::new() };
         let entries = bundle.layout().index().manifests.clone();
         let has_pods = |entry: &&Descriptor| entry.artifact_type.as_deref() == Some(PODS);
-        if entries.len() > MOST_IMAGES {
-            return Err(bundle.refused(format!("contains more than {MOST_IMAGES} images")));
+        if entries.len() > MAX_IMAGES {
+            return Err(bundle.refused(format!("contains more than {MAX_IMAGES} images")));
         }
         if entries.iter().filter(has_pods).count() > 1 {
             return Err(bundle.refused("contains more than one pods artifact"));
@@ -129,18 +129,18 @@ impl Bundle {
                 }
             }
         }
-        bundle.look_at_names()?;
+        bundle.check_unique_names()?;
         Ok(bundle)
     }
 
     /// Returns the name of the bundle.
     pub fn name(&self) -> &str {
-        &self.outline.name
+        &self.header.name
     }
 
     /// Returns the digest of the index, which covers the whole bundle.
     pub fn digest(&self) -> Digest {
-        self.outline.digest
+        self.header.digest
     }
 
     /// Returns the path of the bundle.
@@ -149,7 +149,7 @@ impl Bundle {
     }
 
     pub(super) fn layout(&self) -> &Layout {
-        &self.outline.layout
+        &self.header.layout
     }
 
     pub(super) fn refused(&self, detail: impl Into<String>) -> BundleError {
@@ -157,11 +157,11 @@ impl Bundle {
     }
 
     fn add_image(&mut self, entry: &Descriptor) -> Result<(), BundleError> {
-        let said = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| entry.annotations.get(key));
-        let Some(said) = said else {
+        let annotated_name = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| entry.annotations.get(key));
+        let Some(annotated_name) = annotated_name else {
             return Err(self.refused(format!("image {} has no name: it has no annotation {REF_NAME}", entry.digest)));
         };
-        let name: Reference = said.parse().map_err(|error| self.refused(format!("image {}: {error}", entry.digest)))?;
+        let name: Reference = annotated_name.parse().map_err(|error| self.refused(format!("image {}: {error}", entry.digest)))?;
         let text = self.document(entry)?;
         let path = self.path().to_path_buf();
         let refused = |detail: String| BundleError::refused(&path, format!("image {name}: {detail}"));
@@ -201,8 +201,8 @@ impl Bundle {
         if manifest.config.media_type != EMPTY_CONFIG {
             return Err(wrong(format!("config media type is not {EMPTY_CONFIG}")));
         }
-        if manifest.layers.len() > MOST_FILES {
-            return Err(wrong(format!("contains more than {MOST_FILES} files")));
+        if manifest.layers.len() > MAX_FILES {
+            return Err(wrong(format!("contains more than {MAX_FILES} files")));
         }
         self.document(&manifest.config)?;
         for layer in &manifest.layers {
@@ -227,7 +227,7 @@ impl Bundle {
 
     /// Reads and verifies the document that a descriptor references.
     fn document(&mut self, descriptor: &Descriptor) -> Result<Vec<u8>, BundleError> {
-        let bytes = self.layout().checked(descriptor.digest)?;
+        let bytes = self.layout().verified_document(descriptor.digest)?;
         if bytes.len() as u64 != descriptor.size {
             return Err(self.wrong_size(descriptor, bytes.len() as u64));
         }
@@ -262,7 +262,7 @@ impl Bundle {
     }
 
     /// Checks that no two images have the same name.
-    fn look_at_names(&self) -> Result<(), BundleError> {
+    fn check_unique_names(&self) -> Result<(), BundleError> {
         let mut known = BTreeMap::new();
         for image in &self.images {
             if known.insert(image.name.tagged(), image.descriptor.digest).is_some() {
@@ -279,30 +279,30 @@ const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 fn check_version(layout: &Layout) -> Result<(), BundleError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
-    struct Mark {
+    struct LayoutMarker {
         image_layout_version: String,
     }
     let text = layout.document(LAYOUT_FILE)?;
     let refused = |detail: String| BundleError::refused(layout.path(), format!("{LAYOUT_FILE}: {detail}"));
-    let mark: Mark = serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?;
-    match mark.image_layout_version == LAYOUT_VERSION {
+    let marker: LayoutMarker = serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?;
+    match marker.image_layout_version == LAYOUT_VERSION {
         true => Ok(()),
-        false => Err(refused(format!("version {} is not {LAYOUT_VERSION}", mark.image_layout_version.escape_debug()))),
+        false => Err(refused(format!("version {} is not {LAYOUT_VERSION}", marker.image_layout_version.escape_debug()))),
     }
 }
 
 fn signatures(layout: &Layout) -> Result<Vec<Signature>, BundleError> {
     let names = layout.names_in(SIGNATURES)?;
     let refused = |detail: String| BundleError::refused(layout.path(), detail);
-    if names.len() > MOST_SIGNATURES {
-        return Err(refused(format!("contains more than {MOST_SIGNATURES} signatures")));
+    if names.len() > MAX_SIGNATURES {
+        return Err(refused(format!("contains more than {MAX_SIGNATURES} signatures")));
     }
     let read = |name: &String| {
-        let id = name.strip_suffix(SIGNATURE_ENDING).and_then(|hex| format!("sha256:{hex}").parse().ok());
+        let id = name.strip_suffix(SIGNATURE_SUFFIX).and_then(|hex| format!("sha256:{hex}").parse().ok());
         let path = format!("{SIGNATURES}/{name}");
         let key: Digest = id.ok_or_else(|| {
             refused(format!(
-                "{}: invalid signature file name: expected KEY{SIGNATURE_ENDING}, where KEY is a key ID",
+                "{}: invalid signature file name: expected KEY{SIGNATURE_SUFFIX}, where KEY is a key ID",
                 path.escape_debug()
             ))
         })?;

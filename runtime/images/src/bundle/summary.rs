@@ -94,7 +94,7 @@ impl Bundle {
                 code: code.collect(),
             }
         });
-        let signatures = self.outline.signatures.iter();
+        let signatures = self.header.signatures.iter();
         let signatures =
             signatures.map(|known| SignatureSummary { key: known.key, is_trusted: trust.knows(known.key) });
         Ok(Summary {

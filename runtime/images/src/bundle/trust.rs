@@ -6,15 +6,15 @@ use std::{fs, io};
 
 use super::error::BundleError;
 use super::keys::PublicKey;
-use super::read::{Bundle, Outline};
+use super::read::{Bundle, BundleHeader};
 use crate::Digest;
 
 /// Default directory of trusted keys, relative to the data directory.
-const FOLDER: &str = "trust.d";
+const DEFAULT_DIR: &str = "trust.d";
 /// File extension of the keys in a directory.
-const ENDING: &str = "pem";
+const KEY_EXTENSION: &str = "pem";
 /// Maximum number of entries read from a key directory.
-const MOST_KEYS: usize = 1000;
+const MAX_KEYS: usize = 1000;
 
 /// A set of trusted keys, and whether a signature from one of them is required.
 #[derive(Clone, Debug, Default)]
@@ -36,23 +36,23 @@ pub enum Signed {
 
 /// Returns the paths of a node's trusted keys: `husk.trustedKeys` if set, otherwise `trust.d` in the data directory.
 pub fn trusted_keys(configured: Option<&[PathBuf]>, data_dir: &Path) -> Vec<PathBuf> {
-    configured.map_or_else(|| vec![data_dir.join(FOLDER)], <[PathBuf]>::to_vec)
+    configured.map_or_else(|| vec![data_dir.join(DEFAULT_DIR)], <[PathBuf]>::to_vec)
 }
 
 impl Trust {
     /// Reads keys from files, and from the `.pem` files in directories. An invalid file is returned as an error and
     /// does not affect the other keys.
-    pub fn read(places: &[PathBuf]) -> (Self, Vec<BundleError>) {
+    pub fn read(paths: &[PathBuf]) -> (Self, Vec<BundleError>) {
         let (mut trust, mut problems) = (Self::default(), Vec::new());
-        for place in places {
-            match files_at(place) {
+        for key_path in paths {
+            match files_at(key_path) {
                 Ok(files) => files.iter().for_each(|file| match PublicKey::read(file) {
                     Ok(key) => trust.add(key),
                     Err(problem) => problems.push(problem),
                 }),
                 // The default directory does not exist on a node without keys.
-                Err(error) if error.kind() == io::ErrorKind::NotFound && place.ends_with(FOLDER) => {}
-                Err(error) => problems.push(BundleError::Key { path: place.clone(), detail: error.to_string() }),
+                Err(error) if error.kind() == io::ErrorKind::NotFound && key_path.ends_with(DEFAULT_DIR) => {}
+                Err(error) => problems.push(BundleError::Key { path: key_path.clone(), detail: error.to_string() }),
             }
         }
         (trust, problems)
@@ -91,10 +91,10 @@ impl Trust {
     /// # Errors
     /// Fails if a signature from a trusted key is invalid, or if a trusted signature is required and there is none.
     pub fn check(&self, bundle: &Bundle) -> Result<Signed, BundleError> {
-        self.check_outline(&bundle.outline)
+        self.check_header(&bundle.header)
     }
 
-    pub(super) fn check_outline(&self, bundle: &Outline) -> Result<Signed, BundleError> {
+    pub(super) fn check_header(&self, bundle: &BundleHeader) -> Result<Signed, BundleError> {
         let path = bundle.layout.path().to_path_buf();
         let (mut by, mut unknown) = (None, Vec::new());
         for signature in &bundle.signatures {
@@ -129,13 +129,13 @@ impl Signed {
     }
 }
 
-fn files_at(place: &Path) -> io::Result<Vec<PathBuf>> {
-    if !fs::metadata(place)?.is_dir() {
-        return Ok(vec![place.to_path_buf()]);
+fn files_at(key_path: &Path) -> io::Result<Vec<PathBuf>> {
+    if !fs::metadata(key_path)?.is_dir() {
+        return Ok(vec![key_path.to_path_buf()]);
     }
-    let entries = fs::read_dir(place)?.take(MOST_KEYS).collect::<io::Result<Vec<_>>>()?;
+    let entries = fs::read_dir(key_path)?.take(MAX_KEYS).collect::<io::Result<Vec<_>>>()?;
     let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
-    files.retain(|file| file.extension().is_some_and(|ending| ending == ENDING));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == KEY_EXTENSION));
     files.sort();
     Ok(files)
 }
@@ -147,8 +147,8 @@ mod tests {
 
     #[test]
     fn invalid_key_file_does_not_block_other_keys() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let path = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = |name: &str| dir.path().join(name);
         fs::create_dir(path("trust.d")).expect("made");
         let key = |private: &str, public: &str| {
             let key = PrivateKey::generate().expect("random numbers");
@@ -160,8 +160,8 @@ mod tests {
         fs::write(path("trust.d/bad.pem"), "no key").expect("written");
         let (trust, problems) = Trust::read(&[path("trust.d"), path("b.pem"), path("gone.pem")]);
         assert_eq!(trust.keys.keys().copied().collect::<std::collections::BTreeSet<_>>(), ids.into());
-        let said = problems.iter().map(BundleError::to_string).collect::<Vec<_>>().join("\n");
-        assert!(said.contains("bad.pem: not a public key") && said.contains("gone.pem: "), "{said}");
+        let messages = problems.iter().map(BundleError::to_string).collect::<Vec<_>>().join("\n");
+        assert!(messages.contains("bad.pem: not a public key") && messages.contains("gone.pem: "), "{messages}");
         assert_eq!(problems.len(), 2);
         let (none, problems) = Trust::read(&trusted_keys(None, &path("data")));
         assert!(none.is_empty() && problems.is_empty());

@@ -18,7 +18,7 @@ pub(super) enum Content<'a> {
     Bytes(Vec<u8>),
     File(PathBuf),
     /// The file with the same path in another layout.
-    Of(&'a Layout),
+    FromLayout(&'a Layout),
 }
 
 /// Writes a tar file if the name ends in `.tar`, otherwise a directory. The write is atomic and replaces an existing
@@ -26,12 +26,12 @@ pub(super) enum Content<'a> {
 pub(super) fn write(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
     match is_tar_name(to) {
         true => write_tar(contents, to),
-        false => write_folder(contents, to),
+        false => write_dir(contents, to),
     }
 }
 
 fn is_tar_name(path: &Path) -> bool {
-    path.extension().is_some_and(|ending| ending == "tar")
+    path.extension().is_some_and(|extension| extension == "tar")
 }
 
 pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
@@ -39,7 +39,7 @@ pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), Bundle
         return Err(BundleError::refused(to, "is a directory, but a name that ends in .tar must be a file"));
     }
     let write = || {
-        let new = tempfile::Builder::new().prefix(".").suffix(".new").tempfile_in(folder_of(to))?;
+        let new = tempfile::Builder::new().prefix(".").suffix(".new").tempfile_in(parent_dir(to))?;
         let mut tar = tar::Builder::new(io::BufWriter::new(new.as_file()));
         for (name, content) in contents {
             // The size of a member must be known before its header is written.
@@ -55,42 +55,42 @@ pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), Bundle
         new.as_file().set_permissions(Permissions::from_mode(0o644))?;
         new.as_file().sync_all()?;
         new.persist(to).map_err(|error| error.error)?;
-        files::sync_folder(folder_of(to))
+        files::sync_dir(parent_dir(to))
     };
-    write().map_err(at(to))
+    write().map_err(io_error_at(to))
 }
 
-fn write_folder(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
-    let is_in_the_way = match fs::symlink_metadata(to) {
+fn write_dir(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
+    let must_replace = match fs::symlink_metadata(to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-        Err(error) => return Err(at(to)(error)),
-        Ok(about) if about.is_dir() && (is_layout(to) || is_empty(to)) => true,
+        Err(error) => return Err(io_error_at(to)(error)),
+        Ok(metadata) if metadata.is_dir() && (is_layout(to) || is_empty(to)) => true,
         Ok(_) => {
             let detail = "already exists and is not an OCI layout: choose another directory or a .tar file";
             return Err(BundleError::refused(to, detail));
         }
     };
     let write = || {
-        let staging = tempfile::Builder::new().prefix(".").suffix(".new").tempdir_in(folder_of(to))?;
+        let staging = tempfile::Builder::new().prefix(".").suffix(".new").tempdir_in(parent_dir(to))?;
         let new = staging.path().join("new");
         fs::create_dir(&new)?;
         for (name, content) in contents {
             let path = new.join(name);
-            if let Some(folder) = path.parent() {
-                fs::create_dir_all(folder)?;
+            if let Some(dir) = path.parent() {
+                fs::create_dir_all(dir)?;
             }
             let (_, mut bytes) = open(name, content)?;
             let mut file = File::create_new(&path)?;
             io::copy(&mut bytes, &mut file)?;
             file.sync_all()?;
         }
-        if is_in_the_way {
+        if must_replace {
             fs::rename(to, staging.path().join("old"))?;
         }
         fs::rename(&new, to)?;
-        files::sync_folder(folder_of(to))
+        files::sync_dir(parent_dir(to))
     };
-    write().map_err(at(to))
+    write().map_err(io_error_at(to))
 }
 
 /// Returns the size of a file and a reader for its bytes.
@@ -103,18 +103,18 @@ fn open<'a>(name: &str, content: &'a Content<'_>) -> io::Result<(u64, Box<dyn Re
             file.rewind()?;
             Ok((size, Box::new(file.take(size))))
         }
-        Content::Of(layout) => layout.member_with_size(name).map_err(io::Error::other),
+        Content::FromLayout(layout) => layout.member_with_size(name).map_err(io::Error::other),
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn parent_dir(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn is_empty(folder: &Path) -> bool {
-    fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none())
+fn is_empty(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
 }
 
-fn at(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
+fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
 }

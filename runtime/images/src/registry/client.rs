@@ -14,7 +14,7 @@ use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, RegistryOperation};
 use tokio_rustls::rustls::crypto::ring;
 
-use super::failure::{PullFailure, WhyNot};
+use super::failure::{PullFailure, PullErrorKind};
 use super::keyring::Login;
 use super::pull::Pull;
 use crate::layout::MAX_DOCUMENT;
@@ -23,65 +23,65 @@ use crate::{Digest, Reference, oci};
 /// Accepted manifest media types.
 const MANIFESTS: [&str; 4] = [oci::MANIFEST, oci::INDEX, oci::DOCKER_MANIFEST, oci::DOCKER_LIST];
 /// Maximum number of characters of a registry's message that are shown to the user.
-const MOST_WORDS: usize = 200;
+const MAX_MESSAGE_CHARS: usize = 200;
 
 /// A connection to the registry of one image.
 pub(super) struct Registry<'a> {
     client: Client,
     image: &'a Reference,
     login: Option<&'a Login>,
-    order: &'a Pull,
+    pull: &'a Pull,
 }
 
 /// The streaming body of a blob download.
-pub(super) struct Content {
+pub(super) struct BlobStream {
     stream: SizedStream,
     /// Whether the stream starts at the requested offset. Otherwise it is the whole blob.
-    pub(super) goes_on: bool,
+    pub(super) is_resumed: bool,
     idle: Duration,
     host: String,
 }
 
 impl<'a> Registry<'a> {
-    pub(super) fn new(order: &'a Pull, image: &'a Reference, login: Option<&'a Login>) -> Result<Self, PullFailure> {
+    pub(super) fn new(pull: &'a Pull, image: &'a Reference, login: Option<&'a Login>) -> Result<Self, PullFailure> {
         // The provider is process-wide. An error only means that it is already installed.
         let _ = ring::default_provider().install_default();
         let host = image.registry();
-        let certificates = order
+        let certificates = pull
             .ca
             .iter()
             .map(|pem| Certificate { encoding: CertificateEncoding::Pem, data: pem.clone().into_bytes() });
         let config = ClientConfig {
-            protocol: if order.insecure { ClientProtocol::Http } else { ClientProtocol::Https },
+            protocol: if pull.insecure { ClientProtocol::Http } else { ClientProtocol::Https },
             // Plain HTTP needs no root certificates, and the system may have none.
-            accept_invalid_certificates: order.insecure,
+            accept_invalid_certificates: pull.insecure,
             tls_certs_only: certificates.collect(),
-            connect_timeout: Some(order.answer),
+            connect_timeout: Some(pull.answer),
             user_agent: concat!("husk/", env!("CARGO_PKG_VERSION")),
             ..ClientConfig::default()
         };
         let client = Client::try_from(config).map_err(|error| {
-            let what = root_cause(&error);
-            let remedy = match what.contains("No CA certificates") {
+            let detail = root_cause(&error);
+            let remedy = match detail.contains("No CA certificates") {
                 true => ": install the system CA certificates, or set the registry's in husk.registries[].caFile",
                 false => "",
             };
-            PullFailure::new(WhyNot::Node, format!("cannot set up TLS for registry {host}: {what}{remedy}"))
+            PullFailure::new(PullErrorKind::Node, format!("cannot set up TLS for registry {host}: {detail}{remedy}"))
         })?;
-        Ok(Self { client, image, login, order })
+        Ok(Self { client, image, login, pull })
     }
 
     /// Authenticates, if the registry requires it.
-    pub(super) async fn sign_in(&self) -> Result<(), PullFailure> {
+    pub(super) async fn authenticate(&self) -> Result<(), PullFailure> {
         let (reference, auth) = (self.reference(None), self.auth());
         let signing_in = self.client.auth(&reference, &auth, RegistryOperation::Pull);
-        self.in_time(signing_in).await.map(drop)
+        self.with_timeout(signing_in).await.map(drop)
     }
 
     /// Fetches the raw manifest of the image, or the manifest with the given digest.
     pub(super) async fn manifest(&self, digest: Option<Digest>) -> Result<(Digest, Vec<u8>), PullFailure> {
         let (reference, auth) = (self.reference(digest), self.auth());
-        let (bytes, _) = self.in_time(self.client.pull_manifest_raw(&reference, &auth, &MANIFESTS)).await?;
+        let (bytes, _) = self.with_timeout(self.client.pull_manifest_raw(&reference, &auth, &MANIFESTS)).await?;
         if bytes.len() as u64 > MAX_DOCUMENT {
             return Err(self.refused(format!("manifest is bigger than this node's limit of {MAX_DOCUMENT} bytes")));
         }
@@ -95,37 +95,37 @@ impl<'a> Registry<'a> {
     }
 
     /// Starts a blob download at offset `from`, if the registry supports range requests.
-    pub(super) async fn blob(&self, blob: Digest, from: u64) -> Result<Content, PullFailure> {
+    pub(super) async fn blob(&self, blob: Digest, from: u64) -> Result<BlobStream, PullFailure> {
         let (reference, name) = (self.reference(None), blob.to_string());
-        let ask = |from| self.client.pull_blob_stream_partial(&reference, name.as_str(), from, None);
-        let asked = async {
-            match ask(from).await {
+        let send = |from| self.client.pull_blob_stream_partial(&reference, name.as_str(), from, None);
+        let request = async {
+            match send(from).await {
                 // The offset is beyond the end of the blob, so either the registry's blob or the partial file is wrong.
                 // Start over.
-                Err(OciDistributionError::ServerError { code: 416, .. }) if from > 0 => Ok((ask(0).await?, false)),
+                Err(OciDistributionError::ServerError { code: 416, .. }) if from > 0 => Ok((send(0).await?, false)),
                 answer => Ok((answer?, true)),
             }
         };
-        let (stream, goes_on) = match self.in_time(asked).await {
+        let (stream, is_resumed) = match self.with_timeout(request).await {
             Ok((BlobResponse::Full(stream), _)) => (stream, false),
-            Ok((BlobResponse::Partial(stream), goes_on)) => (stream, goes_on),
-            Err(error) if error.why == WhyNot::Unknown => {
+            Ok((BlobResponse::Partial(stream), is_resumed)) => (stream, is_resumed),
+            Err(error) if error.why == PullErrorKind::Unknown => {
                 let host = self.image.registry();
                 return Err(self.refused(format!("registry {host} has no blob {blob}, which the image needs")));
             }
             Err(error) => return Err(error),
         };
-        Ok(Content { stream, goes_on, idle: self.order.idle, host: self.image.registry().to_owned() })
+        Ok(BlobStream { stream, is_resumed, idle: self.pull.idle, host: self.image.registry().to_owned() })
     }
 
     /// Returns the time without received data after which a pull is aborted.
     pub(super) fn idle(&self) -> Duration {
-        self.order.idle
+        self.pull.idle
     }
 
     /// Returns a failure for invalid content from the registry.
-    pub(super) fn refused(&self, what: impl fmt::Display) -> PullFailure {
-        PullFailure::new(WhyNot::Refused, format!("{}: {what}", self.image))
+    pub(super) fn refused(&self, detail: impl fmt::Display) -> PullFailure {
+        PullFailure::new(PullErrorKind::Refused, format!("{}: {detail}", self.image))
     }
 
     fn reference(&self, digest: Option<Digest>) -> oci_client::Reference {
@@ -143,35 +143,35 @@ impl<'a> Registry<'a> {
         }
     }
 
-    async fn in_time<T>(&self, asked: impl Future<Output = Result<T, OciDistributionError>>) -> Result<T, PullFailure> {
-        match tokio::time::timeout(self.order.answer, asked).await {
+    async fn with_timeout<T>(&self, request: impl Future<Output = Result<T, OciDistributionError>>) -> Result<T, PullFailure> {
+        match tokio::time::timeout(self.pull.answer, request).await {
             Ok(answer) => answer.map_err(|error| self.failure(&error)),
-            Err(_) => Err(away(self.image.registry(), &format!("no response within {:?}", self.order.answer))),
+            Err(_) => Err(unreachable_error(self.image.registry(), &format!("no response within {:?}", self.pull.answer))),
         }
     }
 
     fn failure(&self, error: &OciDistributionError) -> PullFailure {
         let host = self.image.registry();
         match error {
-            OciDistributionError::RegistryError { envelope, .. } => self.refusal(envelope),
+            OciDistributionError::RegistryError { envelope, .. } => self.map_error_response(envelope),
             OciDistributionError::UnauthorizedError { .. } => self.denied(None),
-            OciDistributionError::AuthenticationFailure(said) => self.denied(Some(said)),
+            OciDistributionError::AuthenticationFailure(text) => self.denied(Some(text)),
             OciDistributionError::ServerError { code, message, .. } => match code {
                 401 | 403 => self.denied(Some(message)),
                 404 => self.unknown(),
-                429 | 500.. => away(host, &format!("it responded with status {code}")),
-                _ => self.refused(format!("registry {host} responded with status {code}: {}", short(message))),
+                429 | 500.. => unreachable_error(host, &format!("it responded with status {code}")),
+                _ => self.refused(format!("registry {host} responded with status {code}: {}", truncate(message))),
             },
-            OciDistributionError::RequestError(_) => away(host, &explained(&root_cause(error))),
+            OciDistributionError::RequestError(_) => unreachable_error(host, &with_remedy(&root_cause(error))),
             OciDistributionError::DigestError(error) => {
                 self.refused(format!("manifest was modified in transit: {error}"))
             }
-            other => self.refused(format!("registry {host} sent an invalid response: {}", short(&root_cause(other)))),
+            other => self.refused(format!("registry {host} sent an invalid response: {}", truncate(&root_cause(other)))),
         }
     }
 
     /// Converts an OCI error response into a failure.
-    fn refusal(&self, envelope: &OciEnvelope) -> PullFailure {
+    fn map_error_response(&self, envelope: &OciEnvelope) -> PullFailure {
         let host = self.image.registry();
         let Some(error) = envelope.errors.first() else {
             return self.refused(format!("registry {host} returned an error without details"));
@@ -184,33 +184,33 @@ impl<'a> Registry<'a> {
             | OciErrorCode::BlobUnknown
             | OciErrorCode::ManifestBlobUnknown
             | OciErrorCode::NotFound => self.unknown(),
-            OciErrorCode::Toomanyrequests => away(host, &format!("too many requests: {}", short(&error.message))),
-            code => self.refused(format!("registry {host} returned {code:?}: {}", short(&error.message))),
+            OciErrorCode::Toomanyrequests => unreachable_error(host, &format!("too many requests: {}", truncate(&error.message))),
+            code => self.refused(format!("registry {host} returned {code:?}: {}", truncate(&error.message))),
         }
     }
 
     fn unknown(&self) -> PullFailure {
-        PullFailure::new(WhyNot::Unknown, format!("registry {} has no {}", self.image.registry(), self.image))
+        PullFailure::new(PullErrorKind::Unknown, format!("registry {} has no {}", self.image.registry(), self.image))
     }
 
-    fn denied(&self, said: Option<&str>) -> PullFailure {
+    fn denied(&self, text: Option<&str>) -> PullFailure {
         let (host, image) = (self.image.registry(), self.image);
-        let said = said.map(short).filter(|said| !said.is_empty()).map(|said| format!(" ({said})")).unwrap_or_default();
+        let text = text.map(truncate).filter(|text| !text.is_empty()).map(|text| format!(" ({text})")).unwrap_or_default();
         let message = match self.login {
             Some(login) => {
-                format!("registry {host} denies {image} to user `{}` from {}{said}", login.username, login.from)
+                format!("registry {host} denies {image} to user `{}` from {}{text}", login.username, login.from)
             }
             None => format!(
-                "registry {host} denies anonymous access to {image}{said}: it does not exist or needs credentials: name a \
+                "registry {host} denies anonymous access to {image}{text}: it does not exist or needs credentials: name a \
                  Secret of type kubernetes.io/dockerconfigjson in imagePullSecrets, or a file in husk.registryCredentials of \
                  the agent (--creds-file of `husk image pull`)"
             ),
         };
-        PullFailure::new(WhyNot::Denied, message)
+        PullFailure::new(PullErrorKind::Denied, message)
     }
 }
 
-impl Content {
+impl BlobStream {
     /// Returns the next chunk, or `None` at the end of the blob.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, PullFailure> {
         let stream = &mut self.stream.stream;
@@ -218,14 +218,14 @@ impl Content {
         match tokio::time::timeout(self.idle, next).await {
             Ok(next) => next
                 .transpose()
-                .map_err(|error| away(&self.host, &format!("download interrupted: {}", root_cause(&error)))),
-            Err(_) => Err(away(&self.host, &format!("download interrupted: no data for {:?}", self.idle))),
+                .map_err(|error| unreachable_error(&self.host, &format!("download interrupted: {}", root_cause(&error)))),
+            Err(_) => Err(unreachable_error(&self.host, &format!("download interrupted: no data for {:?}", self.idle))),
         }
     }
 }
 
-fn away(host: &str, what: &str) -> PullFailure {
-    PullFailure::new(WhyNot::Away, format!("registry {host} can't be reached: {what}"))
+fn unreachable_error(host: &str, detail: &str) -> PullFailure {
+    PullFailure::new(PullErrorKind::Away, format!("registry {host} can't be reached: {detail}"))
 }
 
 /// Returns the message of the innermost error. The outer errors add no detail.
@@ -238,24 +238,24 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Appends a remedy to the messages of common misconfigurations.
-fn explained(what: &str) -> String {
-    let remedy = match what {
-        _ if what.contains("InvalidContentType") => {
+fn with_remedy(detail: &str) -> String {
+    let remedy = match detail {
+        _ if detail.contains("InvalidContentType") => {
             "it does not use TLS: if that is intended, list it in husk.registries with `insecure: true` (--insecure)"
         }
-        _ if what.contains("UnknownIssuer") => {
+        _ if detail.contains("UnknownIssuer") => {
             "its certificate is not signed by a trusted CA: set the CA in husk.registries[].caFile (--ca-file)"
         }
-        _ if what.contains("invalid peer certificate: Expired") || what.contains("NotValidYet") => {
+        _ if detail.contains("invalid peer certificate: Expired") || detail.contains("NotValidYet") => {
             "check the system clock"
         }
-        _ => return what.to_owned(),
+        _ => return detail.to_owned(),
     };
-    format!("{what}; {remedy}")
+    format!("{detail}; {remedy}")
 }
 
 /// Truncates untrusted text to a single line of limited length.
-fn short(said: &str) -> String {
-    let line: String = said.chars().take(MOST_WORDS).map(|c| if c.is_control() { ' ' } else { c }).collect();
+fn truncate(text: &str) -> String {
+    let line: String = text.chars().take(MAX_MESSAGE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
     line.trim().to_owned()
 }

@@ -10,7 +10,7 @@ use super::process::Puller;
 use crate::Reference;
 
 /// Default time without received data after which a pull is aborted.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DEFAULT_PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether this build supports pulling from registries.
 pub const CAN_PULL: bool = cfg!(feature = "pull");
@@ -48,19 +48,19 @@ pub struct Registries {
 
 impl Default for Registries {
     fn default() -> Self {
-        Self { known: Vec::new(), credentials: None, patience: PATIENCE, parallel: NonZeroU32::new(1), puller: None }
+        Self { known: Vec::new(), credentials: None, patience: DEFAULT_PROGRESS_TIMEOUT, parallel: NonZeroU32::new(1), puller: None }
     }
 }
 
 impl Registries {
     /// Returns the settings of a registry, or the defaults if it is not configured.
-    pub(crate) fn of(&self, host: &str) -> RegistryConfig {
+    pub(crate) fn config_for(&self, host: &str) -> RegistryConfig {
         let known = self.known.iter().find(|registry| registry.host == host).cloned();
         known.unwrap_or_else(|| RegistryConfig { host: host.to_owned(), ..RegistryConfig::default() })
     }
 
     /// Returns whether the registry is explicitly configured.
-    pub(crate) fn knows(&self, host: &str) -> bool {
+    pub(crate) fn is_configured(&self, host: &str) -> bool {
         self.known.iter().any(|registry| registry.host == host)
     }
 
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn registry_hosts_are_validated() {
-        for (host, is_right) in [
+        for (host, is_valid) in [
             ("registry.example.com", true),
             ("localhost:5000", true),
             ("localhost", true),
@@ -114,7 +114,7 @@ mod tests {
             ("a b.c", false),
         ] {
             let registries = Registries { known: vec![registry(host)], ..Registries::default() };
-            assert_eq!(registries.problems().is_empty(), is_right, "{host}: {:?}", registries.problems());
+            assert_eq!(registries.problems().is_empty(), is_valid, "{host}: {:?}", registries.problems());
         }
     }
 
@@ -126,16 +126,16 @@ mod tests {
         );
         let both = RegistryConfig { insecure: true, ca_file: Some("ca.pem".into()), ..registry("a.b") };
         assert!(with(vec![both])[0].contains("husk.registries[0].caFile"));
-        let hasty = Registries { patience: Duration::ZERO, ..Registries::default() };
-        assert!(hasty.problems()[0].contains("husk.imagePullProgressTimeout"));
+        let zero_timeout = Registries { patience: Duration::ZERO, ..Registries::default() };
+        assert!(zero_timeout.problems()[0].contains("husk.imagePullProgressTimeout"));
     }
 
     #[test]
     fn unlisted_registry_uses_defaults() {
         let insecure = RegistryConfig { insecure: true, ..registry("localhost:5000") };
         let registries = Registries { known: vec![insecure.clone()], ..Registries::default() };
-        assert_eq!(registries.of("localhost:5000"), insecure);
-        assert!(registries.knows("localhost:5000") && !registries.knows("localhost:5001"));
-        assert_eq!(registries.of("ghcr.io"), registry("ghcr.io"));
+        assert_eq!(registries.config_for("localhost:5000"), insecure);
+        assert!(registries.is_configured("localhost:5000") && !registries.is_configured("localhost:5001"));
+        assert_eq!(registries.config_for("ghcr.io"), registry("ghcr.io"));
     }
 }

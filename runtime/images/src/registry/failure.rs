@@ -12,14 +12,14 @@ use crate::StoreError;
 #[error("{message}")]
 pub struct PullFailure {
     /// Kind of the failure.
-    pub why: WhyNot,
+    pub why: PullErrorKind,
     /// Human-readable description.
     pub message: String,
 }
 
 /// Kind of a pull failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WhyNot {
+pub enum PullErrorKind {
     /// The registry is unreachable, dropped the connection, or returned a server error. A retry may succeed.
     Away,
     /// The registry requires credentials or rejected them.
@@ -35,43 +35,43 @@ pub enum WhyNot {
 }
 
 impl PullFailure {
-    pub(crate) fn new(why: WhyNot, message: impl Into<String>) -> Self {
+    pub(crate) fn new(why: PullErrorKind, message: impl Into<String>) -> Self {
         Self { why, message: message.into() }
     }
 
     /// Returns whether the failure may be transient.
     #[cfg(feature = "pull")]
-    pub(crate) fn is_passing(&self) -> bool {
-        self.why == WhyNot::Away
+    pub(crate) fn is_transient(&self) -> bool {
+        self.why == PullErrorKind::Away
     }
 
     /// Converts an I/O error on a local file.
-    pub(crate) fn of_disk(path: &std::path::Path, error: &io::Error) -> Self {
+    pub(crate) fn from_io(path: &std::path::Path, error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 let remedy = "`husk image gc --all` removes unused images";
-                Self::new(WhyNot::NoRoom, format!("the disk is full ({}: {error}); {remedy}", path.display()))
+                Self::new(PullErrorKind::NoRoom, format!("the disk is full ({}: {error}); {remedy}", path.display()))
             }
-            _ => Self::new(WhyNot::Node, format!("{}: {error}", path.display())),
+            _ => Self::new(PullErrorKind::Node, format!("{}: {error}", path.display())),
         }
     }
 }
 
 impl From<JoinError> for PullFailure {
     fn from(error: JoinError) -> Self {
-        Self::new(WhyNot::Node, error.to_string())
+        Self::new(PullErrorKind::Node, error.to_string())
     }
 }
 
 impl From<StoreError> for PullFailure {
     fn from(error: StoreError) -> Self {
         match &error {
-            StoreError::Io { path, source } => Self::of_disk(path, source),
+            StoreError::Io { path, source } => Self::from_io(path, source),
             StoreError::Damaged { .. } | StoreError::Unknown(_) | StoreError::InUse(_) => {
-                Self::new(WhyNot::Node, error.to_string())
+                Self::new(PullErrorKind::Node, error.to_string())
             }
             StoreError::Refused { .. } | StoreError::NotSigned { .. } | StoreError::Image(_) | StoreError::Name(_) => {
-                Self::new(WhyNot::Refused, error.to_string())
+                Self::new(PullErrorKind::Refused, error.to_string())
             }
         }
     }
@@ -85,21 +85,21 @@ mod tests {
 
     #[test]
     fn full_disk_is_distinguished_from_other_errors() {
-        for (kind, why, words) in [
-            (io::ErrorKind::StorageFull, WhyNot::NoRoom, "the disk is full (/data/x: "),
-            (io::ErrorKind::QuotaExceeded, WhyNot::NoRoom, "husk image gc --all"),
-            (io::ErrorKind::ReadOnlyFilesystem, WhyNot::Node, "/data/x: "),
+        for (kind, why, expected) in [
+            (io::ErrorKind::StorageFull, PullErrorKind::NoRoom, "the disk is full (/data/x: "),
+            (io::ErrorKind::QuotaExceeded, PullErrorKind::NoRoom, "husk image gc --all"),
+            (io::ErrorKind::ReadOnlyFilesystem, PullErrorKind::Node, "/data/x: "),
         ] {
             let io = || io::Error::from(kind);
             for failure in [
-                PullFailure::of_disk(Path::new("/data/x"), &io()),
+                PullFailure::from_io(Path::new("/data/x"), &io()),
                 StoreError::Io { path: "/data/x".into(), source: io() }.into(),
             ] {
-                assert!(failure.why == why && failure.message.contains(words), "{failure:?}");
+                assert!(failure.why == why && failure.message.contains(expected), "{failure:?}");
             }
         }
         let refused = PullFailure::from(StoreError::refused(Path::new("a.b/c:1"), "no module"));
-        assert_eq!((refused.why, &*refused.message), (WhyNot::Refused, "a.b/c:1: no module"));
-        assert_eq!(PullFailure::from(StoreError::Unknown("x".into())).why, WhyNot::Node);
+        assert_eq!((refused.why, &*refused.message), (PullErrorKind::Refused, "a.b/c:1: no module"));
+        assert_eq!(PullFailure::from(StoreError::Unknown("x".into())).why, PullErrorKind::Node);
     }
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::Registry;
-use super::failure::{PullFailure, WhyNot};
+use super::failure::{PullFailure, PullErrorKind};
 use super::partial::Partial;
 use super::pull::{Progress, Pull};
 use crate::digest::Digest;
@@ -21,22 +21,22 @@ use crate::store::layer_limit;
 use crate::{ImageStore, Imported, Reference};
 
 /// Maximum number of attempts to download a blob. The partial blob is kept for the next pull.
-const TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 /// Delay between two attempts.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval for polling a partial blob that another process has locked.
-const TURN: Duration = Duration::from_millis(200);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Pulls the image.
-pub(super) async fn pull(order: &Pull, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
-    let image: Reference = order.image.parse().map_err(crate::StoreError::from)?;
-    let store = ImageStore::at(&order.store);
-    let (registry, top, text) = first(order, &image).await?;
-    let (digest, text) = for_this_node(&registry, top, text).await?;
+pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+    let image: Reference = request.image.parse().map_err(crate::StoreError::from)?;
+    let store = ImageStore::at(&request.store);
+    let (registry, top, text) = connect(request, &image).await?;
+    let (digest, text) = select_platform(&registry, top, text).await?;
     let names = names(&image, top, digest);
     // Most update checks find the image that is already stored. A damaged one is downloaded again.
-    if store.hold(&image.of_content(digest)).is_ok_and(|held| held.is_some()) {
-        store.name(digest, &names)?;
+    if store.hold(&image.with_digest(digest)).is_ok_and(|held| held.is_some()) {
+        store.add_names(digest, &names)?;
         return Ok(Imported { digest, names, notes: Vec::new() });
     }
     let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
@@ -44,17 +44,17 @@ pub(super) async fn pull(order: &Pull, progress: &mut dyn FnMut(Progress)) -> Re
     staging.put(MANIFEST, &text)?;
     let wanted = missing(&store, &registry, &manifest)?;
     let mut bytes = Progress { done: 0, total: wanted.iter().map(|blob| blob.size).sum() };
-    check_room(&store, &wanted)?;
+    check_free_space(&store, &wanted)?;
     for blob in wanted {
         let before = bytes.done;
-        let mut told = |done: u64| {
+        let mut report = |done: u64| {
             bytes.done = before + done;
             progress(bytes);
         };
-        fetch(&registry, &store, &staging, blob, &mut told).await?;
-        told(blob.size);
+        fetch(&registry, &store, &staging, blob, &mut report).await?;
+        report(blob.size);
     }
-    let staged = store.look_at(staging, digest, Path::new(&order.image), &names, None)?;
+    let staged = store.validate(staging, digest, Path::new(&request.image), &names, None)?;
     let imported = staged.imported();
     store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
     Ok(imported)
@@ -62,30 +62,30 @@ pub(super) async fn pull(order: &Pull, progress: &mut dyn FnMut(Progress)) -> Re
 
 /// Tries each login in turn. Returns the client that the registry accepts, and the digest and bytes of the image's
 /// top-level manifest.
-async fn first<'a>(order: &'a Pull, image: &'a Reference) -> Result<(Registry<'a>, Digest, Vec<u8>), PullFailure> {
-    let logins: Vec<_> = match order.logins.as_slice() {
+async fn connect<'a>(request: &'a Pull, image: &'a Reference) -> Result<(Registry<'a>, Digest, Vec<u8>), PullFailure> {
+    let logins: Vec<_> = match request.logins.as_slice() {
         [] => vec![None],
         logins => logins.iter().map(Some).collect(),
     };
     let mut denials: Vec<String> = Vec::new();
     for login in logins {
-        let registry = Registry::new(order, image, login)?;
-        let found = match registry.sign_in().await {
+        let registry = Registry::new(request, image, login)?;
+        let found = match registry.authenticate().await {
             Ok(()) => registry.manifest(None).await,
             Err(error) => Err(error),
         };
         match found {
             Ok((digest, text)) => return Ok((registry, digest, text)),
-            Err(error) if error.why == WhyNot::Denied => denials.push(error.message),
+            Err(error) if error.why == PullErrorKind::Denied => denials.push(error.message),
             Err(error) => return Err(error),
         }
     }
-    denials.extend(order.problems.iter().cloned());
-    Err(PullFailure::new(WhyNot::Denied, denials.join("; ")))
+    denials.extend(request.problems.iter().cloned());
+    Err(PullFailure::new(PullErrorKind::Denied, denials.join("; ")))
 }
 
 /// Resolves a multi-platform image to the manifest for Wasm.
-async fn for_this_node(
+async fn select_platform(
     registry: &Registry<'_>,
     mut digest: Digest,
     mut text: Vec<u8>,
@@ -146,13 +146,13 @@ fn missing<'m>(
 }
 
 /// Checks for free space before the download starts, because a full disk affects the whole node.
-fn check_room(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFailure> {
-    let there = |blob: &Descriptor| {
+fn check_free_space(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFailure> {
+    let downloaded = |blob: &Descriptor| {
         let path = store.partials().join(blob.digest.hex());
         std::fs::metadata(path).map_or(0, |metadata| metadata.len()).min(blob.size)
     };
-    let needed = wanted.iter().fold(0_u64, |sum, blob| sum.saturating_add(blob.size - there(blob)));
-    let disk = Disk::of(store.folder()).map_err(|error| PullFailure::of_disk(store.folder(), &error))?;
+    let needed = wanted.iter().fold(0_u64, |sum, blob| sum.saturating_add(blob.size - downloaded(blob)));
+    let disk = Disk::from_path(store.folder()).map_err(|error| PullFailure::from_io(store.folder(), &error))?;
     if needed <= disk.available {
         return Ok(());
     }
@@ -162,7 +162,7 @@ fn check_room(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFail
         store.folder().display(),
         disk.available
     );
-    Err(PullFailure::new(WhyNot::NoRoom, message))
+    Err(PullFailure::new(PullErrorKind::NoRoom, message))
 }
 
 /// Downloads a blob into the staging directory.
@@ -171,26 +171,26 @@ async fn fetch(
     store: &ImageStore,
     staging: &Staging,
     blob: &Descriptor,
-    told: &mut dyn FnMut(u64),
+    report: &mut dyn FnMut(u64),
 ) -> Result<(), PullFailure> {
-    let folder = store.partials();
-    let disk = |error: std::io::Error| PullFailure::of_disk(&folder, &error);
-    let mut partial = take(registry, &folder, blob).await?;
+    let dir = store.partials();
+    let disk = |error: std::io::Error| PullFailure::from_io(&dir, &error);
+    let mut partial = lock_partial(registry, &dir, blob).await?;
     // The previous holder of the lock may have committed the blob to the store.
     if store.checked_blob(blob.digest).is_ok() {
         return partial.discard().map_err(disk);
     }
-    let mut tries = TRIES;
+    let mut tries = MAX_ATTEMPTS;
     loop {
-        let is_whole_from_here = partial.len() == 0;
-        match transfer(registry, &mut partial, blob, told).await {
+        let is_fresh_download = partial.len() == 0;
+        match transfer(registry, &mut partial, blob, report).await {
             Ok(()) if partial.digest() == blob.digest => {
                 return partial.finish(&staging.blob(blob.digest)).map_err(disk);
             }
             Ok(()) => {
                 let found = partial.digest();
                 partial.restart().map_err(disk)?;
-                if is_whole_from_here {
+                if is_fresh_download {
                     partial.discard().map_err(disk)?;
                     let (wanted, size) = (blob.digest, blob.size);
                     let detail = format!(
@@ -200,13 +200,13 @@ async fn fetch(
                 }
                 // The resumed part may have been corrupted by a power loss, so retry from the start.
             }
-            Err(error) if error.is_passing() && tries > 1 => {
+            Err(error) if error.is_transient() && tries > 1 => {
                 tries -= 1;
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             Err(error) => {
                 // Do not leave the disk full.
-                if error.why == WhyNot::NoRoom {
+                if error.why == PullErrorKind::NoRoom {
                     partial.discard().map_err(disk)?;
                 }
                 return Err(error);
@@ -216,23 +216,23 @@ async fn fetch(
 }
 
 /// Locks the partial file of a blob, waiting for as long as another process makes progress on it.
-async fn take(registry: &Registry<'_>, folder: &Path, blob: &Descriptor) -> Result<Partial, PullFailure> {
+async fn lock_partial(registry: &Registry<'_>, dir: &Path, blob: &Descriptor) -> Result<Partial, PullFailure> {
     let (mut known, mut since) = (0, Instant::now());
     loop {
-        let partial = Partial::take(folder, blob.digest, blob.size);
-        if let Some(partial) = partial.map_err(|error| PullFailure::of_disk(folder, &error))? {
+        let partial = Partial::try_open(dir, blob.digest, blob.size);
+        if let Some(partial) = partial.map_err(|error| PullFailure::from_io(dir, &error))? {
             return Ok(partial);
         }
-        let bytes = std::fs::metadata(folder.join(blob.digest.hex())).map_or(0, |metadata| metadata.len());
+        let bytes = std::fs::metadata(dir.join(blob.digest.hex())).map_or(0, |metadata| metadata.len());
         if bytes != known {
             (known, since) = (bytes, Instant::now());
         }
         if since.elapsed() > registry.idle() {
             let detail =
                 format!("another process is fetching blob {} with no progress for {:?}", blob.digest, registry.idle());
-            return Err(PullFailure::new(WhyNot::Node, registry.refused(detail).message));
+            return Err(PullFailure::new(PullErrorKind::Node, registry.refused(detail).message));
         }
-        tokio::time::sleep(TURN).await;
+        tokio::time::sleep(LOCK_POLL_INTERVAL).await;
     }
 }
 
@@ -241,24 +241,24 @@ async fn transfer(
     registry: &Registry<'_>,
     partial: &mut Partial,
     blob: &Descriptor,
-    told: &mut dyn FnMut(u64),
+    report: &mut dyn FnMut(u64),
 ) -> Result<(), PullFailure> {
     if partial.len() >= blob.size {
         return Ok(());
     }
     let mut content = registry.blob(blob.digest, partial.len()).await?;
-    if !content.goes_on && partial.len() > 0 {
-        partial.restart().map_err(|error| PullFailure::of_disk(partial.path(), &error))?;
+    if !content.is_resumed && partial.len() > 0 {
+        partial.restart().map_err(|error| PullFailure::from_io(partial.path(), &error))?;
     }
     while partial.len() < blob.size {
         let Some(bytes) = content.next().await? else {
             let detail = format!("blob {} ends after {} of {} bytes", blob.digest, partial.len(), blob.size);
-            return Err(PullFailure::new(WhyNot::Away, registry.refused(detail).message));
+            return Err(PullFailure::new(PullErrorKind::Away, registry.refused(detail).message));
         };
         // Ignore bytes beyond the declared size. A blob that really is longer then fails the digest check.
         let rest = usize::try_from(blob.size - partial.len()).unwrap_or(usize::MAX).min(bytes.len());
-        partial.append(&bytes[..rest]).map_err(|error| PullFailure::of_disk(partial.path(), &error))?;
-        told(partial.len());
+        partial.append(&bytes[..rest]).map_err(|error| PullFailure::from_io(partial.path(), &error))?;
+        report(partial.len());
     }
     Ok(())
 }
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn index_is_detected_by_media_type_or_content() {
-        for (text, is) in [
+        for (text, expected) in [
             (r#"{"mediaType": "application/vnd.oci.image.index.v1+json", "manifests": []}"#, true),
             (r#"{"mediaType": "application/vnd.docker.distribution.manifest.list.v2+json"}"#, true),
             (r#"{"schemaVersion": 2, "manifests": []}"#, true),
@@ -278,7 +278,7 @@ mod tests {
             ("[]", false),
             ("", false),
         ] {
-            assert_eq!(is_index(text.as_bytes()), is, "{text}");
+            assert_eq!(is_index(text.as_bytes()), expected, "{text}");
         }
     }
 

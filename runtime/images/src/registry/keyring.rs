@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Reference, files};
 
 /// Maximum size of a credentials file in bytes, equal to the size limit of a Secret.
-const MOST_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Name that `docker login` uses for the default registry.
 const DEFAULT_REGISTRY: &str = "index.docker.io";
 /// Name of the default registry in an image reference.
@@ -87,7 +87,7 @@ impl Keyring {
     /// Adds the credentials in a node's `config.json`, in the format that `docker login` writes.
     pub fn add_file(&mut self, path: &Path) {
         let from = path.display().to_string();
-        match files::read(path, MOST_BYTES) {
+        match files::read(path, MAX_FILE_BYTES) {
             Ok(content) => self.add(1, &content, true, &from),
             Err(error) => self.problems.push(format!("{from}: {error}")),
         }
@@ -114,7 +114,7 @@ impl Keyring {
             match entry.login() {
                 Ok(Some((username, password))) => {
                     let login = Login { username, password, from: from.to_owned() };
-                    self.rings[ring].0.entry(key_of(&registry)).or_default().push(login);
+                    self.rings[ring].0.entry(normalize_key(&registry)).or_default().push(login);
                 }
                 Ok(None) => {}
                 Err(why) => self.problems.push(format!("{from}: {registry}: {why}")),
@@ -126,9 +126,9 @@ impl Keyring {
     }
 
     /// Returns the logins that match an image, in the order in which to try them.
-    pub(crate) fn of(&self, image: &Reference) -> Vec<Login> {
+    pub(crate) fn lookup(&self, image: &Reference) -> Vec<Login> {
         let mut found: Vec<Login> = Vec::new();
-        for login in self.rings.iter().flat_map(|ring| ring.of(image)) {
+        for login in self.rings.iter().flat_map(|ring| ring.lookup(image)) {
             let is_known = |known: &Login| (&known.username, &known.password) == (&login.username, &login.password);
             if !found.iter().any(is_known) {
                 found.push(login.clone());
@@ -144,10 +144,10 @@ impl Keyring {
 }
 
 impl Ring {
-    fn of(&self, image: &Reference) -> Vec<&Login> {
+    fn lookup(&self, image: &Reference) -> Vec<&Login> {
         // Reverse order, as in the kubelet, puts longer keys before their prefixes.
-        let fitting = self.0.iter().rev().filter(|(key, _)| fits(key, image.repository()));
-        let found: Vec<&Login> = fitting.flat_map(|(_, logins)| logins).collect();
+        let matching = self.0.iter().rev().filter(|(key, _)| fits(key, image.repository()));
+        let found: Vec<&Login> = matching.flat_map(|(_, logins)| logins).collect();
         if found.is_empty() && image.registry() == DEFAULT_DOMAIN {
             return self.0.get(DEFAULT_REGISTRY).into_iter().flatten().collect();
         }
@@ -180,7 +180,7 @@ fn decoded(text: &str) -> Option<Vec<u8>> {
 }
 
 /// `https://registry.example.com/v1/team` → `registry.example.com/team`.
-fn key_of(registry: &str) -> String {
+fn normalize_key(registry: &str) -> String {
     let bare = ["https://", "http://"].iter().find_map(|scheme| registry.strip_prefix(scheme)).unwrap_or(registry);
     let (host, path) = bare.find('/').map_or((bare, ""), |slash| bare.split_at(slash));
     let path = match path {
@@ -197,15 +197,15 @@ fn key_of(registry: &str) -> String {
 fn fits(key: &str, repository: &str) -> bool {
     let split = |text: &'_ str| text.find('/').map_or((text.len(), text.len()), |slash| (slash, slash));
     let ((key_host, key_path), (host, path)) = (split(key), split(repository));
-    let ((key_host, key_port), (host, port)) = (with_port(&key[..key_host]), with_port(&repository[..host]));
+    let ((key_host, key_port), (host, port)) = (split_port(&key[..key_host]), split_port(&repository[..host]));
     let (key_labels, labels): (Vec<&str>, Vec<&str>) = (key_host.split('.').collect(), host.split('.').collect());
     key_port == port
         && key_labels.len() == labels.len()
         && repository[path..].starts_with(&key[key_path..])
-        && key_labels.iter().zip(labels).all(|(pattern, label)| matches(pattern.as_bytes(), label.as_bytes()))
+        && key_labels.iter().zip(labels).all(|(pattern, label)| glob_matches(pattern.as_bytes(), label.as_bytes()))
 }
 
-fn with_port(host: &str) -> (&str, Option<&str>) {
+fn split_port(host: &str) -> (&str, Option<&str>) {
     match host.rsplit_once(':') {
         // The colons of an IPv6 address are inside brackets.
         Some((name, port)) if !port.ends_with(']') && (!name.contains(':') || name.ends_with(']')) => {
@@ -217,7 +217,7 @@ fn with_port(host: &str) -> (&str, Option<&str>) {
 
 /// Matches a glob pattern, in which `*` matches any sequence and `?` one character. Examines each character of the text
 /// at most once per star.
-fn matches(pattern: &[u8], text: &[u8]) -> bool {
+fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
     // Position to backtrack to if the text after the last star does not match.
     let mut star: Option<(usize, usize)> = None;
@@ -265,13 +265,13 @@ mod tests {
     }
 
     fn users(ring: &Keyring, image: &str) -> Vec<String> {
-        ring.of(&image.parse().expect(image)).into_iter().map(|login| login.username).collect()
+        ring.lookup(&image.parse().expect(image)).into_iter().map(|login| login.username).collect()
     }
 
     /// Cases from upstream's `TestURLsMatch` and from its documentation.
     #[test]
     fn hosts_match_label_by_label() {
-        for (key, image, fits) in [
+        for (key, image, expected) in [
             ("*.kubernetes.io", "prefix.kubernetes.io", true),
             ("prefix.*.io", "prefix.kubernetes.io", true),
             ("prefix.kubernetes.*", "prefix.kubernetes.io", true),
@@ -300,7 +300,7 @@ mod tests {
         ] {
             // An image name needs a path.
             let image = if image.contains('/') { image.to_owned() } else { format!("{image}/image") };
-            assert_eq!(!users(&ring(&[key]), &image).is_empty(), fits, "{key} for {image}");
+            assert_eq!(!users(&ring(&[key]), &image).is_empty(), expected, "{key} for {image}");
         }
     }
 
@@ -325,14 +325,14 @@ mod tests {
     fn matches_are_ordered_longest_first_pod_before_node() {
         let mut ring = ring(&["registry.io", "*.io", "registry.io/team", "other.io"]);
         assert_eq!(users(&ring, "registry.io/team/image"), ["registry.io/team", "registry.io", "*.io"]);
-        let folder = tempfile::tempdir().expect("temp dir");
-        let file = folder.path().join("config.json");
+        let dir = tempfile::tempdir().expect("temp dir");
+        let file = dir.path().join("config.json");
         // dXNlcjpwOnE= is user:p:q.
         std::fs::write(&file, r#"{"auths": {"registry.io/team/image": {"auth": "dXNlcjpwOnE="}}, "HttpHeaders": {}}"#)
             .expect("written");
         ring.add_file(&file);
         assert_eq!(users(&ring, "registry.io/team/image:1"), ["registry.io/team", "registry.io", "*.io", "user"]);
-        let last = ring.of(&"registry.io/team/image".parse().expect("a name")).pop().expect("one");
+        let last = ring.lookup(&"registry.io/team/image".parse().expect("a name")).pop().expect("one");
         assert_eq!((last.password.as_str(), last.from), ("p:q", file.display().to_string()));
         // Duplicate credentials are tried only once.
         ring.add_file(&file);
@@ -361,7 +361,7 @@ mod tests {
             ] {
                 let mut ring = Keyring::default();
                 ring.add_secret("key", &secret(key, &content));
-                let found = ring.of(&"registry.io/image".parse().expect("a name"));
+                let found = ring.lookup(&"registry.io/image".parse().expect("a name"));
                 let found = found.first().map(|login| (login.username.as_str(), login.password.as_str()));
                 assert_eq!(found, login, "{content}: {:?}", ring.problems());
             }
@@ -372,7 +372,7 @@ mod tests {
     fn problems_do_not_leak_credentials() {
         let opaque = Secret { type_: Some("Opaque".into()), ..Secret::default() };
         let empty = Secret { type_: Some("kubernetes.io/dockerconfigjson".into()), ..Secret::default() };
-        for (secret, words) in [
+        for (secret, expected) in [
             (opaque, "Secret `key` has the type `Opaque`, not kubernetes.io/dockerconfigjson"),
             (empty, "Secret `key` has no `.dockerconfigjson`"),
             (secret(".dockerconfigjson", "hunter2"), "Secret `key` is not a valid Docker config (line 1"),
@@ -384,8 +384,8 @@ mod tests {
         ] {
             let mut ring = Keyring::default();
             ring.add_secret("key", &secret);
-            let [problem] = ring.problems() else { panic!("{words}: {:?}", ring.problems()) };
-            assert!(problem.contains(words) && !problem.contains("hunter2"), "{problem}");
+            let [problem] = ring.problems() else { panic!("{expected}: {:?}", ring.problems()) };
+            assert!(problem.contains(expected) && !problem.contains("hunter2"), "{problem}");
         }
         let mut ring = Keyring::default();
         ring.add_file(Path::new("/nowhere/config.json"));

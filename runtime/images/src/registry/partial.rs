@@ -21,8 +21,8 @@ pub(super) struct Partial {
 
 impl Partial {
     /// Opens and locks the partial file of a blob in a directory. Returns `None` while another process holds it.
-    pub(super) fn take(folder: &Path, blob: Digest, size: u64) -> io::Result<Option<Self>> {
-        let path = folder.join(blob.hex());
+    pub(super) fn try_open(dir: &Path, blob: Digest, size: u64) -> io::Result<Option<Self>> {
+        let path = dir.join(blob.hex());
         let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
         match file.try_lock() {
             Ok(()) => {}
@@ -30,18 +30,18 @@ impl Partial {
             Err(TryLockError::Error(error)) => return Err(error),
         }
         // The previous holder may have moved or removed the file between the open and the lock.
-        let is_it = fs::symlink_metadata(&path).and_then(|named| {
+        let is_same_file = fs::symlink_metadata(&path).and_then(|named| {
             Ok((named.dev(), named.ino()) == {
                 let own = file.metadata()?;
                 (own.dev(), own.ino())
             })
         });
-        if !is_it.is_ok_and(|is_it| is_it) {
+        if !is_same_file.is_ok_and(|is_same_file| is_same_file) {
             return Ok(None);
         }
-        let mut known = Hashing::new(file.try_clone()?.take(size + 1));
-        io::copy(&mut known, &mut io::sink())?;
-        let mut partial = Self { path, content: known.onto(file), unsynced: 0 };
+        let mut existing = Hashing::new(file.try_clone()?.take(size + 1));
+        io::copy(&mut existing, &mut io::sink())?;
+        let mut partial = Self { path, content: existing.with_inner(file), unsynced: 0 };
         if partial.len() > size {
             partial.restart()?;
         }
@@ -50,7 +50,7 @@ impl Partial {
 
     /// Returns the number of bytes downloaded.
     pub(super) fn len(&self) -> u64 {
-        self.content.passed()
+        self.content.byte_count()
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -97,34 +97,34 @@ impl Partial {
 mod tests {
     use super::*;
 
-    fn at(folder: &Path, size: u64) -> Option<Partial> {
-        Partial::take(folder, Digest::of(b"0123456789"), size).expect("a file")
+    fn open_partial(dir: &Path, size: u64) -> Option<Partial> {
+        Partial::try_open(dir, Digest::of(b"0123456789"), size).expect("a file")
     }
 
     #[test]
     fn next_download_resumes_partial_file() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let mut first = at(folder.path(), 10).expect("free");
+        let dir = tempfile::tempdir().expect("temp dir");
+        let mut first = open_partial(dir.path(), 10).expect("free");
         first.append(b"01234").expect("written");
-        assert!(at(folder.path(), 10).is_none(), "the file is locked");
+        assert!(open_partial(dir.path(), 10).is_none(), "the file is locked");
         drop(first);
-        let mut second = at(folder.path(), 10).expect("free");
+        let mut second = open_partial(dir.path(), 10).expect("free");
         assert_eq!(second.len(), 5);
         assert_ne!(second.digest(), Digest::of(b"0123456789"));
         second.append(b"56789").expect("written");
         assert_eq!((second.len(), second.digest()), (10, Digest::of(b"0123456789")));
-        let to = folder.path().join("whole");
+        let to = dir.path().join("whole");
         second.finish(&to).expect("moved");
         assert_eq!(fs::read(to).expect("a file"), b"0123456789");
-        assert_eq!(at(folder.path(), 10).expect("free").len(), 0);
+        assert_eq!(open_partial(dir.path(), 10).expect("free").len(), 0);
     }
 
     #[test]
     fn oversized_or_wrong_partial_restarts() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let path = folder.path().join(Digest::of(b"0123456789").hex());
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = dir.path().join(Digest::of(b"0123456789").hex());
         fs::write(&path, b"0123456789abc").expect("written");
-        let mut partial = at(folder.path(), 10).expect("free");
+        let mut partial = open_partial(dir.path(), 10).expect("free");
         assert_eq!(partial.len(), 0);
         partial.append(b"xy").expect("written");
         partial.restart().expect("cut");
@@ -137,9 +137,9 @@ mod tests {
 
     #[test]
     fn unlinked_partial_does_not_block_a_new_one() {
-        let folder = tempfile::tempdir().expect("temp dir");
-        let first = at(folder.path(), 10).expect("free");
+        let dir = tempfile::tempdir().expect("temp dir");
+        let first = open_partial(dir.path(), 10).expect("free");
         fs::remove_file(first.path()).expect("removed");
-        assert_eq!(at(folder.path(), 10).expect("another one").len(), 0);
+        assert_eq!(open_partial(dir.path(), 10).expect("another one").len(), 0);
     }
 }

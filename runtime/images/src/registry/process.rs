@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-use super::failure::{PullFailure, WhyNot};
+use super::failure::{PullFailure, PullErrorKind};
 use super::pull::{Progress, Pull};
 use crate::Imported;
 
@@ -26,12 +26,12 @@ const MEMORY: u64 = Image::MAX_MODULE + (128 << 20);
 /// Nice value of the child: lower priority than the agent, and no higher than any guest.
 const NICE: i32 = 5;
 /// Maximum size of a request in bytes.
-const MOST_ORDER: u64 = 8 << 20;
+const MAX_REQUEST_BYTES: u64 = 8 << 20;
 /// Maximum number of bytes read of one message on standard output, and of standard error.
-const MOST_ANSWERS: u64 = 1 << 20;
-const MOST_WORDS: u64 = 16 << 10;
+const MAX_LINE_BYTES: u64 = 1 << 20;
+const MAX_STDERR_BYTES: u64 = 16 << 10;
 /// Interval between progress reports.
-const REPORTS: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Environment variables that are passed to the child.
 const VARIABLES: [&str; 10] = [
@@ -47,7 +47,7 @@ const VARIABLES: [&str; 10] = [
     "no_proxy",
 ];
 
-/// A program that pulls images by calling [`pull_as_told`].
+/// A program that pulls images by calling [`run_pull_worker`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Puller {
     /// Path of the program.
@@ -58,7 +58,7 @@ pub struct Puller {
 
 /// A message from the child, sent as one line.
 #[derive(Debug, Serialize, Deserialize)]
-enum Said {
+enum ChildMessage {
     Progress(Progress),
     Done(Imported),
     Failed(PullFailure),
@@ -67,38 +67,38 @@ enum Said {
 /// Runs the pull that is requested on standard input, under resource limits. This is the entry point of a [`Puller`]
 /// program.
 #[must_use = "this is the exit code of the process"]
-pub fn pull_as_told() -> ExitCode {
-    let mut told = Instant::now();
+pub fn run_pull_worker() -> ExitCode {
+    let mut last_report = Instant::now();
     let mut progress = |progress: Progress| {
-        if told.elapsed() >= REPORTS {
-            told = Instant::now();
-            say(&Said::Progress(progress));
+        if last_report.elapsed() >= PROGRESS_INTERVAL {
+            last_report = Instant::now();
+            send(&ChildMessage::Progress(progress));
         }
     };
-    let said = match bound_this_process().and_then(|()| order()) {
-        Ok(order) => order.run(&mut progress).map_or_else(Said::Failed, Said::Done),
-        Err(error) => Said::Failed(PullFailure::new(WhyNot::Node, error.to_string())),
+    let message = match limit_this_process().and_then(|()| order()) {
+        Ok(order) => order.run(&mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done),
+        Err(error) => ChildMessage::Failed(PullFailure::new(PullErrorKind::Node, error.to_string())),
     };
-    say(&said);
+    send(&message);
     ExitCode::SUCCESS
 }
 
-fn say(said: &Said) {
+fn send(message: &ChildMessage) {
     // Ignore write errors: if the parent is gone, this process is killed as well.
-    let Ok(mut line) = serde_json::to_vec(said) else { return };
+    let Ok(mut line) = serde_json::to_vec(message) else { return };
     line.push(b'\n');
     let _ = io::stdout().lock().write_all(&line).and_then(|()| io::stdout().flush());
 }
 
 fn order() -> io::Result<Pull> {
     let mut text = Vec::new();
-    io::stdin().lock().take(MOST_ORDER).read_to_end(&mut text)?;
+    io::stdin().lock().take(MAX_REQUEST_BYTES).read_to_end(&mut text)?;
     serde_json::from_slice(&text)
         .map_err(|_| io::Error::other("this command is internal to the agent; to pull an image, use `husk image pull`"))
 }
 
 /// Applies the resource limits, lowers the priority, and arranges for this process to be killed when its parent exits.
-fn bound_this_process() -> io::Result<()> {
+fn limit_this_process() -> io::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     let _ = rustix::process::nice(NICE);
     // Make the OOM killer choose this process before any pod and the agent.
@@ -121,20 +121,20 @@ impl Puller {
     pub fn run(&self, order: &Pull, progress: &mut (dyn FnMut(Progress) + Send)) -> Result<Imported, PullFailure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
-            runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("cannot start Tokio: {error}")))?;
+            runtime.map_err(|error| PullFailure::new(PullErrorKind::Node, format!("cannot start Tokio: {error}")))?;
         runtime.block_on(self.pull(order, progress))
     }
 
     /// Pulls an image in a child process. Dropping the future kills the child.
     pub(crate) async fn pull(
         &self,
-        order: &Pull,
+        request: &Pull,
         progress: &mut (dyn FnMut(Progress) + Send),
     ) -> Result<Imported, PullFailure> {
-        let cannot = |error: io::Error| {
-            PullFailure::new(WhyNot::Node, format!("can't start {} to pull an image: {error}", self.program.display()))
+        let spawn_error = |error: io::Error| {
+            PullFailure::new(PullErrorKind::Node, format!("can't start {} to pull an image: {error}", self.program.display()))
         };
-        let text = serde_json::to_vec(order).map_err(|error| cannot(error.into()))?;
+        let text = serde_json::to_vec(request).map_err(|error| spawn_error(error.into()))?;
         let mut process = Command::new(&self.program)
             .args(&self.arguments)
             .env_clear()
@@ -145,41 +145,41 @@ impl Puller {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(cannot)?;
+            .map_err(spawn_error)?;
         let (stdin, stdout, stderr) = (process.stdin.take(), process.stdout.take(), process.stderr.take());
-        let give = async move {
+        let write_request = async move {
             // Ignore write errors: a child that exits before reading everything reports the reason itself.
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(&text).await;
             }
         };
         let answers = async move {
-            let mut answers = Answers::default();
+            let mut answers = MessageReader::default();
             if let Some(mut stdout) = stdout {
-                answers.hear(&mut stdout, progress).await;
+                answers.read_all(&mut stdout, progress).await;
             }
             answers.last
         };
-        let words = async move {
-            let mut words = Vec::new();
+        let stderr_text = async move {
+            let mut stderr_text = Vec::new();
             if let Some(stderr) = stderr {
-                let _ = stderr.take(MOST_WORDS).read_to_end(&mut words).await;
+                let _ = stderr.take(MAX_STDERR_BYTES).read_to_end(&mut stderr_text).await;
             }
-            String::from_utf8_lossy(&words).trim().to_owned()
+            String::from_utf8_lossy(&stderr_text).trim().to_owned()
         };
-        let ((), last, words) = tokio::join!(give, answers, words);
-        let status = process.wait().await.map_err(cannot)?;
+        let ((), last, stderr_text) = tokio::join!(write_request, answers, stderr_text);
+        let status = process.wait().await.map_err(spawn_error)?;
         match last {
-            Some(Said::Done(imported)) => Ok(imported),
-            Some(Said::Failed(failure)) => Err(failure),
+            Some(ChildMessage::Done(imported)) => Ok(imported),
+            Some(ChildMessage::Failed(failure)) => Err(failure),
             _ => {
-                let why = match words.contains("memory allocation of") {
+                let why = match stderr_text.contains("memory allocation of") {
                     true => {
                         format!("the pull needs more than {MEMORY} bytes of memory, which is its limit")
                     }
-                    false => format!("the pull process ended with {status}: {words}"),
+                    false => format!("the pull process ended with {status}: {stderr_text}"),
                 };
-                Err(PullFailure::new(WhyNot::Node, why))
+                Err(PullFailure::new(PullErrorKind::Node, why))
             }
         }
     }
@@ -187,13 +187,13 @@ impl Puller {
 
 /// Parser for the child's output. The line length is limited, because the child processes untrusted input.
 #[derive(Default)]
-struct Answers {
+struct MessageReader {
     line: Vec<u8>,
-    last: Option<Said>,
+    last: Option<ChildMessage>,
 }
 
-impl Answers {
-    async fn hear(
+impl MessageReader {
+    async fn read_all(
         &mut self,
         from: &mut (impl tokio::io::AsyncRead + Unpin),
         progress: &mut (dyn FnMut(Progress) + Send),
@@ -204,14 +204,14 @@ impl Answers {
                 match byte {
                     b'\n' => {
                         match serde_json::from_slice(&self.line) {
-                            Ok(Said::Progress(made)) => progress(made),
-                            Ok(said) => self.last = Some(said),
+                            Ok(ChildMessage::Progress(made)) => progress(made),
+                            Ok(message) => self.last = Some(message),
                             // Ignore a line that is not a message.
                             Err(_) => {}
                         }
                         self.line.clear();
                     }
-                    byte if (self.line.len() as u64) < MOST_ANSWERS => self.line.push(*byte),
+                    byte if (self.line.len() as u64) < MAX_LINE_BYTES => self.line.push(*byte),
                     _ => {}
                 }
             }

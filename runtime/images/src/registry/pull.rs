@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::config::Registries;
-use super::failure::{PullFailure, WhyNot};
+use super::failure::{PullFailure, PullErrorKind};
 use super::keyring::{Keyring, Login};
 use crate::{ImageStore, Imported, Reference, files};
 
 /// Maximum size of a CA file in bytes. A full set of public root certificates is about a quarter of this.
-const MOST_CERTIFICATES: u64 = 1 << 20;
+const MAX_CA_FILE_BYTES: u64 = 1 << 20;
 
 /// A request to pull an image into a store.
 #[derive(Clone, Serialize, Deserialize)]
@@ -57,14 +57,14 @@ impl Pull {
         registries: &Registries,
         keys: &Keyring,
     ) -> Result<Self, PullFailure> {
-        store.allows(Path::new(&image.to_string()), None)?;
-        let known = registries.of(image.registry());
-        let node = |message: String| PullFailure::new(WhyNot::Node, message);
-        let folder = std::path::absolute(store.folder());
-        let folder = folder.map_err(|error| PullFailure::of_disk(store.folder(), &error))?;
+        store.check_signed(Path::new(&image.to_string()), None)?;
+        let known = registries.config_for(image.registry());
+        let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
+        let dir = std::path::absolute(store.folder());
+        let dir = dir.map_err(|error| PullFailure::from_io(store.folder(), &error))?;
         let ca = known.ca_file.as_ref().map(|path| {
             let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", known.host, path.display()));
-            let text = files::read(path, MOST_CERTIFICATES).map_err(|error| wrong(error.to_string()))?;
+            let text = files::read(path, MAX_CA_FILE_BYTES).map_err(|error| wrong(error.to_string()))?;
             let text = String::from_utf8(text).map_err(|_| wrong("no certificates in PEM".into()))?;
             let has_some = text.contains("-----BEGIN CERTIFICATE-----");
             if has_some { Ok(text) } else { Err(wrong("no certificates in PEM".into())) }
@@ -73,10 +73,10 @@ impl Pull {
         registries.credentials.iter().for_each(|path| keys.add_file(path));
         Ok(Self {
             image: image.to_string(),
-            store: folder,
+            store: dir,
             insecure: known.insecure,
             ca: ca.transpose()?,
-            logins: keys.of(image),
+            logins: keys.lookup(image),
             problems: keys.problems().to_vec(),
             answer: registries.patience,
             idle: registries.patience,
@@ -85,7 +85,7 @@ impl Pull {
 
     /// Limits the time that the registry may take to respond to a request.
     #[must_use]
-    pub(crate) fn answered_within(mut self, longest: Duration) -> Self {
+    pub(crate) fn with_response_timeout(mut self, longest: Duration) -> Self {
         self.answer = self.answer.min(longest);
         self
     }
@@ -99,29 +99,29 @@ impl Pull {
     }
 
     /// Runs the pull on a blocking thread of this process. Dropping the future cancels it.
-    pub(crate) async fn run_here(self) -> Result<Imported, PullFailure> {
-        let (wanted, unwanted) = oneshot::channel::<()>();
-        let nobody_needs_it = async {
-            let _ = unwanted.await;
+    pub(crate) async fn run_in_process(self) -> Result<Imported, PullFailure> {
+        let (cancel_guard, cancel_receiver) = oneshot::channel::<()>();
+        let cancelled = async {
+            let _ = cancel_receiver.await;
         };
-        let done = husk_engine::task::spawn_blocking(move || self.run_until(nobody_needs_it, &mut |_| {})).await;
-        drop(wanted);
+        let done = husk_engine::task::spawn_blocking(move || self.run_until(cancelled, &mut |_| {})).await;
+        drop(cancel_guard);
         done?
     }
 
     /// Runs the pull until it finishes or the cancellation future completes.
     pub(super) fn run_until(
         &self,
-        nobody_needs_it: impl Future<Output = ()>,
+        cancelled: impl Future<Output = ()>,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Imported, PullFailure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
-            runtime.map_err(|error| PullFailure::new(WhyNot::Node, format!("cannot start Tokio: {error}")))?;
+            runtime.map_err(|error| PullFailure::new(PullErrorKind::Node, format!("cannot start Tokio: {error}")))?;
         let done = runtime.block_on(async {
             tokio::select! {
-                done = self.carry_out(progress) => done,
-                () = nobody_needs_it => Err(PullFailure::new(WhyNot::Node, "the pull was cancelled")),
+                done = self.execute(progress) => done,
+                () = cancelled => Err(PullFailure::new(PullErrorKind::Node, "the pull was cancelled")),
             }
         });
         // Do not wait for a DNS lookup that is still in progress.
@@ -130,14 +130,14 @@ impl Pull {
     }
 
     #[cfg(feature = "pull")]
-    async fn carry_out(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+    async fn execute(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
         super::fetch::pull(self, progress).await
     }
 
     #[cfg(not(feature = "pull"))]
-    async fn carry_out(&self, _: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+    async fn execute(&self, _: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
         const REMEDY: &str = "import the image with `husk image import`, or add its directory to husk.imageSources";
-        Err(PullFailure::new(WhyNot::Node, format!("this husk is built without registry support: {REMEDY}")))
+        Err(PullFailure::new(PullErrorKind::Node, format!("this husk is built without registry support: {REMEDY}")))
     }
 }
 

@@ -6,17 +6,17 @@ use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, Bundle, BundleError, Plan, Trust, sign};
 
-use crate::support::{World, file, key, no_code, pod};
+use crate::support::{Fixture, file, key, fake_compile, pod};
 
 #[test]
 fn build_is_reproducible_as_tar_and_directory() {
-    let world = World::new();
+    let world = Fixture::new();
     let first = world.build_for("a.tar", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
     let again = world.build_for("b.tar", &["two", "one"], &[Target::Aarch64, Target::Pulley32]);
     assert!(fs::read(&first).expect("read") == fs::read(&again).expect("read"));
-    let folder = world.build_for("c", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
+    let dir = world.build_for("c", &["one", "two"], &[Target::Aarch64, Target::Pulley32]);
     let digest = |path| Bundle::open(path).expect("a bundle").digest();
-    assert_eq!(digest(&first), digest(&folder));
+    assert_eq!(digest(&first), digest(&dir));
     // Signing is reproducible too, and idempotent.
     let (key, _) = key();
     sign(&first, &key).expect("signed");
@@ -27,7 +27,7 @@ fn build_is_reproducible_as_tar_and_directory() {
 
 #[test]
 fn summary_lists_pods_images_and_signatures() {
-    let world = World::new();
+    let world = Fixture::new();
     let path = world.build_for("edge.tar", &["one", "two"], &[Target::Riscv64]);
     let (key, trust) = key();
     let id = sign(&path, &key).expect("signed");
@@ -46,7 +46,7 @@ fn summary_lists_pods_images_and_signatures() {
 
 #[test]
 fn directory_text_and_layout_images_are_bundled() {
-    let world = World::new();
+    let world = Fixture::new();
     fs::create_dir(world.path("tools")).expect("made");
     fs::rename(world.module("tool"), world.path("tools/tool.wasm")).expect("moved");
     fs::write(world.path("tools/data"), "of its own").expect("written");
@@ -63,14 +63,14 @@ fn directory_text_and_layout_images_are_bundled() {
         ["tools", "text", "inner"].map(|image| (file(&format!("{image}.yaml"), &pod(image, image)), world.path(".")));
     let targets = [Target::Aarch64];
     let metering = Metering::Epochs;
-    let plan = Plan { name: "all", pods: pods.into(), images: &table, targets: &targets, metering, compile: &no_code };
+    let plan = Plan { name: "all", pods: pods.into(), images: &table, targets: &targets, metering, compile: &fake_compile };
     let bundle = bundle::build(plan, &world.path("all.tar")).expect("a bundle");
     let summary = bundle.summary(&Trust::default()).expect("right");
     for image in &summary.images {
         let code: Vec<_> = image.code.iter().map(|code| (&*code.target, &*code.metering)).collect();
         assert_eq!(code, [("aarch64", "epochs")], "{}", image.name);
     }
-    world.take(&world.path("all.tar"), &Trust::default()).expect("taken");
+    world.import(&world.path("all.tar"), &Trust::default()).expect("taken");
     // The text module was converted to binary.
     let held = world.store().documents(summary.images[1].digest).expect("there").0;
     assert!(summary.images[1].name.contains("text") && held.contains("text.wasm"), "{held}");
@@ -78,7 +78,7 @@ fn directory_text_and_layout_images_are_bundled() {
 
 #[test]
 fn invalid_input_is_reported_and_nothing_is_written() {
-    let world = World::new();
+    let world = Fixture::new();
     let table =
         ImageTable::new([("app".to_owned(), world.module("app")), ("gone".to_owned(), world.path("gone.wasm"))]);
     let pinned = format!("app@sha256:{}", "0".repeat(64));
@@ -99,12 +99,12 @@ fn invalid_input_is_reported_and_nothing_is_written() {
     ];
     for (name, files, wanted) in cases {
         let pods = files.iter().map(|(name, text)| (file(name, text), world.path("manifests"))).collect();
-        let plan = Plan { name, pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &no_code };
-        let said = match bundle::build(plan, &world.path("edge.tar")) {
+        let plan = Plan { name, pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
+        let message = match bundle::build(plan, &world.path("edge.tar")) {
             Ok(_) => panic!("build succeeded, expected: {wanted}"),
             Err(error) => error.to_string(),
         };
-        assert!(said.contains(wanted), "{said}\ndoes not contain: {wanted}");
+        assert!(message.contains(wanted), "{message}\ndoes not contain: {wanted}");
         assert!(!world.path("edge.tar").exists());
     }
     let compile = |_, _, _: &[u8]| Err("not that one".to_owned());
@@ -118,7 +118,7 @@ fn invalid_input_is_reported_and_nothing_is_written() {
 
 #[test]
 fn build_overwrites_only_layouts() {
-    let world = World::new();
+    let world = Fixture::new();
     world.build("edge", &["one"]);
     world.build("edge", &["two"]);
     assert!(Bundle::open(&world.path("edge")).is_ok());
@@ -130,7 +130,7 @@ fn build_overwrites_only_layouts() {
     {
         let pods = vec![(file("a.yaml", &pod("a", "app")), world.path("."))];
         let plan =
-            Plan { name: "edge", pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &no_code };
+            Plan { name: "edge", pods, images: &table, targets: &[], metering: Metering::Fuel, compile: &fake_compile };
         let error: BundleError = bundle::build(plan, &world.path(to)).err().expect("refused");
         assert!(error.to_string().contains(wanted), "{error}");
     }

@@ -9,13 +9,13 @@ use husk_images::bundle::{Bundle, BundleError, Trust, sign};
 use serde_json::{Value, json};
 use tar::{EntryType, Header};
 
-use crate::support::{Folder, World, blob_path, key, refused};
+use crate::support::{BundleDir, Fixture, blob_path, key, open_error};
 
 /// A tar member: name, type, declared size and content.
 type Member<'a> = (&'a str, EntryType, u64, &'a [u8]);
 
 /// Writes `bad.tar`: the given members followed by a valid bundle.
-fn tar_with(world: &World, good: &Path, first: &[Member<'_>]) {
+fn tar_with(world: &Fixture, good: &Path, first: &[Member<'_>]) {
     let mut file = File::create(world.path("bad.tar")).expect("made");
     for (name, kind, size, content) in first {
         let mut header = Header::new_gnu();
@@ -37,7 +37,7 @@ fn tar_with(world: &World, good: &Path, first: &[Member<'_>]) {
 
 #[test]
 fn unsafe_tar_members_are_rejected() {
-    let world = World::new();
+    let world = Fixture::new();
     let good = world.build("edge.tar", &["one"]);
     let cases: &[(&[Member<'_>], &str)] = &[
         (&[("blobs/x", EntryType::Symlink, 0, b"")], "`blobs/x` is a link: bundles allow only files"),
@@ -59,8 +59,8 @@ fn unsafe_tar_members_are_rejected() {
     ];
     for (first, wanted) in cases {
         tar_with(&world, &good, first);
-        let said = refused(&world.path("bad.tar"));
-        assert!(said.contains(wanted) && said.contains("bad.tar"), "{said}\ndoes not contain: {wanted}");
+        let message = open_error(&world.path("bad.tar"));
+        assert!(message.contains(wanted) && message.contains("bad.tar"), "{message}\ndoes not contain: {wanted}");
     }
     // Entries that archivers add on their own are harmless.
     let harmless: &[Member<'_>] = &[
@@ -74,7 +74,7 @@ fn unsafe_tar_members_are_rejected() {
 
 #[test]
 fn truncated_tar_is_rejected_at_any_length() {
-    let world = World::new();
+    let world = Fixture::new();
     let (key, trust) = key();
     let path = world.build("edge.tar", &["one"]);
     sign(&path, &key).expect("signed");
@@ -91,7 +91,7 @@ fn truncated_tar_is_rejected_at_any_length() {
 
 #[test]
 fn bit_flip_in_signed_bundle_is_rejected() {
-    let world = World::new();
+    let world = Fixture::new();
     let (key, trust) = key();
     let path = world.build("edge.tar", &["one"]);
     sign(&path, &key).expect("signed");
@@ -116,71 +116,71 @@ fn bit_flip_in_signed_bundle_is_rejected() {
 
 #[test]
 fn directory_with_symlinks_is_rejected() {
-    let world = World::new();
+    let world = Fixture::new();
     let path = world.build("edge", &["one"]);
-    let index = Folder(path.clone()).json("index.json");
+    let index = BundleDir(path.clone()).json("index.json");
     let blob = path.join(blob_path(&index["manifests"][1]));
     fs::rename(&blob, world.path("elsewhere")).expect("moved");
     symlink(world.path("elsewhere"), &blob).expect("linked");
-    let said = refused(&path);
-    assert!(said.contains("is a symlink; copy the files themselves"), "{said}");
+    let message = open_error(&path);
+    assert!(message.contains("is a symlink; copy the files themselves"), "{message}");
     fs::remove_file(&blob).expect("removed");
-    assert!(refused(&path).contains("is missing; copy"), "{}", refused(&path));
+    assert!(open_error(&path).contains("is missing; copy"), "{}", open_error(&path));
     fs::create_dir(&blob).expect("made");
-    assert!(refused(&path).contains("not a regular file"), "{}", refused(&path));
+    assert!(open_error(&path).contains("not a regular file"), "{}", open_error(&path));
     fs::remove_dir(&blob).expect("removed");
     fs::rename(world.path("elsewhere"), &blob).expect("moved");
     fs::rename(path.join("blobs"), world.path("blobs")).expect("moved");
     symlink(world.path("blobs"), path.join("blobs")).expect("linked");
-    assert!(refused(&path).contains("is a symlink; copy"), "{}", refused(&path));
+    assert!(open_error(&path).contains("is a symlink; copy"), "{}", open_error(&path));
 }
 
 /// A modification of a bundle directory, and the expected error.
-type Change = (fn(&Folder), &'static str);
+type Change = (fn(&BundleDir), &'static str);
 
 #[test]
 fn invalid_bundle_metadata_is_rejected() {
     const CHANGES: &[Change] = &[
         (
-            |folder| folder.put("oci-layout", &json!({"imageLayoutVersion": "2.0.0"})),
+            |dir| dir.put("oci-layout", &json!({"imageLayoutVersion": "2.0.0"})),
             "oci-layout: version 2.0.0 is not 1.0.0",
         ),
-        (|folder| fs::remove_file(folder.0.join("oci-layout")).expect("removed"), "oci-layout is missing"),
-        (|folder| fs::remove_file(folder.0.join("index.json")).expect("removed"), "index.json is missing"),
-        (|folder| fs::write(folder.0.join("index.json"), "{").expect("written"), "invalid OCI index"),
+        (|dir| fs::remove_file(dir.0.join("oci-layout")).expect("removed"), "oci-layout is missing"),
+        (|dir| fs::remove_file(dir.0.join("index.json")).expect("removed"), "index.json is missing"),
+        (|dir| fs::write(dir.0.join("index.json"), "{").expect("written"), "invalid OCI index"),
         (
-            |folder| fs::write(folder.0.join("index.json"), vec![b' '; 5 << 20]).expect("written"),
+            |dir| fs::write(dir.0.join("index.json"), vec![b' '; 5 << 20]).expect("written"),
             "index.json is bigger than",
         ),
-        (|folder| folder.index(|index| index["annotations"] = json!({})), "not a bundle: import its images with `husk"),
+        (|dir| dir.index(|index| index["annotations"] = json!({})), "not a bundle: import its images with `husk"),
         (
-            |folder| folder.index(|index| index["annotations"]["dev.husk.bundle.name"] = json!("../../etc/evil")),
+            |dir| dir.index(|index| index["annotations"]["dev.husk.bundle.name"] = json!("../../etc/evil")),
             "invalid bundle name `../../etc/evil`",
         ),
         (
-            |folder| {
-                folder.index(|index| {
+            |dir| {
+                dir.index(|index| {
                     index["manifests"][1]["mediaType"] = json!("application/vnd.oci.image.index.v1+json")
                 })
             },
             "index entry has media type `application/vnd.oci.image.index.v1+json`",
         ),
         (
-            |folder| folder.index(|index| index["manifests"][1]["artifactType"] = json!("application/vnd.evil")),
+            |dir| dir.index(|index| index["manifests"][1]["artifactType"] = json!("application/vnd.evil")),
             "has artifact type `application/vnd.evil`, which this husk version does not support",
         ),
-        (|folder| folder.index(|index| index["manifests"][1]["annotations"] = json!({})), "has no name"),
+        (|dir| dir.index(|index| index["manifests"][1]["annotations"] = json!({})), "has no name"),
         (
-            |folder| {
-                folder.index(|index| {
+            |dir| {
+                dir.index(|index| {
                     index["manifests"][1]["annotations"]["org.opencontainers.image.ref.name"] = json!("A B")
                 })
             },
             "couldn't parse image name",
         ),
         (
-            |folder| {
-                folder.index(|index| {
+            |dir| {
+                dir.index(|index| {
                     let again = index["manifests"][1].clone();
                     index["manifests"].as_array_mut().expect("a list").push(again);
                 })
@@ -188,8 +188,8 @@ fn invalid_bundle_metadata_is_rejected() {
             "two images are named docker.io/library/one:latest",
         ),
         (
-            |folder| {
-                folder.index(|index| {
+            |dir| {
+                dir.index(|index| {
                     let again = index["manifests"][0].clone();
                     index["manifests"].as_array_mut().expect("a list").push(again);
                 })
@@ -197,35 +197,35 @@ fn invalid_bundle_metadata_is_rejected() {
             "more than one pods artifact",
         ),
         (
-            |folder| {
-                folder.index(|index| {
+            |dir| {
+                dir.index(|index| {
                     index["manifests"] = Value::Array(vec![index["manifests"][1].clone(); 501]);
                 })
             },
             "more than 500 images",
         ),
-        (|folder| folder.index(|index| index["manifests"][1]["size"] = json!(3)), "its declared size of 3 bytes"),
-        (|folder| folder.index(|index| index["manifests"][1]["size"] = json!(3000)), "is truncated: "),
+        (|dir| dir.index(|index| index["manifests"][1]["size"] = json!(3)), "its declared size of 3 bytes"),
+        (|dir| dir.index(|index| index["manifests"][1]["size"] = json!(3000)), "is truncated: "),
         (
-            |folder| folder.manifest(1, |manifest| manifest["config"]["mediaType"] = json!("application/evil")),
+            |dir| dir.manifest(1, |manifest| manifest["config"]["mediaType"] = json!("application/evil")),
             "unsupported config media type `application/evil`",
         ),
         (
-            |folder| folder.manifest(1, |manifest| manifest["layers"][0]["mediaType"] = json!("application/evil")),
+            |dir| dir.manifest(1, |manifest| manifest["layers"][0]["mediaType"] = json!("application/evil")),
             "a layer has the media type `application/evil`",
         ),
         (
-            |folder| folder.manifest(1, |manifest| manifest["layers"][0]["size"] = json!(1_u64 << 40)),
+            |dir| dir.manifest(1, |manifest| manifest["layers"][0]["size"] = json!(1_u64 << 40)),
             "is bigger than this node's limit of 268435456 bytes",
         ),
         (
-            |folder| folder.manifest(1, |manifest| manifest["layers"][0]["size"] = json!(7)),
+            |dir| dir.manifest(1, |manifest| manifest["layers"][0]["size"] = json!(7)),
             "is longer than its declared size of 7 bytes",
         ),
         (
-            |folder| {
-                folder.manifest(1, |manifest| {
-                    let mut code = folder.blob(b"native");
+            |dir| {
+                dir.manifest(1, |manifest| {
+                    let mut code = dir.blob(b"native");
                     code["mediaType"] = json!("application/vnd.husk.code.v1");
                     manifest["layers"].as_array_mut().expect("a list").push(code);
                 })
@@ -233,23 +233,23 @@ fn invalid_bundle_metadata_is_rejected() {
             "has no annotation `dev.husk.code.module`",
         ),
         (
-            |folder| folder.manifest(0, |manifest| manifest["layers"][0]["mediaType"] = json!("text/html")),
+            |dir| dir.manifest(0, |manifest| manifest["layers"][0]["mediaType"] = json!("text/html")),
             "the media type `text/html` is not application/yaml",
         ),
-        (|folder| folder.manifest(0, |manifest| manifest["layers"][0]["annotations"] = json!({})), "has no file name"),
+        (|dir| dir.manifest(0, |manifest| manifest["layers"][0]["annotations"] = json!({})), "has no file name"),
         (
-            |folder| {
-                folder.manifest(0, |manifest| {
+            |dir| {
+                dir.manifest(0, |manifest| {
                     manifest["layers"][0]["annotations"]["org.opencontainers.image.title"] = json!("../../evil.yaml");
                 })
             },
             "has no file name",
         ),
         (
-            |folder| {
-                folder.manifest(0, |manifest| {
+            |dir| {
+                dir.manifest(0, |manifest| {
                     let annotations = manifest["layers"][0]["annotations"].take();
-                    manifest["layers"][0] = folder.blob(b"\xff\xfe");
+                    manifest["layers"][0] = dir.blob(b"\xff\xfe");
                     manifest["layers"][0]["mediaType"] = json!("application/yaml");
                     manifest["layers"][0]["annotations"] = annotations;
                 })
@@ -257,33 +257,33 @@ fn invalid_bundle_metadata_is_rejected() {
             "one.yaml is not text",
         ),
         (
-            |folder| folder.manifest(0, |manifest| manifest["layers"][0]["size"] = json!(4 << 20)),
+            |dir| dir.manifest(0, |manifest| manifest["layers"][0]["size"] = json!(4 << 20)),
             "one.yaml is bigger than",
         ),
         (
-            |folder| folder.manifest(0, |manifest| manifest["artifactType"] = json!("x")),
+            |dir| dir.manifest(0, |manifest| manifest["artifactType"] = json!("x")),
             "artifact type is not application/vnd.husk.pods.v1",
         ),
-        (|folder| sign_as(folder, "short.sig", &[0; 64]), "signatures/short.sig: invalid signature file name"),
-        (|folder| sign_as(folder, &format!("{}.sig", "a".repeat(64)), b"x"), "signature has 1 bytes"),
+        (|dir| sign_as(dir, "short.sig", &[0; 64]), "signatures/short.sig: invalid signature file name"),
+        (|dir| sign_as(dir, &format!("{}.sig", "a".repeat(64)), b"x"), "signature has 1 bytes"),
     ];
     for (change, wanted) in CHANGES {
-        let world = World::new();
-        let folder = Folder(world.build("edge", &["one"]));
-        change(&folder);
-        let said = refused(&folder.0);
-        assert!(said.contains(wanted) && said.contains("edge"), "{said}\ndoes not contain: {wanted}");
+        let world = Fixture::new();
+        let dir = BundleDir(world.build("edge", &["one"]));
+        change(&dir);
+        let message = open_error(&dir.0);
+        assert!(message.contains(wanted) && message.contains("edge"), "{message}\ndoes not contain: {wanted}");
     }
 }
 
-fn sign_as(folder: &Folder, name: &str, bytes: &[u8]) {
-    fs::create_dir_all(folder.0.join("signatures")).expect("made");
-    fs::write(folder.0.join("signatures").join(name), bytes).expect("written");
+fn sign_as(dir: &BundleDir, name: &str, bytes: &[u8]) {
+    fs::create_dir_all(dir.0.join("signatures")).expect("made");
+    fs::write(dir.0.join("signatures").join(name), bytes).expect("written");
 }
 
 #[test]
 fn signature_is_bound_to_key_and_bundle() {
-    let world = World::new();
+    let world = Fixture::new();
     let (key, trust) = key();
     let path = world.build("edge", &["one"]);
     let id = sign(&path, &key).expect("signed");
@@ -297,8 +297,8 @@ fn signature_is_bound_to_key_and_bundle() {
     assert!(matches!(&error, BundleError::WrongSignature { key, .. } if *key == id), "{error}");
     assert!(error.to_string().contains("changed after signing"), "{error}");
     // A node that does not know the key cannot detect this.
-    let nobody = Trust::default();
-    assert!(Bundle::open_trusted(&other, &nobody).is_ok());
-    let unknown = Bundle::open_trusted(&other, &nobody.signed_only(true)).map(drop).expect_err("unknown").to_string();
+    let no_keys = Trust::default();
+    assert!(Bundle::open_trusted(&other, &no_keys).is_ok());
+    let unknown = Bundle::open_trusted(&other, &no_keys.signed_only(true)).map(drop).expect_err("unknown").to_string();
     assert!(unknown.contains(&format!("signed by key {id}, which is not trusted here")), "{unknown}");
 }

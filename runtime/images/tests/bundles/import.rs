@@ -6,16 +6,16 @@ use husk_engine::{ENGINE_VERSION, Metering, Target};
 use husk_images::bundle::{ForNode, Signed, Trust, installed, remove, sign, take};
 use serde_json::json;
 
-use crate::support::{Folder, World, blob_path, key};
+use crate::support::{BundleDir, Fixture, blob_path, key};
 
 /// Returns the names of the pods in the node's bundle pods file.
-fn pods(world: &World) -> Vec<String> {
+fn pods(world: &Fixture) -> Vec<String> {
     let text = fs::read_to_string(world.data().join("bundle-pods/edge.yaml")).unwrap_or_default();
     let pods = text.lines().filter_map(|line| line.strip_prefix("metadata: {name: ")?.strip_suffix('}'));
     pods.map(str::to_owned).collect()
 }
 
-fn images(world: &World) -> Vec<String> {
+fn images(world: &Fixture) -> Vec<String> {
     world.store().list().expect("listed").into_iter().flat_map(|image| image.names).collect()
 }
 
@@ -24,25 +24,25 @@ fn trust_settings_decide_whether_bundle_is_imported() {
     let (key, trusted) = key();
     let (other, _) = crate::support::key();
     let id = key.public().id();
-    let nobody = Trust::default();
+    let no_keys = Trust::default();
     for (signers, trust, signed_only, wanted) in [
-        (vec![], &nobody, false, Ok(Signed::Not)),
+        (vec![], &no_keys, false, Ok(Signed::Not)),
         (vec![], &trusted, false, Ok(Signed::Not)),
         (vec![], &trusted, true, Err("not signed, but a signature is required")),
-        (vec![&key], &nobody, false, Ok(Signed::Unknown(vec![id]))),
-        (vec![&key], &nobody, true, Err("which is not trusted here")),
+        (vec![&key], &no_keys, false, Ok(Signed::Unknown(vec![id]))),
+        (vec![&key], &no_keys, true, Err("which is not trusted here")),
         (vec![&key], &trusted, true, Ok(Signed::By(id))),
         (vec![&other], &trusted, false, Ok(Signed::Unknown(vec![other.public().id()]))),
         (vec![&other], &trusted, true, Err("which is not trusted here")),
         (vec![&other, &key], &trusted, true, Ok(Signed::By(id))),
     ] {
-        let world = World::new();
+        let world = Fixture::new();
         let path = world.build_for("edge.tar", &["one"], &[Target::here(), Target::Pulley32]);
         for key in signers {
             sign(&path, key).expect("signed");
         }
         let before = world.snapshot();
-        match (world.take(&path, &trust.clone().signed_only(signed_only)), wanted) {
+        match (world.import(&path, &trust.clone().signed_only(signed_only)), wanted) {
             (Ok(taken), Ok(wanted)) => {
                 assert_eq!(taken.signed, wanted);
                 assert_eq!(
@@ -66,14 +66,14 @@ fn trust_settings_decide_whether_bundle_is_imported() {
 
 #[test]
 fn bundle_replaces_previous_version() {
-    let world = World::new();
+    let world = Fixture::new();
     let trust = Trust::default();
     let first = world.build("first.tar", &["one", "two"]);
     let second = world.build("second.tar", &["two", "three"]);
-    let taken = world.take(&first, &trust).expect("taken");
+    let taken = world.import(&first, &trust).expect("taken");
     assert_eq!((taken.pods, taken.replaces), (vec!["default/one".to_owned(), "default/two".to_owned()], None));
-    assert_eq!(world.take(&first, &trust).expect("taken again").replaces, None);
-    let replaced = world.take(&second, &trust).expect("taken");
+    assert_eq!(world.import(&first, &trust).expect("taken again").replaces, None);
+    let replaced = world.import(&second, &trust).expect("taken");
     assert_eq!((replaced.replaces, pods(&world)), (Some(taken.digest), vec!["three".to_owned(), "two".to_owned()]));
     let known = installed(&world.data()).expect("listed");
     assert_eq!(
@@ -87,32 +87,32 @@ fn bundle_replaces_previous_version() {
 
 #[test]
 fn import_is_atomic() {
-    let world = World::new();
+    let world = Fixture::new();
     let trust = Trust::default();
-    world.take(&world.build("first.tar", &["one"]), &trust).expect("taken");
+    world.import(&world.build("first.tar", &["one"]), &trust).expect("taken");
     let before = world.snapshot();
     // The last image is not a valid module, which is detected when it is opened.
-    let folder = Folder(world.build("second", &["one", "two"]));
-    folder.manifest(2, |manifest| {
-        let named = folder.blob(b"\0asm but nothing else");
+    let dir = BundleDir(world.build("second", &["one", "two"]));
+    dir.manifest(2, |manifest| {
+        let named = dir.blob(b"\0asm but nothing else");
         for field in ["digest", "size"] {
             manifest["layers"][0][field] = named[field].clone();
         }
     });
-    let error = world.take(&folder.0, &trust).expect_err("no module").to_string();
+    let error = world.import(&dir.0, &trust).expect_err("no module").to_string();
     assert!(error.contains("/second: ") && error.contains("truncated"), "{error}");
     assert_eq!(world.snapshot(), before);
     // A pod that this node rejects.
-    let folder = Folder(world.build("third", &["one", "two"]));
-    folder.manifest(0, |manifest| {
-        let named = folder.blob(
+    let dir = BundleDir(world.build("third", &["one", "two"]));
+    dir.manifest(0, |manifest| {
+        let named = dir.blob(
             b"apiVersion: v1\nkind: Pod\nmetadata: {name: two}\nspec: {containers: [{name: app, image: ./x.wasm}]}\n",
         );
         for field in ["digest", "size"] {
             manifest["layers"][1][field] = named[field].clone();
         }
     });
-    let error = world.take(&folder.0, &trust).expect_err("no pod").to_string();
+    let error = world.import(&dir.0, &trust).expect_err("no pod").to_string();
     assert!(error.contains("two.yaml, document 1, line 4: spec.containers[0].image: a path cannot be"), "{error}");
     assert_eq!(world.snapshot(), before);
     // The pods file cannot be written, because a directory is in its place.
@@ -120,7 +120,7 @@ fn import_is_atomic() {
     fs::remove_file(&file).expect("removed");
     fs::create_dir_all(file.join("in the way")).expect("made");
     let before = world.snapshot();
-    let error = world.take(&world.build("fourth.tar", &["one", "two"]), &trust).expect_err("in the way").to_string();
+    let error = world.import(&world.build("fourth.tar", &["one", "two"]), &trust).expect_err("in the way").to_string();
     assert!(error.contains("edge.yaml: "), "{error}");
     let mut after = world.snapshot();
     // The rollback rewrote the previous index.
@@ -131,42 +131,42 @@ fn import_is_atomic() {
 /// Simulates a power loss between the index commit and the rename of the pods file.
 #[test]
 fn staged_pods_file_is_recovered_from_the_index() {
-    let world = World::new();
+    let world = Fixture::new();
     let trust = Trust::default();
     let (file, new) = (world.data().join("bundle-pods/edge.yaml"), world.data().join("bundle-pods/.edge.yaml.new"));
-    world.take(&world.build("first.tar", &["one"]), &trust).expect("taken");
+    world.import(&world.build("first.tar", &["one"]), &trust).expect("taken");
     // The index was not yet written, so the staged file is discarded.
     fs::write(&new, "not that").expect("written");
-    world.take(&world.build("other", &["one"]), &trust).expect("taken");
+    world.import(&world.build("other", &["one"]), &trust).expect("taken");
     assert!(!new.exists());
     assert_eq!(pods(&world), ["one"]);
     // The index was written, so the staged file is committed.
-    world.take(&world.build("second.tar", &["two"]), &trust).expect("taken");
+    world.import(&world.build("second.tar", &["two"]), &trust).expect("taken");
     fs::rename(&file, &new).expect("renamed");
     let bad = world.path("bad.tar");
     fs::write(&bad, "no tar").expect("written");
     take(&bad, &world.data(), &trust, &ForNode::default()).expect_err("no bundle");
     assert!(new.exists(), "a failed import changes nothing");
-    world.take(&world.build("third.tar", &["two"]), &trust).expect("taken");
+    world.import(&world.build("third.tar", &["two"]), &trust).expect("taken");
     assert!(file.exists() && !new.exists());
     assert_eq!(pods(&world), ["two"]);
 }
 
 #[test]
 fn code_for_another_engine_is_ignored() {
-    let world = World::new();
+    let world = Fixture::new();
     let (key, trust) = key();
-    let folder = Folder(world.build_for("edge", &["one"], &[Target::here()]));
-    folder.manifest(1, |manifest| manifest["layers"][1]["annotations"]["dev.husk.code.engine"] = json!("47"));
-    sign(&folder.0, &key).expect("signed");
-    let taken = world.take(&folder.0, &trust).expect("taken");
+    let dir = BundleDir(world.build_for("edge", &["one"], &[Target::here()]));
+    dir.manifest(1, |manifest| manifest["layers"][1]["annotations"]["dev.husk.code.engine"] = json!("47"));
+    sign(&dir.0, &key).expect("signed");
+    let taken = world.import(&dir.0, &trust).expect("taken");
     let here = Target::here();
     let wanted = format!("code for {here} (engine 47, fuel) is ignored: this is {here} with engine {ENGINE_VERSION}");
     assert_eq!(taken.images[0].notes, [wanted]);
-    let code = folder.json(&blob_path(&folder.json("index.json")["manifests"][1]))["layers"][1].clone();
+    let code = dir.json(&blob_path(&dir.json("index.json")["manifests"][1]))["layers"][1].clone();
     assert!(!world.data().join("images").join(blob_path(&code)).exists());
     // A plain image import accepts no code.
-    let imported = world.store().import(&folder.0, None).expect("imported");
+    let imported = world.store().import(&dir.0, None).expect("imported");
     assert_eq!(imported.len(), 1);
     assert!(
         imported[0].notes[0].contains("of a bundle signed by a trusted key accepts code"),
@@ -177,25 +177,25 @@ fn code_for_another_engine_is_ignored() {
 
 #[test]
 fn bundle_without_usable_code_is_rejected_without_compiler() {
-    let (world, (key, trust), here) = (World::new(), key(), Target::here());
+    let (world, (key, trust), here) = (Fixture::new(), key(), Target::here());
     let node = |metering| ForNode { metering, has_compiler: false, ..ForNode::default() };
     let signed = |path: std::path::PathBuf| sign(&path, &key).map(|_| path).expect("signed");
     let good = signed(world.build_for("good.tar", &["one"], &[here]));
     take(&good, &world.data(), &trust, &node(Metering::Fuel)).expect("taken");
     let before = world.snapshot();
     // Only the last image has code for a different engine version.
-    let old = Folder(world.build_for("old", &["one", "two"], &[here]));
+    let old = BundleDir(world.build_for("old", &["one", "two"], &[here]));
     old.manifest(2, |manifest| manifest["layers"][1]["annotations"]["dev.husk.code.engine"] = json!("47"));
-    for (path, metering, word) in [
+    for (path, metering, metering_name) in [
         (signed(world.build("plain.tar", &["two"])), Metering::Fuel, "fuel"),
         (signed(world.build_for("foreign.tar", &["two"], &[Target::Pulley64])), Metering::Fuel, "fuel"),
         (world.build_for("unsigned.tar", &["two"], &[here]), Metering::Fuel, "fuel"),
         (signed(old.0), Metering::Fuel, "fuel"),
         (signed(world.build_for("fuel.tar", &["two"], &[here])), Metering::Epochs, "epochs"),
     ] {
-        let said = take(&path, &world.data(), &trust, &node(metering)).expect_err("no code").to_string();
-        let remedy = format!("`husk bundle build --target {here} --metering {word}`");
-        assert!(said.contains("image docker.io/library/two:latest has no code") && said.contains(&remedy), "{said}");
-        assert_eq!(world.snapshot(), before, "{said}");
+        let message = take(&path, &world.data(), &trust, &node(metering)).expect_err("no code").to_string();
+        let remedy = format!("`husk bundle build --target {here} --metering {metering_name}`");
+        assert!(message.contains("image docker.io/library/two:latest has no code") && message.contains(&remedy), "{message}");
+        assert_eq!(world.snapshot(), before, "{message}");
     }
 }

@@ -12,9 +12,9 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 /// A temporary directory with the inputs of a bundle and a node's data directory.
-pub(crate) struct World(TempDir);
+pub(crate) struct Fixture(TempDir);
 
-impl World {
+impl Fixture {
     pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().expect("temp dir"))
     }
@@ -33,10 +33,10 @@ impl World {
     }
 
     /// Writes a module whose content is unique to the given name.
-    pub(crate) fn module(&self, own: &str) -> PathBuf {
-        let path = self.path(&format!("{own}.wasm"));
+    pub(crate) fn module(&self, name: &str) -> PathBuf {
+        let path = self.path(&format!("{name}.wasm"));
         let text =
-            format!(r#"(module (memory (export "memory") 1) (data (i32.const 0) {own:?}) (func (export "_start")))"#);
+            format!(r#"(module (memory (export "memory") 1) (data (i32.const 0) {name:?}) (func (export "_start")))"#);
         fs::write(&path, wat::parse_str(text).expect("a module")).expect("written");
         path
     }
@@ -52,13 +52,13 @@ impl World {
             images.iter().map(|image| (file(&format!("{image}.yaml"), &pod(image, image)), self.path("."))).collect();
         let table = ImageTable::new(images.iter().map(|image| ((*image).to_owned(), self.module(image))));
         let path = self.path(to);
-        let plan = Plan { name: "edge", pods, images: &table, targets, metering: Metering::Fuel, compile: &no_code };
+        let plan = Plan { name: "edge", pods, images: &table, targets, metering: Metering::Fuel, compile: &fake_compile };
         bundle::build(plan, &path).expect("a bundle");
         path
     }
 
     /// Imports a bundle as a node that trusts these keys.
-    pub(crate) fn take(&self, path: &Path, trust: &Trust) -> Result<TakenBundle, BundleError> {
+    pub(crate) fn import(&self, path: &Path, trust: &Trust) -> Result<TakenBundle, BundleError> {
         bundle::take(path, &self.data(), trust, &ForNode::default())
     }
 
@@ -75,8 +75,8 @@ impl World {
     }
 }
 
-fn add(root: &Path, folder: &Path, files: &mut BTreeMap<String, Vec<u8>>) {
-    for entry in fs::read_dir(folder).into_iter().flatten().map(|entry| entry.expect("readable")) {
+fn add(root: &Path, dir: &Path, files: &mut BTreeMap<String, Vec<u8>>) {
+    for entry in fs::read_dir(dir).into_iter().flatten().map(|entry| entry.expect("readable")) {
         let path = entry.path();
         match path.is_dir() {
             true => add(root, &path, files),
@@ -89,7 +89,7 @@ fn add(root: &Path, folder: &Path, files: &mut BTreeMap<String, Vec<u8>>) {
 }
 
 /// A fake compiler. Real code is tested with the real binary.
-pub(crate) fn no_code(target: Target, _: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn fake_compile(target: Target, _: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
     Ok(format!("{target} {}", module.len()).into_bytes())
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn key() -> (PrivateKey, Trust) {
 }
 
 /// Returns the error message for a bundle that fails to open.
-pub(crate) fn refused(path: &Path) -> String {
+pub(crate) fn open_error(path: &Path) -> String {
     match Bundle::open(path) {
         Ok(_) => panic!("{} was accepted", path.display()),
         Err(error) => error.to_string(),
@@ -120,9 +120,9 @@ pub(crate) fn refused(path: &Path) -> String {
 }
 
 /// A bundle directory that a test modifies.
-pub(crate) struct Folder(pub(crate) PathBuf);
+pub(crate) struct BundleDir(pub(crate) PathBuf);
 
-impl Folder {
+impl BundleDir {
     pub(crate) fn json(&self, name: &str) -> Value {
         serde_json::from_slice(&fs::read(self.0.join(name)).expect("read")).expect("JSON")
     }

@@ -12,14 +12,14 @@ pub(crate) fn ephemeral_containers(spec: Option<&PodSpec>) -> impl Iterator<Item
             let others = spec.init_containers.iter().flatten().chain(&spec.containers);
             let target = ephemeral.target_container_name.as_ref();
             if let Some(target) = target.and_then(|target| others.into_iter().find(|other| other.name == *target)) {
-                look_into(&mut container, target);
+                inherit_from_target(&mut container, target);
             }
             container
         })
     })
 }
 
-fn look_into(container: &mut Container, target: &Container) {
+fn inherit_from_target(container: &mut Container, target: &Container) {
     let mounts = container.volume_mounts.get_or_insert_default();
     for mount in target.volume_mounts.iter().flatten() {
         if mounts.iter().all(|own| own.mount_path != mount.mount_path) {

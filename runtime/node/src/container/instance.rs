@@ -6,7 +6,7 @@ use husk_engine::Container;
 use k8s_openapi::api::core::v1::Container as Definition;
 
 /// Maximum number of bytes of an exec's output that are included in a message.
-const MOST_OUTPUT: usize = 10 * 1024;
+const MAX_OUTPUT: usize = 10 * 1024;
 
 /// Delivers a stop signal.
 pub(crate) fn signal(container: &Container, name: &str) {
@@ -29,15 +29,15 @@ pub fn reason(detail: Option<String>) -> String {
 
 /// Returns the termination message of an exited container: the cause of any trap, and the container's own message
 /// (STATE-06).
-pub(crate) fn last_words(container: &Container, outcome: Outcome, policy: MessagePolicy) -> String {
-    let mut said = termination_message::from_file(container.last_words());
-    if said.is_empty() && policy == MessagePolicy::FallbackToLogsOnError && outcome.exit_code() != 0 {
+pub(crate) fn exit_message(container: &Container, outcome: Outcome, policy: MessagePolicy) -> String {
+    let mut message = termination_message::from_file(container.termination_message());
+    if message.is_empty() && policy == MessagePolicy::FallbackToLogsOnError && outcome.exit_code() != 0 {
         let lines = container.lines();
         let lines: Vec<_> =
             lines.iter().map(|line| [&*line.text, if line.partial { "" } else { "\n" }].concat()).collect();
-        said = termination_message::from_log(lines.iter().map(String::as_str));
+        message = termination_message::from_log(lines.iter().map(String::as_str));
     }
-    termination_message::join(&reason(container.detail()), &said)
+    termination_message::join(&reason(container.detail()), &message)
 }
 
 /// A container's `terminationMessagePolicy`.
@@ -52,7 +52,7 @@ pub(crate) enum MessagePolicy {
 
 impl MessagePolicy {
     /// Returns the policy of a container.
-    pub(crate) fn of(container: &Definition) -> Self {
+    pub(crate) fn from_container(container: &Definition) -> Self {
         match container.termination_message_policy.as_deref() {
             Some("FallbackToLogsOnError") => Self::FallbackToLogsOnError,
             _ => Self::File,
@@ -76,13 +76,13 @@ pub(crate) async fn exec(container: &Container, command: &[String]) -> Result<()
     if done.outcome == Outcome::Code(0) {
         return Ok(());
     }
-    let how = match done.outcome {
+    let cause = match done.outcome {
         Outcome::Code(code) => format!("exit code {code}"),
         Outcome::Signal(number) => format!("ended by signal {number}"),
         Outcome::Trap(_) => reason(done.detail),
     };
-    let kept = &done.output[..done.output.len().min(MOST_OUTPUT)];
+    let kept = &done.output[..done.output.len().min(MAX_OUTPUT)];
     let output = String::from_utf8_lossy(kept);
     let output = output.trim_end();
-    Err(ExecFailure::Failed(if output.is_empty() { how } else { format!("{how}: {output}") }))
+    Err(ExecFailure::Failed(if output.is_empty() { cause } else { format!("{cause}: {output}") }))
 }

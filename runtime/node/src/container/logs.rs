@@ -85,7 +85,7 @@ impl Logs {
     }
 
     /// Returns the logs of a pod's containers, creating the missing ones.
-    pub(crate) fn of(&self, uid: &PodUid, pod: &Pod) -> BTreeMap<String, Log> {
+    pub(crate) fn for_pod(&self, uid: &PodUid, pod: &Pod) -> BTreeMap<String, Log> {
         let mut all = self.lock();
         let outputs = all.entry(uid.clone()).or_default();
         for name in container_names(pod.spec.as_ref()) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use husk_core::Input;
 use husk_core::io::{InstanceRef, Urgency};
 
-use super::{Answer, Driver};
+use super::{TaskResult, Driver};
 
 /// Interval between attempts to write a record that a container waits for.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,22 +17,22 @@ impl Driver {
     /// attempt to record that the pod's init containers have completed. All other starts do not wait.
     pub(super) fn checkpoint_before_start(&self, instance: &InstanceRef) -> impl Future<Output = ()> + use<> {
         let is_required = self.node.runs_at_most_once(instance);
-        let keeper = self.keeper.clone().filter(|_| is_required || self.is_first_start_after_init(instance));
-        if keeper.is_some() {
+        let checkpointer = self.checkpointer.clone().filter(|_| is_required || self.is_first_start_after_init(instance));
+        if checkpointer.is_some() {
             self.persist(&instance.pod, Urgency::Soon);
         }
-        let (answer, instance) = (self.answer.clone(), instance.clone());
+        let (sender, instance) = (self.result_sender.clone(), instance.clone());
         async move {
-            let Some(keeper) = keeper else { return };
-            let Err(error) = keeper.flush().await else { return };
+            let Some(checkpointer) = checkpointer else { return };
+            let Err(error) = checkpointer.flush().await else { return };
             if !is_required {
                 return;
             }
             let message = format!("The container must not run twice and waits until its start is recorded: {error}");
-            let _ = answer.send(Answer::Fact(Input::Remark { instance, reason: "FailedCheckpoint".into(), message }));
+            let _ = sender.send(TaskResult::Input(Input::Remark { instance, reason: "FailedCheckpoint".into(), message }));
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                if keeper.flush().await.is_ok() {
+                if checkpointer.flush().await.is_ok() {
                     return;
                 }
             }

@@ -7,12 +7,12 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_engine::{Container, StartError};
-use husk_images::{Asker, News, NoImage};
+use husk_images::{PullContext, PullEvent, ImageUnavailable};
 use tokio::task::AbortHandle;
 
-use super::{Answer, Driver, Slot};
+use super::{TaskResult, Driver, Slot};
 use crate::pod::LocalPod;
-use crate::pod::directory::pod_folder;
+use crate::pod::directory::pod_dir;
 use crate::pod::start::{self, Prepared};
 use crate::pod::target_view::TargetView;
 use crate::probes::{self, Target};
@@ -22,24 +22,24 @@ impl Driver {
     pub(super) fn pull(&mut self, instance: InstanceRef) {
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
-        let (images, engine, base) = (self.ground.images.clone(), self.engine.clone(), local.base.clone());
+        let (images, engine, base) = (self.services.images.clone(), self.engine.clone(), local.base.clone());
         let policy = self.pull_policy(&instance).unwrap_or_default();
-        let asker = self.asker(&instance, &image, local);
+        let pull_context = self.pull_context(&instance, &image, local);
         let wanted = instance.clone();
-        let task = self.answer_async(async move {
-            let found = match images.ensure(&image, &base, policy, &asker).await {
+        let task = self.spawn_task(async move {
+            let found = match images.ensure(&image, &base, policy, &pull_context).await {
                 Ok(found) => match engine.prepare(&found.image).await {
                     Ok(()) => Ok(found),
                     // The image is present. A compile error is reported when the container is created.
-                    Err(error) if error.is_of_compiler() => Ok(found),
+                    Err(error) if error.is_compile_error() => Ok(found),
                     Err(error) => Err(error.into()),
                 },
                 Err(error) => Err(error),
             };
             match found {
-                Ok(found) => Answer::Image { instance, found },
-                Err(NoImage { reason, message }) => {
-                    Answer::Fact(Input::ImageFailed { instance, reason: reason.into(), message })
+                Ok(found) => TaskResult::Image { instance, found },
+                Err(ImageUnavailable { reason, message }) => {
+                    TaskResult::Input(Input::ImageFailed { instance, reason: reason.into(), message })
                 }
             }
         });
@@ -47,37 +47,37 @@ impl Driver {
     }
 
     /// Returns the credentials for a pull, and a callback that turns its progress into events.
-    fn asker(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> Asker {
-        let (keys, missing) = self.ground.keys(&local.pod);
-        let (answer, instance, image) = (self.answer.clone(), instance.clone(), image.to_owned());
-        let tell = move |input| drop(answer.send(Answer::Fact(input)));
-        let remark = |instance: &InstanceRef, reason: &'static str, message| Input::Remark {
+    fn pull_context(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> PullContext {
+        let (keys, missing) = self.services.pull_secrets(&local.pod);
+        let (answer, instance, image) = (self.result_sender.clone(), instance.clone(), image.to_owned());
+        let send = move |input| drop(answer.send(TaskResult::Input(input)));
+        let event_input = |instance: &InstanceRef, reason: &'static str, message| Input::Remark {
             instance: instance.clone(),
             reason: reason.into(),
             message,
         };
-        let told = move |news| match news {
-            News::Begun => {
+        let on_event = move |event| match event {
+            PullEvent::Started => {
                 if !missing.is_empty() {
                     // Upstream's message.
                     let names = missing.join(", ");
                     let message = format!(
                         "Unable to retrieve some image pull secrets ({names}); attempting to pull the image may not succeed."
                     );
-                    tell(remark(&instance, "FailedToRetrieveImagePullSecret", message));
+                    send(event_input(&instance, "FailedToRetrieveImagePullSecret", message));
                 }
-                tell(Input::ImagePulling { instance: instance.clone() });
+                send(Input::ImagePulling { instance: instance.clone() });
             }
-            News::InVain(why) => {
+            PullEvent::FailedWithFallback(why) => {
                 let message = format!("Failed to pull image \"{image}\": {why}; using the image on the node");
-                tell(remark(&instance, "Failed", message));
+                send(event_input(&instance, "Failed", message));
             }
         };
-        Asker { keys, told: Box::new(told) }
+        PullContext { keys, on_event: Box::new(on_event) }
     }
 
     /// Cancels the pulls that no container is waiting for.
-    pub(super) fn give_up_pulls(&mut self) {
+    pub(super) fn cancel_unneeded_pulls(&mut self) {
         self.pulls.retain(|instance, task| {
             let is_wanted = self.node.awaits_image(instance);
             if !is_wanted {
@@ -90,8 +90,8 @@ impl Driver {
     /// Runs image garbage collection, keeping the images that this node's pods may need.
     pub(super) fn collect_images(&self) {
         let wanted = self.pods.values().flat_map(LocalPod::image_names).collect();
-        let images = self.ground.images.clone();
-        self.answer_async(async move { Answer::Collected(images.collect_and_tell(wanted).await) });
+        let images = self.services.images.clone();
+        self.spawn_task(async move { TaskResult::Collected(images.collect_and_report(wanted).await) });
     }
 
     pub(super) fn pull_policy(&self, instance: &InstanceRef) -> Option<PullPolicy> {
@@ -102,9 +102,9 @@ impl Driver {
     pub(super) fn start(&mut self, instance: InstanceRef) {
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let target = local.target_of(&instance.container).and_then(|target| {
-            let folder = pod_folder(&self.config.data_dir, &instance.pod).join("targets").join(&*instance.container);
+            let dir = pod_dir(&self.config.data_dir, &instance.pod).join("targets").join(&*instance.container);
             let output = self.logs.output(&instance.pod, &target.name)?;
-            Some(start::Target { container: target.clone(), output, folder })
+            Some(start::Target { container: target.clone(), output, dir })
         });
         let allocated = self.node.allocated(&instance.pod, &instance.container);
         let throttle = allocated.and_then(|resources| self.throttle(&instance.pod, resources));
@@ -112,27 +112,27 @@ impl Driver {
             Ok(start) => start,
             Err(message) => {
                 let (reason, message) = ("CreateContainerConfigError".into(), message.to_owned());
-                return self.fact(Input::StartFailed { instance, reason, message });
+                return self.handle_input(Input::StartFailed { instance, reason, message });
             }
         };
         let log = local.logs.get(&*instance.container).cloned().unwrap_or_default();
-        let (engine, ground) = (self.engine.clone(), self.ground.clone());
+        let (engine, services) = (self.engine.clone(), self.services.clone());
         self.instances.insert(instance.clone(), Slot::Starting { kill: false });
-        self.answer_async(async move {
-            let version = ground.version();
-            let config = husk_engine::task::spawn_blocking(move || start.config(&ground)).await;
+        self.spawn_task(async move {
+            let version = services.version();
+            let config = husk_engine::task::spawn_blocking(move || start.config(&services)).await;
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
                 Ok(Prepared { config, view, user }) => engine.create(config, log).await.map(|container| {
                     if let Some(view) = view {
-                        husk_engine::task::spawn(shown_while(container.clone(), view));
+                        husk_engine::task::spawn(update_view_while_running(container.clone(), view));
                     }
                     (container, user)
                 }),
                 Err(error) => Err(error),
             };
-            Answer::Created { instance, version, result }
+            TaskResult::Created { instance, version, result }
         });
     }
 
@@ -150,7 +150,7 @@ impl Driver {
             }
             _ => Err("the container is not running".to_owned()),
         };
-        self.fact(match changed {
+        self.handle_input(match changed {
             Ok(()) => Input::ResourcesUpdated { instance, revision },
             Err(message) => Input::ResourcesFailed { instance, revision, message },
         });
@@ -158,19 +158,19 @@ impl Driver {
 
     /// Returns the memory throttle for a container with the given allocated resources (RES-10).
     fn throttle(&self, pod: &PodUid, granted: &Resources) -> Option<Throttle> {
-        let allocatable = self.ground.machine.memory_for_pods()?;
+        let allocatable = self.services.machine.memory_for_pods()?;
         self.config.limits.memory_qos.throttle(self.node.spec(pod)?, granted, allocatable)
     }
 
     /// Applies the allocated resources to the pod as a whole. There is no action for this; it follows each status
     /// change.
-    pub(super) fn grant(&self, pod: &PodUid) {
+    pub(super) fn apply_pod_resources(&self, pod: &PodUid) {
         let share = self.pods.get(pod).and_then(|local| local.share.as_ref());
         if let (Some(share), Some(spec)) = (share, self.node.spec(pod)) {
             share.change_cpu(shares::of_pod(spec));
-            share.keep_memory(self.config.limits.memory_qos.reservation(spec));
+            share.reserve_memory(self.config.limits.memory_qos.reservation(spec));
             // Retried at the next status change. Until then the old limit applies.
-            if let Err(error) = share.change_memory_limit(shares::memory_of_pod(spec)) {
+            if let Err(error) = share.change_memory_limit(shares::pod_memory_limit(spec)) {
                 tracing::debug!(%pod, %error, "the pod holds more memory than it was granted");
             }
         }
@@ -186,14 +186,14 @@ impl Driver {
         else {
             // The instance has exited. The core will receive the exit and discard this result.
             let (result, message) = (ProbeOutcome::Failure, "the container is not running".into());
-            return self.fact(Input::ProbeResult { instance, kind, run, result, message });
+            return self.handle_input(Input::ProbeResult { instance, kind, run, result, message });
         };
-        let (running, turns, metrics) = (running.clone(), self.turns.clone(), self.metrics.clone());
-        self.answer_while_running(running.clone(), async move {
+        let (running, limiter, metrics) = (running.clone(), self.probe_limiter.clone(), self.metrics.clone());
+        self.spawn_while_running(running.clone(), async move {
             let target = Target { container: &container, running: &running, ip };
-            let ((result, message), took) = turns.take(probes::run(&probe, target, timeout)).await;
+            let ((result, message), took) = limiter.run(probes::run(&probe, target, timeout)).await;
             metrics.probed(&instance, kind, result, took);
-            Answer::Fact(Input::ProbeResult { instance, kind, run, result, message })
+            TaskResult::Input(Input::ProbeResult { instance, kind, run, result, message })
         });
     }
 
@@ -206,13 +206,13 @@ impl Driver {
         let (Some((handler, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
         else {
             let result = Err("the container is not running".into());
-            return self.fact(Input::HookDone { instance, hook, result });
+            return self.handle_input(Input::HookDone { instance, hook, result });
         };
         let (running, key) = (running.clone(), (instance.clone(), hook));
-        let task = self.answer_while_running(running.clone(), async move {
+        let task = self.spawn_while_running(running.clone(), async move {
             running.started().await;
             let target = Target { container: &container, running: &running, ip };
-            Answer::Hook { instance, hook, result: hooks::run(&handler, target).await }
+            TaskResult::Hook { instance, hook, result: hooks::run(&handler, target).await }
         });
         self.hooks.insert(key, task);
     }
@@ -221,12 +221,12 @@ impl Driver {
     ///
     /// A failure that the exit causes must not reach the core before the exit does. The core would stop the container for that
     /// failure, and under `OnFailure` it would restart a container that has succeeded.
-    fn answer_while_running(
+    fn spawn_while_running(
         &self,
         container: Container,
-        work: impl Future<Output = Answer> + Send + 'static,
+        work: impl Future<Output = TaskResult> + Send + 'static,
     ) -> AbortHandle {
-        let sender = self.answer.clone();
+        let sender = self.result_sender.clone();
         let task = husk_engine::task::spawn(async move {
             tokio::select! {
                 _ = container.wait() => {}
@@ -242,9 +242,9 @@ impl Driver {
 }
 
 /// Keeps an ephemeral container's view of its target up to date while the container runs.
-async fn shown_while(container: Container, view: TargetView) {
+async fn update_view_while_running(container: Container, view: TargetView) {
     tokio::select! {
         _ = container.wait() => {}
-        () = view.keep() => {}
+        () = view.keep_updated() => {}
     }
 }

@@ -8,7 +8,7 @@ use husk_core::Input;
 use husk_core::io::PodUid;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::{Answer, Driver};
+use super::{TaskResult, Driver};
 use crate::pod::sandbox::Sandbox;
 use crate::volumes::DiskNumber;
 
@@ -17,28 +17,28 @@ const PERIOD: Duration = Duration::from_secs(5);
 
 /// The shared state of the disk checks.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disks(Arc<Mutex<Seen>>);
+pub(super) struct Disks(Arc<Mutex<CheckState>>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct CheckState {
     /// Disks with a check in progress. A check can hang with its disk, without blocking the checks of other disks.
     busy: HashSet<DiskNumber>,
     /// For each disk, the pods whose volumes failed its last check.
     suspects: HashMap<DiskNumber, HashSet<PodUid>>,
     /// Pods whose failure has been reported.
-    told: HashSet<PodUid>,
+    reported: HashSet<PodUid>,
 }
 
 /// Returns the timer for the disk checks.
-pub(super) fn looks() -> Interval {
-    let mut looks = tokio::time::interval(PERIOD);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    looks
+pub(super) fn timer() -> Interval {
+    let mut timer = tokio::time::interval(PERIOD);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    timer
 }
 
 impl Driver {
     /// Checks the disks of all pods, each in its own background thread, so that a hung disk blocks nothing else.
-    pub(super) fn look_at_disks(&self) {
+    pub(super) fn check_disks(&self) {
         let mut by_disk: BTreeMap<DiskNumber, Vec<(PodUid, Weak<Sandbox>)>> = BTreeMap::new();
         for (uid, local) in &self.pods {
             let Some(sandbox) = &local.sandbox else { continue };
@@ -46,18 +46,18 @@ impl Driver {
                 by_disk.entry(disk).or_default().push((uid.clone(), Arc::downgrade(sandbox)));
             }
         }
-        self.disks.keep(|disk| by_disk.contains_key(&disk), |pod| self.pods.contains_key(pod));
+        self.disks.retain(|disk| by_disk.contains_key(&disk), |pod| self.pods.contains_key(pod));
         for (disk, pods) in by_disk {
             if !self.disks.begin(disk) {
                 continue;
             }
-            let (disks, answer) = (self.disks.clone(), self.answer.clone());
+            let (disks, sender) = (self.disks.clone(), self.result_sender.clone());
             husk_engine::task::detach(move || {
                 let failing =
                     |(pod, sandbox): (PodUid, Weak<Sandbox>)| Some((pod, sandbox.upgrade()?.volumes.failed_on(disk)?));
                 for (pod, message) in disks.end(disk, pods.into_iter().filter_map(failing).collect()) {
                     // If the driver is gone, so are its pods.
-                    let _ = answer.send(Answer::Fact(Input::LimitExceeded { pod, message }));
+                    let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
                 }
             });
         }
@@ -66,28 +66,28 @@ impl Driver {
 
 impl Disks {
     /// Drops the state of disks and pods that no longer exist.
-    fn keep(&self, is_disk: impl Fn(DiskNumber) -> bool, is_pod: impl Fn(&PodUid) -> bool) {
-        let mut seen = self.seen();
-        seen.suspects.retain(|disk, _| is_disk(*disk));
-        seen.told.retain(is_pod);
+    fn retain(&self, is_disk: impl Fn(DiskNumber) -> bool, is_pod: impl Fn(&PodUid) -> bool) {
+        let mut state = self.state();
+        state.suspects.retain(|disk, _| is_disk(*disk));
+        state.reported.retain(is_pod);
     }
 
     /// Starts a check of a disk. Returns `false` if one is already in progress.
     fn begin(&self, disk: DiskNumber) -> bool {
-        self.seen().busy.insert(disk)
+        self.state().busy.insert(disk)
     }
 
     /// Finishes a check and returns the pods that failed two checks in a row, each only once. Briefly unplugging a USB
     /// drive is therefore not a failure.
     fn end(&self, disk: DiskNumber, failing: Vec<(PodUid, String)>) -> Vec<(PodUid, String)> {
-        let mut seen = self.seen();
-        seen.busy.remove(&disk);
+        let mut state = self.state();
+        state.busy.remove(&disk);
         let now = failing.iter().map(|(pod, _)| pod.clone()).collect();
-        let before = seen.suspects.insert(disk, now).unwrap_or_default();
-        failing.into_iter().filter(|(pod, _)| before.contains(pod) && seen.told.insert(pod.clone())).collect()
+        let before = state.suspects.insert(disk, now).unwrap_or_default();
+        failing.into_iter().filter(|(pod, _)| before.contains(pod) && state.reported.insert(pod.clone())).collect()
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn state(&self) -> MutexGuard<'_, CheckState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -96,35 +96,35 @@ impl Disks {
 mod tests {
     use super::*;
 
-    const STICK: DiskNumber = DiskNumber(1);
+    const USB_DRIVE: DiskNumber = DiskNumber(1);
     const OTHER: DiskNumber = DiskNumber(2);
 
-    fn look(disks: &Disks, disk: DiskNumber, failing: &[&str]) -> Option<Vec<(PodUid, String)>> {
+    fn check(disks: &Disks, disk: DiskNumber, failing: &[&str]) -> Option<Vec<(PodUid, String)>> {
         let failing = failing.iter().map(|pod| (PodUid::from(*pod), "gone".to_owned())).collect();
         disks.begin(disk).then(|| disks.end(disk, failing))
     }
 
     #[test]
     fn two_consecutive_failures_are_reported_once() {
-        let (disks, told) = (Disks::default(), vec![(PodUid::from("a"), "gone".to_owned())]);
-        assert_eq!(look(&disks, STICK, &["a"]), Some(vec![]));
-        assert_eq!(look(&disks, OTHER, &[]), Some(vec![]), "disks are independent");
-        assert_eq!(look(&disks, STICK, &["a", "b"]), Some(told.clone()));
-        assert_eq!(look(&disks, STICK, &["a"]), Some(vec![]));
-        assert_eq!(look(&disks, STICK, &["a", "b"]), Some(vec![]), "b passed a check in between");
+        let (disks, reported) = (Disks::default(), vec![(PodUid::from("a"), "gone".to_owned())]);
+        assert_eq!(check(&disks, USB_DRIVE, &["a"]), Some(vec![]));
+        assert_eq!(check(&disks, OTHER, &[]), Some(vec![]), "disks are independent");
+        assert_eq!(check(&disks, USB_DRIVE, &["a", "b"]), Some(reported.clone()));
+        assert_eq!(check(&disks, USB_DRIVE, &["a"]), Some(vec![]));
+        assert_eq!(check(&disks, USB_DRIVE, &["a", "b"]), Some(vec![]), "b passed a check in between");
         // A later pod with the same UID is reported again.
-        disks.keep(|_| true, |_| false);
-        assert_eq!(look(&disks, STICK, &["a"]), Some(told));
+        disks.retain(|_| true, |_| false);
+        assert_eq!(check(&disks, USB_DRIVE, &["a"]), Some(reported));
     }
 
     #[test]
     fn hung_disk_does_not_block_other_checks() {
         let disks = Disks::default();
-        assert!(disks.begin(STICK));
-        assert_eq!(look(&disks, OTHER, &["a"]), Some(vec![]));
-        assert_eq!(look(&disks, OTHER, &["a"]).map(|told| told.len()), Some(1));
-        assert_eq!(look(&disks, STICK, &["b"]), None, "a check is already in progress");
-        assert_eq!(disks.end(STICK, Vec::new()), []);
-        assert_eq!(look(&disks, STICK, &[]), Some(vec![]));
+        assert!(disks.begin(USB_DRIVE));
+        assert_eq!(check(&disks, OTHER, &["a"]), Some(vec![]));
+        assert_eq!(check(&disks, OTHER, &["a"]).map(|reported| reported.len()), Some(1));
+        assert_eq!(check(&disks, USB_DRIVE, &["b"]), None, "a check is already in progress");
+        assert_eq!(disks.end(USB_DRIVE, Vec::new()), []);
+        assert_eq!(check(&disks, USB_DRIVE, &[]), Some(vec![]));
     }
 }

@@ -7,8 +7,8 @@ use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::Container;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::{Answer, Driver, Slot};
-use crate::stats::measures::{ContainerUse, PERIOD, PodUse};
+use super::{TaskResult, Driver, Slot};
+use crate::stats::usage::{ContainerUsage, PERIOD, PodResourceUsage};
 
 /// Returns the timer for sampling.
 pub(super) fn measurements() -> Interval {
@@ -29,14 +29,14 @@ impl Driver {
     /// Samples the current resource usage of all pods.
     pub(super) fn measure(&self) {
         let with_address = self.pods.iter().filter_map(|(uid, local)| Some((uid, local, local.share.as_ref()?)));
-        let mut pods: HashMap<PodUid, PodUse> = with_address
+        let mut pods: HashMap<PodUid, PodResourceUsage> = with_address
             .map(|(uid, local, share)| {
-                (uid.clone(), PodUse { pod: local.pod.clone(), cpu: share.cpu(), containers: Vec::new() })
+                (uid.clone(), PodResourceUsage { pod: local.pod.clone(), cpu: share.cpu(), containers: Vec::new() })
             })
             .collect();
         for (instance, container) in self.running() {
             let Some(pod) = pods.get_mut(&instance.pod) else { continue };
-            pod.containers.push(ContainerUse {
+            pod.containers.push(ContainerUsage {
                 name: instance.container.to_string(),
                 cpu: container.cpu(),
                 memory: container.memory(),
@@ -48,12 +48,12 @@ impl Driver {
                     "Container writes more than {} bytes a second to its log and is being throttled (husk.containerLogRate)",
                     self.config.limits.log.rate
                 );
-                let remark = Input::Remark { instance: instance.clone(), reason: "LogThrottled".into(), message };
-                let _ = self.answer.send(Answer::Fact(remark));
+                let event = Input::Remark { instance: instance.clone(), reason: "LogThrottled".into(), message };
+                let _ = self.result_sender.send(TaskResult::Input(event));
             }
         }
         pods.values_mut().for_each(|pod| pod.containers.sort_unstable_by(|one, other| one.name.cmp(&other.name)));
-        self.measures.take(self.now(), pods);
-        self.bound_memory();
+        self.measures.record(self.now(), pods);
+        self.update_memory_limit();
     }
 }

@@ -6,9 +6,9 @@ use husk_core::io::PodUid;
 use husk_core::record::{Interruption, PodRecord};
 
 use super::Driver;
-use crate::checkpoint::{Continuation, Restored};
+use crate::checkpoint::{RestoredState, Restored};
 use crate::pod::LocalPod;
-use crate::updates::Notice;
+use crate::updates::NodeUpdate;
 
 /// A record that is restored when its pod is applied.
 pub(super) struct DeferredRecord {
@@ -18,9 +18,9 @@ pub(super) struct DeferredRecord {
 
 impl Driver {
     /// Takes over the pods of the previous run.
-    pub(crate) fn go_on(&mut self, before: Continuation) {
-        let Continuation { after, pods, deferred, keeper, .. } = before;
-        self.keeper = Some(keeper);
+    pub(crate) fn restore(&mut self, state: RestoredState) {
+        let RestoredState { after, pods, deferred, keeper: checkpointer, .. } = state;
+        self.checkpointer = Some(checkpointer);
         self.deferred =
             deferred.into_iter().map(|record| (record.uid().clone(), DeferredRecord { record, after })).collect();
         if !pods.is_empty() {
@@ -28,19 +28,19 @@ impl Driver {
         }
         for Restored { record, pod, deletion, base } in pods {
             let uid = record.uid().clone();
-            let logs = self.logs.of(&uid, &pod);
+            let logs = self.logs.for_pod(&uid, &pod);
             let local = LocalPod::new(pod, base, &self.config.node_name, logs);
-            self.ground.images.reserve(&uid, local.image_names().collect());
-            self.metrics.take(&local.pod, self.ground.users.gives_range(&local.pod));
+            self.services.images.reserve(&uid, local.image_names().collect());
+            self.metrics.add_pod(&local.pod, self.services.users.assigns_range(&local.pod));
             let (meta, spec) = (core_meta(&local.pod), Box::new(core_spec(&local.pod)));
             let ends = record.is_ending() || deletion.is_some();
             self.pods.insert(uid.clone(), local);
-            self.fact(Input::Restored { record: Box::new(record), after });
+            self.handle_input(Input::Restored { record: Box::new(record), after });
             // The object may be newer than the record. The core gets it before anything is started.
             if !ends && self.node.status(&uid).is_some() {
-                self.fact(Input::Applied { meta, spec });
+                self.handle_input(Input::Applied { meta, spec });
             }
-            deletion.into_iter().for_each(|deletion| self.fact(deletion));
+            deletion.into_iter().for_each(|deletion| self.handle_input(deletion));
             self.reserve_previous_address(&uid);
         }
     }
@@ -48,11 +48,11 @@ impl Driver {
     /// Restores a newly applied pod from its deferred record, if it has one.
     pub(super) fn restore_deferred(&mut self, uid: &PodUid) {
         let Some(DeferredRecord { record, after }) = self.deferred.remove(uid) else { return };
-        self.fact(Input::Restored { record: Box::new(record), after });
+        self.handle_input(Input::Restored { record: Box::new(record), after });
         self.reserve_previous_address(uid);
         // The core reports only changes, and a terminal pod has none.
         if let Some(status) = self.status_of(uid.clone()) {
-            self.tell(status);
+            self.notify(status);
         }
     }
 
@@ -60,7 +60,7 @@ impl Driver {
     pub(super) fn forget_unclaimed(&mut self) {
         let unclaimed: Vec<_> = self.deferred.extract_if(|_, deferred| deferred.record.meta().is_static).collect();
         for (pod, _) in unclaimed {
-            self.tell(Notice::Forgotten { at: self.now(), pod });
+            self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
         }
     }
 
@@ -70,7 +70,7 @@ impl Driver {
         let status = self.node.status(uid).filter(|_| is_active);
         let ip = status.and_then(|status| status.pod_ips.first()?.parse().ok());
         if let (Some(ip), Some(local)) = (ip, self.pods.get_mut(uid)) {
-            local.reserved = self.addresses.take_this(ip).ok();
+            local.reserved = self.addresses.claim_address(ip).ok();
         }
     }
 }

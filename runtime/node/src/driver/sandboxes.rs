@@ -7,61 +7,61 @@ use husk_core::io::PodUid;
 use husk_core::quantity::Quantity;
 use husk_core::resources::pod_limits;
 use husk_core::spec::ResourceList;
-use husk_images::Asker;
+use husk_images::PullContext;
 use tokio::sync::Notify;
 
-use super::{Answer, Driver};
-use crate::pod::directory::{pod_folder, remove};
+use super::{TaskResult, Driver};
+use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::Sandbox;
-use crate::pod::upkeep::{self, Kept, Updating};
+use crate::pod::upkeep::{self, RefreshTarget, Updating};
 use crate::pod::{LocalPod, Work};
 use crate::shares;
-use crate::volumes::{Limits, Mounted};
+use crate::volumes::{Limits, MountedImages};
 
 impl Driver {
     pub(super) fn set_up(&mut self, pod: PodUid, attempt: u32) {
         let Some(local) = self.pods.get_mut(&pod) else { return };
-        let unwanted = Arc::new(Notify::new());
-        local.work = Work::SettingUp { then_tear_down: None, unwanted: unwanted.clone() };
+        let cancelled = Arc::new(Notify::new());
+        local.work = Work::SettingUp { then_tear_down: None, cancelled: cancelled.clone() };
         let (object, base) = (local.pod.clone(), local.base.clone());
         let (addresses, reserved) = (self.addresses.clone(), local.reserved.take());
-        let (folder, ground) = (pod_folder(&self.config.data_dir, &pod), self.ground.clone());
-        self.answer_async(async move {
-            let version = ground.version();
-            let asker = Asker::with(ground.keys(&object).0);
+        let (folder, services) = (pod_dir(&self.config.data_dir, &pod), self.services.clone());
+        self.spawn_task(async move {
+            let version = services.version();
+            let pull_context = PullContext::with(services.pull_secrets(&object).0);
             let images = async {
                 match &object.spec {
-                    Some(spec) => Mounted::find(spec, &base, &ground.images, &asker).await,
-                    None => Mounted::default(),
+                    Some(spec) => MountedImages::find(spec, &base, &services.images, &pull_context).await,
+                    None => MountedImages::default(),
                 }
             };
             let images = tokio::select! {
                 images = images => images,
                 // The pod is being torn down, so its image volumes are not needed.
-                () = unwanted.notified() => Mounted::default(),
+                () = cancelled.notified() => MountedImages::default(),
             };
             let make = move || {
-                let address = || reserved.map_or_else(|| addresses.take(), Ok);
-                Sandbox::make(&object, images, &ground, address, &folder)
+                let address = || reserved.map_or_else(|| addresses.allocate(), Ok);
+                Sandbox::create(&object, images, &services, address, &folder)
             };
             let result = husk_engine::task::spawn_blocking(make).await;
             let result = result.unwrap_or_else(|error| Err(("FailedCreatePodSandBox", error.to_string())));
-            Answer::SetUp { pod, attempt, version, result }
+            TaskResult::SetUp { pod, attempt, version, result }
         });
     }
 
     pub(super) fn tear_down(&mut self, pod: PodUid, attempt: u32) {
         let Some(local) = self.pods.get_mut(&pod) else { return };
-        if let Work::SettingUp { then_tear_down, unwanted } = &mut local.work {
+        if let Work::SettingUp { then_tear_down, cancelled } = &mut local.work {
             *then_tear_down = Some(attempt);
-            unwanted.notify_one();
+            cancelled.notify_one();
             return;
         }
         local.work = Work::TearingDown;
         let sandbox = local.sandbox.take();
         local.share = None;
-        let (folder, memory) = (pod_folder(&self.config.data_dir, &pod), self.ground.memory.clone());
-        self.answer_blocking(move || {
+        let (folder, memory) = (pod_dir(&self.config.data_dir, &pod), self.services.memory.clone());
+        self.spawn_blocking_task(move || {
             if let Some(sandbox) = &sandbox {
                 sandbox.volumes.close();
             }
@@ -69,11 +69,11 @@ impl Driver {
             remove(&folder);
             // Release the address only after everything else of the pod is gone.
             drop(sandbox);
-            Answer::Fact(Input::TornDown { pod, attempt })
+            TaskResult::Input(Input::TornDown { pod, attempt })
         });
     }
 
-    pub(super) fn was_set_up(
+    pub(super) fn handle_setup_result(
         &mut self,
         pod: PodUid,
         attempt: u32,
@@ -83,14 +83,14 @@ impl Driver {
         // The pod is forgotten only after its teardown, which waits for this setup.
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let work = std::mem::take(&mut local.work);
-        local.wants = result.is_err();
+        local.retry_on_reference_change = result.is_err();
         let input = match result {
             Ok(sandbox) => {
                 let ips = vec![sandbox.address.ip().to_string()];
                 local.set_up(sandbox);
                 local.share = self.node.spec(&pod).map(|spec| {
-                    let share = self.engine.pod(shares::of_pod(spec), shares::memory_of_pod(spec));
-                    share.keep_memory(self.config.limits.memory_qos.reservation(spec));
+                    let share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
+                    share.reserve_memory(self.config.limits.memory_qos.reservation(spec));
                     share
                 });
                 Input::SandboxReady { pod: pod.clone(), attempt, ips }
@@ -101,10 +101,10 @@ impl Driver {
         };
         match work {
             Work::SettingUp { then_tear_down: Some(attempt), .. } => return self.tear_down(pod, attempt),
-            _ => self.fact(input),
+            _ => self.handle_input(input),
         }
         self.watch_limits(&pod);
-        if version != self.ground.version() {
+        if version != self.services.version() {
             self.references_changed();
         }
     }
@@ -115,15 +115,15 @@ impl Driver {
         let Some(sandbox) = &local.sandbox else { return };
         let spec = local.pod.spec.as_ref();
         // Use separate tasks, because memory fills quickly and counting many files on disk is slow.
-        for limits in [Limits::on_disk(spec), Limits::in_memory(spec, self.memory_of(pod).as_ref())] {
+        for limits in [Limits::on_disk(spec), Limits::in_memory(spec, self.max_memory(pod).as_ref())] {
             if limits.is_empty() {
                 continue;
             }
-            let (overflow, answer, pod) =
-                (upkeep::overflow(limits, Arc::downgrade(sandbox)), self.answer.clone(), pod.clone());
+            let (overflow, sender, pod) =
+                (upkeep::overflow(limits, Arc::downgrade(sandbox)), self.result_sender.clone(), pod.clone());
             husk_engine::task::spawn(async move {
                 if let Some(message) = overflow.await {
-                    let _ = answer.send(Answer::Fact(Input::LimitExceeded { pod, message }));
+                    let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
                 }
             });
         }
@@ -131,23 +131,23 @@ impl Driver {
 
     /// Returns the most memory that a pod may use: its limit, if the pod or all its containers have one, capped at the
     /// node's allocatable memory.
-    fn memory_of(&self, pod: &PodUid) -> Option<Quantity> {
+    fn max_memory(&self, pod: &PodUid) -> Option<Quantity> {
         let memory = |list: &ResourceList| list.get("memory").cloned().filter(|amount| *amount > Quantity::ZERO);
         let limit = self.node.spec(pod).and_then(|spec| {
             let is_limited = spec.resources.as_ref().is_some_and(|own| memory(&own.limits).is_some())
                 || spec.all_containers().all(|(_, container)| memory(&container.resources.limits).is_some());
             memory(&pod_limits(spec)).filter(|_| is_limited)
         });
-        limit.into_iter().chain(memory(&self.ground.machine.allocatable())).min()
+        limit.into_iter().chain(memory(&self.services.machine.allocatable())).min()
     }
 
     /// Handles a change of ConfigMaps, Secrets or Services: updates the volumes and retries the pods that may be
     /// waiting for one.
     pub(super) fn references_changed(&mut self) {
         let waiting: Vec<PodUid> =
-            self.pods.iter().filter(|(_, local)| local.wants).map(|(pod, _)| pod.clone()).collect();
+            self.pods.iter().filter(|(_, local)| local.retry_on_reference_change).map(|(pod, _)| pod.clone()).collect();
         for pod in waiting {
-            self.fact(Input::TryAgain { pod });
+            self.handle_input(Input::TryAgain { pod });
         }
         self.update_volumes();
     }
@@ -157,15 +157,15 @@ impl Driver {
             self.updating = Updating::AndAgain;
             return;
         }
-        let pods: Vec<Kept> = self.pods.values().filter_map(LocalPod::kept).collect();
+        let pods: Vec<RefreshTarget> = self.pods.values().filter_map(LocalPod::refresh_target).collect();
         if pods.is_empty() {
             return;
         }
         self.updating = Updating::Once;
-        let ground = self.ground.clone();
-        self.answer_blocking(move || {
-            upkeep::update(&ground, &pods);
-            Answer::Updated
+        let services = self.services.clone();
+        self.spawn_blocking_task(move || {
+            upkeep::update(&services, &pods);
+            TaskResult::Updated
         });
     }
 }

@@ -6,7 +6,7 @@ use husk_core::io::PodUid;
 use husk_core::spec::{ContainerSpec, ProbeKind};
 
 use super::Driver;
-use crate::updates::Notice;
+use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
 use crate::updates::view::{self, ContainerView};
 
@@ -26,9 +26,9 @@ impl Driver {
     }
 
     /// Returns a status update with a pod's current state.
-    pub(super) fn status_of(&self, pod: PodUid) -> Option<Notice> {
+    pub(super) fn status_of(&self, pod: PodUid) -> Option<NodeUpdate> {
         let (status, views) = (Arc::new(self.node.status(&pod)?.clone()), self.views(&pod));
-        Some(Notice::Status { at: self.now(), status, deletion: self.node.deletion(&pod), views, pod })
+        Some(NodeUpdate::Status { at: self.now(), status, deletion: self.node.deletion(&pod), views, pod })
     }
 
     fn views(&self, pod: &PodUid) -> Arc<[ContainerView]> {
@@ -42,7 +42,7 @@ impl Driver {
         // For a container that a previous run of the agent started, derive the user from the manifest.
         let user = local.and_then(|(local, container)| {
             let started = local.users.get(name).cloned();
-            started.or_else(|| self.ground.users.of_manifest(&local.pod, container))
+            started.or_else(|| self.services.users.user_from_manifest(&local.pod, container))
         });
         let kinds = ProbeKind::ALL.into_iter().filter(|kind| container.probe(*kind).is_some());
         ContainerView {

@@ -9,7 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// Node time when this clock was created.
-    begins: Instant,
+    start: Instant,
     /// `CLOCK_BOOTTIME` when this clock was created.
     uptime: Duration,
 }
@@ -17,12 +17,12 @@ pub struct Clock {
 impl Clock {
     /// Creates a clock whose current time is `now`.
     pub fn starting_at(now: Instant) -> Self {
-        Self { begins: now, uptime: uptime() }
+        Self { start: now, uptime: uptime() }
     }
 
     /// Returns the current node time.
     pub fn now(&self) -> Instant {
-        self.begins + uptime().saturating_sub(self.uptime)
+        self.start + uptime().saturating_sub(self.uptime)
     }
 
     /// Returns the time remaining until `at`, or zero if it has passed.

@@ -5,7 +5,7 @@ mod cgroup;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
-use husk_core::eviction::{EvictionConfig, Left, Look, Signal};
+use husk_core::eviction::{EvictionConfig, Observation, Observations, Signal};
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
 
@@ -35,7 +35,7 @@ impl ThisMachine {
     pub(crate) fn new(data_dir: &Path, reserved: ResourceList, evictions: EvictionConfig) -> Self {
         let known = RwLock::new(Known { reserved, evictions, allocatable: Arc::default() });
         let machine = Self(Arc::new(Inner { data_dir: data_dir.to_owned(), known }));
-        machine.look();
+        machine.refresh();
         machine
     }
 
@@ -45,15 +45,15 @@ impl ThisMachine {
             let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
             (known.reserved, known.evictions) = (reserved, evictions);
         }
-        self.look();
+        self.refresh();
     }
 
     /// Measures and returns the capacity, and updates the allocatable resources. Disks can grow and memory can be
     /// hot-plugged.
-    pub fn look(&self) -> ResourceList {
+    pub fn refresh(&self) -> ResourceList {
         let capacity = capacity(&self.0.data_dir);
         let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
-        let left = without(&capacity, &to_be_left(&known.evictions, &capacity));
+        let left = without(&capacity, &eviction_reserve(&known.evictions, &capacity));
         known.allocatable = Arc::new(without(&left, &known.reserved));
         capacity
     }
@@ -93,55 +93,55 @@ fn without(capacity: &ResourceList, reserved: &ResourceList) -> ResourceList {
 }
 
 /// Returns the part of the capacity that the eviction thresholds keep free.
-fn to_be_left(evictions: &EvictionConfig, capacity: &ResourceList) -> ResourceList {
-    let of = |(name, signal): (&str, Signal)| {
+fn eviction_reserve(evictions: &EvictionConfig, capacity: &ResourceList) -> ResourceList {
+    let amount_of = |(name, signal): (&str, Signal)| {
         let all = u64::try_from(capacity.get(name)?.value()).ok()?;
         let left = i64::try_from(evictions.reserved(signal, all)).ok()?;
         Some((name.to_owned(), Quantity::new(left, Notation::Binary)))
     };
     [("memory", Signal::MemoryAvailable), ("ephemeral-storage", Signal::NodefsAvailable)]
         .into_iter()
-        .filter_map(of)
+        .filter_map(amount_of)
         .collect()
 }
 
 /// Returns the available and total memory of the machine or of the agent's cgroup, whichever is less.
-pub fn memory() -> Option<Left> {
-    static GROUPS: LazyLock<ControlGroups> = LazyLock::new(ControlGroups::of_this_process);
+pub fn memory() -> Option<Observation> {
+    static GROUPS: LazyLock<ControlGroups> = LazyLock::new(ControlGroups::for_this_process);
     let machine = available(&std::fs::read_to_string("/proc/meminfo").ok()?)?;
     Some(GROUPS.left().map_or(machine, |group| tighter(machine, group)))
 }
 
 /// Returns the lower of two limits on the same resource.
-fn tighter(one: Left, other: Left) -> Left {
-    Left { available: one.available.min(other.available), capacity: one.capacity.min(other.capacity) }
+fn tighter(one: Observation, other: Observation) -> Observation {
+    Observation { available: one.available.min(other.available), capacity: one.capacity.min(other.capacity) }
 }
 
 /// Parses the machine's available and total memory from `/proc/meminfo`.
-fn available(meminfo: &str) -> Option<Left> {
-    let of = |name: &str| {
+fn available(meminfo: &str) -> Option<Observation> {
+    let amount_of = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
     };
-    Some(Left { available: of("MemAvailable:")?, capacity: of("MemTotal:")? })
+    Some(Observation { available: amount_of("MemAvailable:")?, capacity: amount_of("MemTotal:")? })
 }
 
 /// Returns the current observation of the memory eviction signal.
-pub(crate) fn look_at_memory() -> Look {
+pub(crate) fn observe_memory() -> Observations {
     [(Signal::MemoryAvailable, memory())].into()
 }
 
 /// Returns the current observations of the disk eviction signals. Volumes, root directories and images share the
 /// directory's disk, so it is both nodefs and imagefs. Blocks if the disk is slow.
-pub fn look_at_disk(folder: &Path) -> Look {
-    let about = rustix::fs::statvfs(folder).ok();
-    let bytes = about.as_ref().map(|about| {
-        let of = |blocks: u64| blocks.saturating_mul(about.f_frsize);
-        Left { available: of(about.f_bavail), capacity: of(about.f_blocks) }
+pub fn observe_disk(dir: &Path) -> Observations {
+    let stats = rustix::fs::statvfs(dir).ok();
+    let bytes = stats.as_ref().map(|stats| {
+        let amount_of = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        Observation { available: amount_of(stats.f_bavail), capacity: amount_of(stats.f_blocks) }
     });
     // File systems that allocate inodes dynamically report 0.
-    let files = about.filter(|about| about.f_files > 0);
-    let files = files.map(|about| Left { available: about.f_favail, capacity: about.f_files });
+    let files = stats.filter(|stats| stats.f_files > 0);
+    let files = files.map(|stats| Observation { available: stats.f_favail, capacity: stats.f_files });
     [
         (Signal::NodefsAvailable, bytes),
         (Signal::ImagefsAvailable, bytes),
@@ -152,9 +152,9 @@ pub fn look_at_disk(folder: &Path) -> Look {
 }
 
 /// Returns the size in bytes of the disk that holds a directory.
-fn disk(folder: &Path) -> Option<i64> {
-    let about = rustix::fs::statvfs(folder).ok()?;
-    i64::try_from(about.f_blocks.checked_mul(about.f_frsize)?).ok()
+fn disk(dir: &Path) -> Option<i64> {
+    let stats = rustix::fs::statvfs(dir).ok()?;
+    i64::try_from(stats.f_blocks.checked_mul(stats.f_frsize)?).ok()
 }
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn parses_proc_meminfo() {
-        let left = Left { available: 4096, capacity: 9216 };
+        let left = Observation { available: 4096, capacity: 9216 };
         assert_eq!(available("MemTotal: 9 kB\nMemFree: 1 kB\nMemAvailable:   4 kB\n"), Some(left));
         assert_eq!(available("MemTotal: 9 kB\n"), None);
     }
@@ -183,19 +183,19 @@ mod tests {
     // spec: RES-09
     #[test]
     fn observes_available_memory_and_disk() {
-        let looks = look_at_memory().into_iter().chain(look_at_disk(Path::new("/")));
-        let looks: BTreeMap<_, _> = looks.filter_map(|(signal, left)| Some((signal, left?))).collect();
-        assert!(looks[&Signal::MemoryAvailable].available > 0);
-        assert!(looks.values().all(|left| left.available <= left.capacity), "{looks:?}");
-        assert_eq!(looks[&Signal::NodefsAvailable], looks[&Signal::ImagefsAvailable]);
-        assert!(look_at_disk(Path::new("/nowhere")).values().all(Option::is_none));
+        let observations = observe_memory().into_iter().chain(observe_disk(Path::new("/")));
+        let observations: BTreeMap<_, _> = observations.filter_map(|(signal, left)| Some((signal, left?))).collect();
+        assert!(observations[&Signal::MemoryAvailable].available > 0);
+        assert!(observations.values().all(|left| left.available <= left.capacity), "{observations:?}");
+        assert_eq!(observations[&Signal::NodefsAvailable], observations[&Signal::ImagefsAvailable]);
+        assert!(observe_disk(Path::new("/nowhere")).values().all(Option::is_none));
     }
 
     // spec: RES-09
     #[test]
     fn eviction_thresholds_are_not_allocatable() {
         let machine = ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default());
-        let capacity = machine.look();
+        let capacity = machine.refresh();
         let left = |name: &str| capacity[name].checked_sub(&machine.allocatable()[name]).expect("less").value();
         let all = u64::try_from(capacity["memory"].value()).expect("positive");
         let expected = EvictionConfig::default().reserved(Signal::MemoryAvailable, all);

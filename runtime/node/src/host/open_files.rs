@@ -3,14 +3,14 @@
 use rustix::process::{Resource, getrlimit};
 
 /// File descriptors for the store, the API and its clients.
-const OF_ITS_OWN: u64 = 256;
+const AGENT_FILES: u64 = 256;
 /// File descriptors per pod: for its address, its images, its containers' open files, and the threads that act as its
 /// users.
-const OF_A_POD: u64 = 12;
+const FILES_PER_POD: u64 = 12;
 
 /// Logs a warning if the hard limit may be too low for `max_pods`.
 pub fn check_open_files(max_pods: u32) {
-    let wanted = OF_ITS_OWN + OF_A_POD * u64::from(max_pods);
+    let wanted = AGENT_FILES + FILES_PER_POD * u64::from(max_pods);
     // `None` means unlimited.
     let limit = getrlimit(Resource::Nofile).maximum;
     if let Some(limit) = limit.filter(|limit| *limit < wanted) {

@@ -43,21 +43,21 @@ impl Address {
 
 impl Addresses {
     /// Returns the allocator for the current user. Other users may share its range.
-    pub(crate) fn of_this_user() -> io::Result<Self> {
+    pub(crate) fn for_current_user() -> io::Result<Self> {
         let uid = fs::metadata("/proc/self")?.uid();
-        let place = u8::try_from(uid % u32::from(NETS)).unwrap_or_default();
+        let offset = u8::try_from(uid % u32::from(NETS)).unwrap_or_default();
         // Agents start at different offsets, so that one does not grab the addresses that another releases while it
         // restarts.
         let first = std::process::id().wrapping_mul(0x9E37_79B1) % ADDRESSES;
-        Ok(Self { net: FIRST_NET + place, first })
+        Ok(Self { net: FIRST_NET + offset, first })
     }
 
     /// Claims the first free address from the start offset.
-    pub(crate) fn take(&self) -> io::Result<Address> {
+    pub(crate) fn allocate(&self) -> io::Result<Address> {
         for n in 0..ADDRESSES {
             let host = 1 + (self.first + n) % ADDRESSES;
             let [_, _, third, fourth] = host.to_be_bytes();
-            match self.take_this(Ipv4Addr::new(127, self.net, third, fourth)) {
+            match self.claim_address(Ipv4Addr::new(127, self.net, third, fourth)) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 taken => return taken,
             }
@@ -66,12 +66,12 @@ impl Addresses {
     }
 
     /// Claims a specific address that a pod had before.
-    pub(crate) fn take_this(&self, ip: Ipv4Addr) -> io::Result<Address> {
+    pub(crate) fn claim_address(&self, ip: Ipv4Addr) -> io::Result<Address> {
         if ip.octets()[..2] != [127, self.net] {
             return Err(io::Error::other(format!("{ip} is not in this user's pod address range")));
         }
-        let claim = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("husk/pod-address/{ip}"))?)?;
-        Ok(Address { ip, _claim: claim })
+        let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("husk/pod-address/{ip}"))?)?;
+        Ok(Address { ip, _claim: socket })
     }
 }
 
@@ -83,18 +83,18 @@ mod tests {
     fn address_is_exclusive_until_dropped() {
         // Two agents whose users share a range. No real user maps to this range.
         let (one, other) = (Addresses { net: 250, first: 0 }, Addresses { net: 250, first: 0 });
-        let first = one.take().expect("free");
-        let second = other.take().expect("free");
+        let first = one.allocate().expect("free");
+        let second = other.allocate().expect("free");
         assert_ne!(first.ip(), second.ip());
         let ip = first.ip();
         drop(first);
-        assert_eq!(other.take().expect("free").ip(), ip);
-        assert_eq!(one.take_this(second.ip()).expect_err("taken").kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(other.allocate().expect("free").ip(), ip);
+        assert_eq!(one.claim_address(second.ip()).expect_err("taken").kind(), io::ErrorKind::AddrInUse);
         drop(second);
         let last = Addresses { net: 250, first: ADDRESSES - 1 };
-        let (end, begun_again) = (last.take().expect("free"), last.take().expect("free"));
-        assert_eq!((end.ip(), begun_again.ip()), (Ipv4Addr::new(127, 250, 255, 254), Ipv4Addr::new(127, 250, 0, 1)));
-        assert!(one.take_this(Ipv4Addr::new(127, 250, 0, 2)).is_ok());
-        assert!(one.take_this(Ipv4Addr::LOCALHOST).is_err(), "not in any pod address range");
+        let (end, wrapped) = (last.allocate().expect("free"), last.allocate().expect("free"));
+        assert_eq!((end.ip(), wrapped.ip()), (Ipv4Addr::new(127, 250, 255, 254), Ipv4Addr::new(127, 250, 0, 1)));
+        assert!(one.claim_address(Ipv4Addr::new(127, 250, 0, 2)).is_ok());
+        assert!(one.claim_address(Ipv4Addr::LOCALHOST).is_err(), "not in any pod address range");
     }
 }

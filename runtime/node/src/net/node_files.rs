@@ -33,14 +33,14 @@ fe00::2\tip6-allrouters
 /// The files of one pod.
 #[derive(Debug)]
 pub(crate) struct NodeFiles {
-    folder: PathBuf,
+    dir: PathBuf,
     names: Vec<&'static str>,
 }
 
 /// Returns the output of `hostname` in the pod, and the pod's host name and domain.
 pub(crate) fn identity(pod: &Pod, cluster_domain: &str) -> Result<(String, Hostname), String> {
     let hostname = husk_api::hostname(pod, cluster_domain)?;
-    let full = full_name(&hostname).filter(|_| spec_says(pod, |spec| spec.set_hostname_as_fqdn) == Some(true));
+    let full = full_name(&hostname).filter(|_| spec_flag(pod, |spec| spec.set_hostname_as_fqdn) == Some(true));
     match full {
         Some(full) if full.len() > MAX_HOSTNAME => Err(format!(
             "failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long ({MAX_HOSTNAME} \
@@ -61,32 +61,32 @@ pub(crate) fn names(pod: &Pod, hostname: &Hostname, ip: Ipv4Addr) -> Vec<(String
 
 impl NodeFiles {
     /// Writes the files into a directory of the pod.
-    pub(crate) fn write(folder: PathBuf, pod: &Pod, ip: Ipv4Addr, cluster_domain: &str) -> io::Result<Self> {
-        fs::create_dir_all(&folder)?;
+    pub(crate) fn write(dir: PathBuf, pod: &Pod, ip: Ipv4Addr, cluster_domain: &str) -> io::Result<Self> {
+        fs::create_dir_all(&dir)?;
         let mut names = Vec::new();
         // An invalid host name is reported when the pod's containers start.
-        if let Ok((said, hostname)) = identity(pod, cluster_domain) {
-            put(&folder.join("hosts"), &hosts(pod, &hostname, ip))?;
-            put(&folder.join("hostname"), &format!("{said}\n"))?;
+        if let Ok((nodename, hostname)) = identity(pod, cluster_domain) {
+            write_if_changed(&dir.join("hosts"), &hosts(pod, &hostname, ip))?;
+            write_if_changed(&dir.join("hostname"), &format!("{nodename}\n"))?;
             names.extend(["hosts", "hostname"]);
         }
-        if spec_says(pod, |spec| spec.automount_service_account_token) != Some(false) {
-            put(&folder.join("namespace"), pod.metadata.namespace.as_deref().unwrap_or_default())?;
+        if spec_flag(pod, |spec| spec.automount_service_account_token) != Some(false) {
+            write_if_changed(&dir.join("namespace"), pod.metadata.namespace.as_deref().unwrap_or_default())?;
             names.push("namespace");
         }
-        Ok(Self { folder, names })
+        Ok(Self { dir, names })
     }
 
     /// Returns mounts for the files that no volume covers.
     pub(crate) fn mounts(&self, volumes: &[Mount]) -> Vec<Mount> {
         let is_covered = |guest: &str| volumes.iter().any(|volume| Path::new(guest).starts_with(&volume.guest));
         let files = FILES.iter().filter(|(name, guest)| self.names.contains(name) && !is_covered(guest));
-        files.map(|(name, guest)| Mount::new(self.folder.join(name), *guest, true)).collect()
+        files.map(|(name, guest)| Mount::new(self.dir.join(name), *guest, true)).collect()
     }
 }
 
 /// Writes a file unless it already has this content, so that a pod can be restored even on a full disk.
-fn put(path: &Path, text: &str) -> io::Result<()> {
+fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
     let is_there = fs::read(path).is_ok_and(|there| there == text.as_bytes());
     if is_there { Ok(()) } else { fs::write(path, text) }
 }
@@ -116,6 +116,6 @@ fn aliases(pod: &Pod) -> impl Iterator<Item = &HostAlias> {
     pod.spec.iter().flat_map(|spec| spec.host_aliases.iter().flatten())
 }
 
-fn spec_says(pod: &Pod, field: impl Fn(&PodSpec) -> Option<bool>) -> Option<bool> {
+fn spec_flag(pod: &Pod, field: impl Fn(&PodSpec) -> Option<bool>) -> Option<bool> {
     pod.spec.as_ref().and_then(field)
 }

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use husk_core::io::PodUid;
 
-use crate::security::users::PODS;
+use crate::security::users::PODS_DIR;
 
 /// Returns the path of a pod's directory in the data directory.
-pub fn pod_folder(data_dir: &Path, pod: &PodUid) -> PathBuf {
-    data_dir.join(PODS).join(pod.0.as_ref())
+pub fn pod_dir(data_dir: &Path, pod: &PodUid) -> PathBuf {
+    data_dir.join(PODS_DIR).join(pod.0.as_ref())
 }
 
 /// Removes a pod's directory and logs a failure.

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use husk_core::spec::PullPolicy;
 use husk_engine::Engine;
-use husk_images::{Asker, Images};
+use husk_images::{PullContext, Images};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
 use crate::pod::process::{Process, Sources};
-use crate::pod::sandbox::Ground;
-use crate::volumes::{Mounted, VolumeError, Volumes};
+use crate::pod::sandbox::NodeServices;
+use crate::volumes::{MountedImages, VolumeError, Volumes};
 
 /// A reason why a pod cannot run on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct PreflightError {
     /// Path of the field, such as `spec.containers[0].image`.
     pub field: String,
     /// Message that describes the problem and the remedy.
@@ -22,11 +22,11 @@ pub struct Trouble {
 }
 
 /// Returns all reasons why a pod cannot run on this node.
-pub(crate) async fn check(pod: &Pod, base: &Path, ground: &Ground, engine: &Engine) -> Vec<Trouble> {
+pub(crate) async fn check(pod: &Pod, base: &Path, services: &NodeServices, engine: &Engine) -> Vec<PreflightError> {
     let Some(spec) = &pod.spec else { return Vec::new() };
-    let asker = Asker::with(ground.keys(pod).0);
-    let mounted = Mounted::find(spec, base, &ground.images, &asker).await;
-    let mut found: Vec<Trouble> = Volumes::check(ground.world(pod, &mounted)).into_iter().map(Trouble::from).collect();
+    let pull_context = PullContext::with(services.pull_secrets(pod).0);
+    let mounted = MountedImages::find(spec, base, &services.images, &pull_context).await;
+    let mut found: Vec<PreflightError> = Volumes::check(services.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
     let lists = [
         ("initContainers", spec.init_containers.as_deref()),
@@ -36,16 +36,16 @@ pub(crate) async fn check(pod: &Pod, base: &Path, ground: &Ground, engine: &Engi
     for (list, containers) in lists {
         for (n, container) in containers.into_iter().flatten().enumerate() {
             let field = format!("spec.{list}[{n}]");
-            let sources = Sources::new(pod, ground, None);
+            let sources = Sources::new(pod, services, None);
             if let Err(message) = Process::of(pod, &without_files(container), &sources) {
-                found.push(Trouble { field: format!("{field}.env"), message });
+                found.push(PreflightError { field: format!("{field}.env"), message });
             }
-            for (device, message) in ground.devices.troubles(container).await {
-                found.push(Trouble { field: format!("{field}.resources.limits[{device}]"), message });
+            for (device, message) in services.devices.unavailable_claims(container).await {
+                found.push(PreflightError { field: format!("{field}.resources.limits[{device}]"), message });
             }
             let name = container.image.as_deref().unwrap_or_default();
-            if let Err(message) = check_image(name, base, &ground.images, &asker, engine).await {
-                found.push(Trouble { field: format!("{field}.image"), message });
+            if let Err(message) = check_image(name, base, &services.images, &pull_context, engine).await {
+                found.push(PreflightError { field: format!("{field}.image"), message });
             }
         }
     }
@@ -60,13 +60,13 @@ fn without_files(container: &Container) -> Container {
     container
 }
 
-impl From<VolumeError> for Trouble {
+impl From<VolumeError> for PreflightError {
     fn from(error: VolumeError) -> Self {
         Self { field: error.field, message: error.message }
     }
 }
 
-async fn check_image(name: &str, base: &Path, images: &Images, asker: &Asker, engine: &Engine) -> Result<(), String> {
-    let found = images.ensure(name, base, PullPolicy::IfNotPresent, asker).await.map_err(|error| error.to_string())?;
+async fn check_image(name: &str, base: &Path, images: &Images, pull_context: &PullContext, engine: &Engine) -> Result<(), String> {
+    let found = images.ensure(name, base, PullPolicy::IfNotPresent, pull_context).await.map_err(|error| error.to_string())?;
     engine.prepare(&found.image).await.map_err(|error| error.to_string())
 }

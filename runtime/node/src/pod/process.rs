@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use husk_api::{EnvSources, container_env};
-use husk_core::expansion::{Room, TooLong, expand};
+use husk_core::expansion::{ByteBudget, TooLong, expand};
 use husk_core::spec::ResourceList;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret, Service};
 
-use crate::pod::sandbox::Ground;
+use crate::pod::sandbox::NodeServices;
 use crate::volumes::Volumes;
 
 /// The process of a container.
@@ -27,12 +27,12 @@ impl Process {
     pub fn of(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, String> {
         let env = container_env(pod, container, sources).map_err(|error| error.to_string())?;
         let value = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
-        let mut room = Room::default();
-        let mut words = |list: &Option<Vec<String>>| -> Result<Vec<String>, String> {
-            let expanded = list.iter().flatten().map(|word| expand(word, value, &mut room));
+        let mut budget = ByteBudget::default();
+        let mut expand_all = |list: &Option<Vec<String>>| -> Result<Vec<String>, String> {
+            let expanded = list.iter().flatten().map(|word| expand(word, value, &mut budget));
             expanded.collect::<Result<_, TooLong>>().map_err(|error| error.to_string())
         };
-        Ok(Self { command: words(&container.command)?, args: words(&container.args)?, env })
+        Ok(Self { command: expand_all(&container.command)?, args: expand_all(&container.args)?, env })
     }
 }
 
@@ -41,15 +41,15 @@ pub(crate) struct Sources<'a> {
     /// The container's pod.
     pub(crate) pod: &'a Pod,
     /// The node's services.
-    pub(crate) ground: &'a Ground,
+    pub(crate) services: &'a NodeServices,
     /// The pod's volumes, once they are set up.
     pub(crate) volumes: Option<&'a Volumes>,
     allocatable: Arc<ResourceList>,
 }
 
 impl<'a> Sources<'a> {
-    pub(crate) fn new(pod: &'a Pod, ground: &'a Ground, volumes: Option<&'a Volumes>) -> Self {
-        Self { pod, ground, volumes, allocatable: ground.machine.allocatable() }
+    pub(crate) fn new(pod: &'a Pod, services: &'a NodeServices, volumes: Option<&'a Volumes>) -> Self {
+        Self { pod, services, volumes, allocatable: services.machine.allocatable() }
     }
     fn namespace(&self) -> &str {
         self.pod.metadata.namespace.as_deref().unwrap_or_default()
@@ -58,11 +58,11 @@ impl<'a> Sources<'a> {
 
 impl EnvSources for Sources<'_> {
     fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
-        self.ground.references.config_map(self.namespace(), name)
+        self.services.references.config_map(self.namespace(), name)
     }
 
     fn secret(&self, name: &str) -> Option<Arc<Secret>> {
-        self.ground.references.secret(self.namespace(), name)
+        self.services.references.secret(self.namespace(), name)
     }
 
     fn file(&self, volume: &str, path: &str) -> Option<String> {
@@ -70,7 +70,7 @@ impl EnvSources for Sources<'_> {
     }
 
     fn services(&self) -> Arc<[Service]> {
-        self.ground.references.services()
+        self.services.references.services()
     }
 
     fn allocatable(&self) -> &ResourceList {
@@ -95,15 +95,15 @@ mod tests {
     use husk_images::{ImageTable, Images, ImagesConfig};
 
     fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
-        let ground = Ground {
+        let services = NodeServices {
             references: Arc::new(MemoryReferences::default()),
             images: Images::new(ImageTable::new([]), ImagesConfig::default(), Path::new("/"), Metering::default()),
             machine: ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default()),
-            devices: crate::host::peripherals::Devices::default(),
+            devices: crate::host::peripherals::Peripherals::default(),
             users: crate::security::users::Users::new(Path::new("/nowhere"), crate::security::users::IDS_PER_POD),
-            memory: crate::volumes::Memory::none(),
+            memory: crate::volumes::MemoryVolumes::none(),
         };
-        Process::of(pod, container, &Sources::new(pod, &ground, None))
+        Process::of(pod, container, &Sources::new(pod, &services, None))
     }
 
     fn variable(name: &str, value: &str) -> EnvVar {

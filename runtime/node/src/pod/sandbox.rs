@@ -8,12 +8,12 @@ use husk_images::{Images, Keyring};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::host::machine::ThisMachine;
-use crate::host::peripherals::Devices;
+use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
 use crate::references::References;
 use crate::security::users::{UserRange, Users, VolumeOwner};
-use crate::volumes::{Memory, Mounted, Volumes, World};
+use crate::volumes::{MemoryVolumes, MountedImages, Volumes, VolumeContext};
 
 /// The DNS suffix of pod names.
 pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -26,7 +26,7 @@ pub(crate) struct Sandbox {
     /// The pod's volumes.
     pub(crate) volumes: Volumes,
     /// The images that the pod mounts as volumes.
-    _images: Mounted,
+    _images: MountedImages,
     /// The pod's range of user IDs, if it has its own user namespace.
     pub(crate) users: Option<UserRange>,
     /// The node-provided files, such as `/etc/hosts`.
@@ -35,7 +35,7 @@ pub(crate) struct Sandbox {
 
 /// The node-wide services that are needed to create pods.
 #[derive(Clone)]
-pub(crate) struct Ground {
+pub(crate) struct NodeServices {
     /// The source of ConfigMaps, Secrets and Services.
     pub(crate) references: Arc<dyn References>,
     /// The image manager.
@@ -43,30 +43,30 @@ pub(crate) struct Ground {
     /// The machine's resources.
     pub(crate) machine: ThisMachine,
     /// The peripherals that pods can claim.
-    pub(crate) devices: Devices,
+    pub(crate) devices: Peripherals,
     /// The allocator of user IDs, which determine file ownership.
     pub(crate) users: Users,
     /// The location of memory-backed volumes.
-    pub(crate) memory: Memory,
+    pub(crate) memory: MemoryVolumes,
 }
 
-impl Ground {
+impl NodeServices {
     /// Returns the inputs from which a pod's volumes are created.
-    pub(crate) fn world<'a>(&'a self, pod: &'a Pod, images: &'a Mounted) -> World<'a> {
-        World { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
+    pub(crate) fn volume_context<'a>(&'a self, pod: &'a Pod, images: &'a MountedImages) -> VolumeContext<'a> {
+        VolumeContext { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
     }
 
     /// Returns the registry credentials from a pod's `imagePullSecrets`, and the names of the missing Secrets.
-    pub(crate) fn keys(&self, pod: &Pod) -> (Keyring, Vec<String>) {
-        let (mut keys, mut missing) = (Keyring::default(), Vec::new());
+    pub(crate) fn pull_secrets(&self, pod: &Pod) -> (Keyring, Vec<String>) {
+        let (mut pull_secrets, mut missing) = (Keyring::default(), Vec::new());
         let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
         for reference in pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten()) {
             match self.references.secret(namespace, &reference.name) {
-                Some(secret) => keys.add_secret(&reference.name, &secret),
+                Some(secret) => pull_secrets.add_secret(&reference.name, &secret),
                 None => missing.push(reference.name.clone()),
             }
         }
-        (keys, missing)
+        (pull_secrets, missing)
     }
 
     /// Returns a counter that increases whenever a referenced object may have changed.
@@ -77,22 +77,22 @@ impl Ground {
 
 impl Sandbox {
     /// Creates the sandbox in the pod's directory. An error holds the reason and the message for an event.
-    pub(crate) fn make(
+    pub(crate) fn create(
         pod: &Pod,
-        images: Mounted,
-        ground: &Ground,
+        images: MountedImages,
+        services: &NodeServices,
         address: impl FnOnce() -> io::Result<Address>,
-        folder: &Path,
+        dir: &Path,
     ) -> Result<Self, (&'static str, String)> {
-        let failed = |what: String| ("FailedCreatePodSandBox", what);
-        let users = ground.users.range(pod, folder);
+        let failed = |message: String| ("FailedCreatePodSandBox", message);
+        let users = services.users.range(pod, dir);
         let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
-        let (world, owner) = (ground.world(pod, &images), VolumeOwner::of(pod, users));
-        let volumes = Volumes::make(world, &folder.join("volumes"), owner)
+        let (volume_context, owner) = (services.volume_context(pod, &images), VolumeOwner::of(pod, users));
+        let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner)
             .map_err(|error| ("FailedMount", error.event_message()))?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
-        let files = NodeFiles::write(folder.join("node"), pod, address.ip(), CLUSTER_DOMAIN).map_err(|error| {
-            failed(format!("can't write the node-provided files into {}: {error}", folder.display()))
+        let files = NodeFiles::write(dir.join("node"), pod, address.ip(), CLUSTER_DOMAIN).map_err(|error| {
+            failed(format!("can't write the node-provided files into {}: {error}", dir.display()))
         })?;
         Ok(Self { address, volumes, _images: images, users, files })
     }

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 use crate::container::logs::Output;
 use crate::net::node_files;
 use crate::pod::process::{Process, Sources};
-use crate::pod::sandbox::{CLUSTER_DOMAIN, Ground, Sandbox};
+use crate::pod::sandbox::{CLUSTER_DOMAIN, NodeServices, Sandbox};
 use crate::pod::target_view::TargetView;
 use crate::{security, shares};
 
@@ -49,52 +49,52 @@ pub(crate) struct Target {
     pub(crate) container: Container,
     pub(crate) output: Output,
     /// Directory for the files that expose the target.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 impl Start {
     /// Resolves the configuration. This accesses the disk.
-    pub(crate) fn config(self, ground: &Ground) -> Result<Prepared, StartError> {
-        self.find(ground).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
+    pub(crate) fn config(self, services: &NodeServices) -> Result<Prepared, StartError> {
+        self.resolve(services).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
     }
 
-    fn find(self, ground: &Ground) -> Result<Prepared, String> {
+    fn resolve(self, services: &NodeServices) -> Result<Prepared, String> {
         let Self { pod, container, image, sandbox, allocated, throttle, share, target } = self;
-        let whom = ground.users.whom(&pod, &container, image.user(), sandbox.users)?;
+        let run_as = services.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let ip = sandbox.address.ip();
-        let (said, hostname) = node_files::identity(&pod, CLUSTER_DOMAIN)?;
-        let sources = Sources::new(&pod, ground, Some(&sandbox.volumes));
+        let (nodename, hostname) = node_files::identity(&pod, CLUSTER_DOMAIN)?;
+        let sources = Sources::new(&pod, services, Some(&sandbox.volumes));
         let process = Process::of(&pod, &container, &sources)?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
         mounts.extend(sandbox.files.mounts(&mounts));
-        let view = target.map(|Target { container, output, folder }| {
+        let view = target.map(|Target { container, output, dir }| {
             // A target whose environment cannot be resolved is not running, so it has no process to show.
             let process = Process::of(&pod, &container, &sources).unwrap_or_default();
-            TargetView::make(folder, &container.name, process, output)
+            TargetView::create(dir, &container.name, process, output)
         });
         let view = view.transpose().map_err(|error| format!("can't expose the target container: {error}"))?;
         mounts.extend(view.iter().flat_map(|view| view.mounts(&mounts)).collect::<Vec<_>>());
         let mut config = ContainerConfig::new(image);
         config.mounts = mounts;
-        config.owner = whom.owner;
+        config.owner = run_as.owner;
         config.command = process.command;
         config.args = process.args;
         config.env = process.env;
-        config.working_dir = container.working_dir.clone().filter(|folder| !folder.is_empty());
+        config.working_dir = container.working_dir.clone().filter(|dir| !dir.is_empty());
         config.read_only_root = security::has_read_only_root(&container);
         config.network = security::has_network(&container);
         config.ip = ip;
         config.hosts = node_files::names(&pod, &hostname, ip);
-        config.hostname = said;
+        config.hostname = nodename;
         config.last_words = container.termination_message_path.clone().filter(|path| !path.is_empty());
         config.stdin = container.stdin.unwrap_or(false);
         config.tty = container.tty.unwrap_or(false);
         config.cpu = allocated.as_ref().map(shares::of_container).unwrap_or_default();
         config.pod = share;
-        config.devices = ground.devices.of(&container)?;
+        config.devices = services.devices.claimed_by(&container)?;
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;
-        Ok(Prepared { config, view, user: whom.shown })
+        Ok(Prepared { config, view, user: run_as.shown })
     }
 }

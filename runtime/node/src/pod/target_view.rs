@@ -16,23 +16,23 @@ use crate::container::logs::Output;
 use crate::pod::process::Process;
 
 /// Size at which the log file is rewritten with only the lines that the node still holds.
-const MOST_BYTES: u64 = 8 << 20;
+const MAX_LOG_BYTES: u64 = 8 << 20;
 /// Maximum number of lines that are written at once.
 const BATCH: usize = 1000;
 /// Maximum length of a process name in Linux's `comm`.
-const LONGEST_COMMAND: usize = 15;
+const MAX_COMM_LEN: usize = 15;
 
 /// The files for one ephemeral container. They are removed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct TargetView {
-    folder: PathBuf,
+    dir: PathBuf,
     target: String,
     process: Process,
     output: Output,
 }
 
 /// A change to apply to the files.
-enum News {
+enum Refresh {
     /// The target wrote these lines.
     Lines(Vec<Line>),
     /// The target started or exited.
@@ -41,17 +41,17 @@ enum News {
 
 impl TargetView {
     /// Creates the files in a directory of the pod.
-    pub(crate) fn make(folder: PathBuf, target: &str, process: Process, output: Output) -> io::Result<Self> {
-        let view = Self { folder, target: target.to_owned(), process, output };
+    pub(crate) fn create(dir: PathBuf, target: &str, process: Process, output: Output) -> io::Result<Self> {
+        let view = Self { dir, target: target.to_owned(), process, output };
         // Remove stale files that a crash of the node left behind.
-        match fs::remove_dir_all(&view.folder) {
+        match fs::remove_dir_all(&view.dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         fs::create_dir_all(view.proc())?;
         fs::create_dir_all(view.logs())?;
-        view.begin_log(&[])?;
-        view.show_process()?;
+        view.reset_log(&[])?;
+        view.sync_process()?;
         Ok(view)
     }
 
@@ -67,14 +67,14 @@ impl TargetView {
     }
 
     /// Keeps the files up to date until the future is dropped.
-    pub(crate) async fn keep(self) {
+    pub(crate) async fn keep_updated(self) {
         let mut lines = self.output.log.follow();
         let mut instances = self.output.instances.subscribe();
         instances.mark_changed();
         let mut is_closed = false;
         let view = std::sync::Arc::new(self);
         loop {
-            let news = tokio::select! {
+            let refresh = tokio::select! {
                 line = lines.next(), if !is_closed => {
                     is_closed = line.is_none();
                     let mut batch = Vec::from_iter(line);
@@ -83,7 +83,7 @@ impl TargetView {
                     {
                         batch.push(line);
                     }
-                    News::Lines(batch)
+                    Refresh::Lines(batch)
                 }
                 changed = instances.changed() => {
                     if changed.is_err() {
@@ -91,31 +91,31 @@ impl TargetView {
                     }
                     // The next instance reopens the log.
                     is_closed = false;
-                    News::Process
+                    Refresh::Process
                 }
             };
             let view = view.clone();
             let done =
-                tokio::task::spawn_blocking(move || view.write(&news).map_err(|error| (error, view.folder.clone())));
-            if let Ok(Err((error, folder))) = done.await {
-                tracing::debug!(folder = %folder.display(), %error, "cannot update the target view");
+                tokio::task::spawn_blocking(move || view.write(&refresh).map_err(|error| (error, view.dir.clone())));
+            if let Ok(Err((error, dir))) = done.await {
+                tracing::debug!(folder = %dir.display(), %error, "cannot update the target view");
             }
         }
     }
 
-    fn write(&self, news: &News) -> io::Result<()> {
-        match news {
-            News::Lines(lines) => self.append(lines),
-            News::Process => self.show_process(),
+    fn write(&self, refresh: &Refresh) -> io::Result<()> {
+        match refresh {
+            Refresh::Lines(lines) => self.append(lines),
+            Refresh::Process => self.sync_process(),
         }
     }
 
     fn proc(&self) -> PathBuf {
-        self.folder.join("proc")
+        self.dir.join("proc")
     }
 
     fn logs(&self) -> PathBuf {
-        self.folder.join("log")
+        self.dir.join("log")
     }
 
     fn log(&self) -> PathBuf {
@@ -123,57 +123,57 @@ impl TargetView {
     }
 
     /// Creates or removes `/proc/1`, depending on whether the target is running.
-    fn show_process(&self) -> io::Result<()> {
-        let folder = self.proc().join("1");
+    fn sync_process(&self) -> io::Result<()> {
+        let dir = self.proc().join("1");
         let runs = self.output.instances.borrow().running().is_some();
-        match (runs, folder.exists()) {
-            (true, false) => self.write_process(&folder),
-            (false, true) => fs::remove_dir_all(folder),
+        match (runs, dir.exists()) {
+            (true, false) => self.write_process(&dir),
+            (false, true) => fs::remove_dir_all(dir),
             _ => Ok(()),
         }
     }
 
-    fn write_process(&self, folder: &Path) -> io::Result<()> {
+    fn write_process(&self, dir: &Path) -> io::Result<()> {
         let Process { command, args, env } = &self.process;
-        let words: Vec<&str> = command.iter().chain(args).map(String::as_str).collect();
-        let words = if words.is_empty() { vec![self.target.as_str()] } else { words };
-        let name = words[0].rsplit('/').next().unwrap_or_default();
-        let name: String = name.chars().take(LONGEST_COMMAND).collect();
-        let ended = |texts: &mut dyn Iterator<Item = String>| texts.fold(String::new(), |all, text| all + &text + "\0");
-        let unready = folder.with_extension("new");
-        fs::create_dir_all(&unready)?;
-        fs::write(unready.join("cmdline"), ended(&mut words.iter().map(|word| (*word).to_owned())))?;
-        fs::write(unready.join("environ"), ended(&mut env.iter().map(|(name, value)| format!("{name}={value}"))))?;
-        fs::write(unready.join("comm"), format!("{name}\n"))?;
-        fs::write(unready.join("status"), format!("Name:\t{name}\nState:\tR (running)\nPid:\t1\nPPid:\t0\n"))?;
+        let argv: Vec<&str> = command.iter().chain(args).map(String::as_str).collect();
+        let argv = if argv.is_empty() { vec![self.target.as_str()] } else { argv };
+        let name = argv[0].rsplit('/').next().unwrap_or_default();
+        let name: String = name.chars().take(MAX_COMM_LEN).collect();
+        let nul_terminated = |texts: &mut dyn Iterator<Item = String>| texts.fold(String::new(), |all, text| all + &text + "\0");
+        let staging = dir.with_extension("new");
+        fs::create_dir_all(&staging)?;
+        fs::write(staging.join("cmdline"), nul_terminated(&mut argv.iter().map(|word| (*word).to_owned())))?;
+        fs::write(staging.join("environ"), nul_terminated(&mut env.iter().map(|(name, value)| format!("{name}={value}"))))?;
+        fs::write(staging.join("comm"), format!("{name}\n"))?;
+        fs::write(staging.join("status"), format!("Name:\t{name}\nState:\tR (running)\nPid:\t1\nPPid:\t0\n"))?;
         // Rename so that the directory appears atomically.
-        fs::rename(unready, folder)
+        fs::rename(staging, dir)
     }
 
     fn append(&self, lines: &[Line]) -> io::Result<()> {
         let mut file = File::options().append(true).open(self.log())?;
-        if file.metadata()?.len() > MOST_BYTES {
+        if file.metadata()?.len() > MAX_LOG_BYTES {
             let last = lines.last().map_or(0, |line| line.seq);
             let known: Vec<Line> = self.output.log.lines().into_iter().filter(|line| line.seq <= last).collect();
-            return self.begin_log(&known);
+            return self.reset_log(&known);
         }
-        file.write_all(written(lines).as_bytes())
+        file.write_all(format_lines(lines).as_bytes())
     }
 
-    fn begin_log(&self, lines: &[Line]) -> io::Result<()> {
-        fs::write(self.log(), written(lines))
+    fn reset_log(&self, lines: &[Line]) -> io::Result<()> {
+        fs::write(self.log(), format_lines(lines))
     }
 }
 
 impl Drop for TargetView {
     fn drop(&mut self) {
         // Anything that remains is removed with the pod.
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
 /// Formats lines in the CRI log format: time, stream, partial or full tag, and text.
-fn written(lines: &[Line]) -> String {
+fn format_lines(lines: &[Line]) -> String {
     let mut text = String::new();
     for line in lines {
         let time = Timestamp::try_from(line.time).unwrap_or(Timestamp::UNIX_EPOCH);

@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::pod::sandbox::{Ground, Sandbox};
-use crate::volumes::{Limits, Mounted};
+use crate::pod::sandbox::{NodeServices, Sandbox};
+use crate::volumes::{Limits, MountedImages};
 
 /// Minimum interval between measurements of a pod's volumes.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Spend at most 1/50 of a CPU's time on measuring a pod's volumes.
-const SHARE: u32 = 50;
+const PAUSE_FACTOR: u32 = 50;
 /// Maximum interval for memory-backed volumes, whatever the cost, because nothing else limits their size.
 const MEMORY_PERIOD: Duration = Duration::from_secs(5);
 
 /// A pod whose volumes exist: its object and its sandbox.
-pub(crate) type Kept = (Arc<Pod>, Arc<Sandbox>);
+pub(crate) type RefreshTarget = (Arc<Pod>, Arc<Sandbox>);
 
 /// The state of the volume update task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,11 +32,11 @@ pub(crate) enum Updating {
 }
 
 /// Updates the volumes of pods. Blocks while the files are written.
-pub(crate) fn update(ground: &Ground, pods: &[Kept]) {
+pub(crate) fn update(services: &NodeServices, pods: &[RefreshTarget]) {
     // Image volumes never change.
-    let images = Mounted::default();
+    let images = MountedImages::default();
     for (pod, sandbox) in pods {
-        sandbox.volumes.update(ground.world(pod, &images));
+        sandbox.volumes.update(services.volume_context(pod, &images));
     }
 }
 
@@ -46,22 +46,22 @@ pub(crate) async fn overflow(limits: Limits, sandbox: Weak<Sandbox>) -> Option<S
     loop {
         tokio::time::sleep(pause).await;
         let (sandbox, limits) = (sandbox.upgrade()?, limits.clone());
-        let are_of_memory = limits.are_of_memory();
+        let is_memory_backed = limits.is_memory_backed();
         let measured = husk_engine::task::spawn_blocking(move || {
-            let began = Instant::now();
-            (limits.exceeded(&sandbox.volumes), began.elapsed())
+            let started = Instant::now();
+            (limits.exceeded(&sandbox.volumes), started.elapsed())
         });
         let (over, took) = measured.await.ok()?;
         if over.is_some() {
             return over;
         }
-        pause = pause_after(took, are_of_memory);
+        pause = pause_after(took, is_memory_backed);
     }
 }
 
-fn pause_after(took: Duration, are_of_memory: bool) -> Duration {
-    let pause = PERIOD.max(took * SHARE);
-    if are_of_memory { pause.min(MEMORY_PERIOD) } else { pause }
+fn pause_after(took: Duration, is_memory_backed: bool) -> Duration {
+    let pause = PERIOD.max(took * PAUSE_FACTOR);
+    if is_memory_backed { pause.min(MEMORY_PERIOD) } else { pause }
 }
 
 #[cfg(test)]

@@ -8,14 +8,14 @@ use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::carrier::Carrier;
-use super::dial::{ConnectionError, Endpoint, Reach, dial};
+use super::task_scope::TaskScope;
+use super::dial::{ConnectionError, Endpoint, AddressMap, dial};
 use super::tls;
 
 /// An open connection on which requests can be sent.
 pub(crate) struct Connection {
     sender: Sender,
-    _carrier: Carrier,
+    _tasks: TaskScope,
 }
 
 enum Sender {
@@ -25,7 +25,7 @@ enum Sender {
 
 /// The protocol for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speech {
+pub(crate) enum Transport {
     /// Plain HTTP/1.1.
     Http1,
     /// Cleartext HTTP/2 with prior knowledge.
@@ -36,14 +36,14 @@ pub(crate) enum Speech {
 
 impl Connection {
     /// Connects and performs the handshakes.
-    pub(crate) async fn open(endpoint: &Endpoint, speech: Speech, reach: &impl Reach) -> Result<Self, ConnectionError> {
+    pub(crate) async fn open(endpoint: &Endpoint, transport: Transport, reach: &impl AddressMap) -> Result<Self, ConnectionError> {
         let tcp = dial(endpoint, reach).await?;
-        match speech {
-            Speech::Http1 => Self::http1(tcp).await,
-            Speech::Http2 => Self::http2(tcp).await,
-            Speech::Tls => {
+        match transport {
+            Transport::Http1 => Self::http1(tcp).await,
+            Transport::Http2 => Self::http2(tcp).await,
+            Transport::Tls => {
                 let stream = tls::connect(tcp, &endpoint.host, tls::HTTP).await?;
-                if tls::agreed(&stream) == Some(tls::H2) {
+                if tls::negotiated(&stream) == Some(tls::H2) {
                     Self::http2(stream).await
                 } else {
                     Self::http1(stream).await
@@ -56,14 +56,14 @@ impl Connection {
         let mut builder = http1::Builder::new();
         builder.preserve_header_case(true).title_case_headers(true);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-        Ok(Self { sender: Sender::Http1(sender), _carrier: Carrier::of(connection) })
+        Ok(Self { sender: Sender::Http1(sender), _tasks: TaskScope::with_connection(connection) })
     }
 
     async fn http2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self, ConnectionError> {
-        let carrier = Carrier::default();
-        let (sender, connection) = http2::handshake(carrier.spawner(), TokioIo::new(stream)).await?;
-        carrier.carry(connection);
-        Ok(Self { sender: Sender::Http2(sender), _carrier: carrier })
+        let tasks = TaskScope::default();
+        let (sender, connection) = http2::handshake(tasks.spawner(), TokioIo::new(stream)).await?;
+        tasks.drive(connection);
+        Ok(Self { sender: Sender::Http2(sender), _tasks: tasks })
     }
 
     /// Sends a request with an absolute URI. A `Host` header overrides the URI's authority.

@@ -12,9 +12,9 @@ use tokio::sync::Semaphore;
 static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
 /// Maps a pod's address to the one that the node connects to. They can differ for ports that the node cannot bind.
-pub(crate) trait Reach: Fn(SocketAddr) -> SocketAddr + Send + Sync {}
+pub(crate) trait AddressMap: Fn(SocketAddr) -> SocketAddr + Send + Sync {}
 
-impl<F: Fn(SocketAddr) -> SocketAddr + Send + Sync> Reach for F {}
+impl<F: Fn(SocketAddr) -> SocketAddr + Send + Sync> AddressMap for F {}
 
 /// A host name or address, and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl fmt::Display for Endpoint {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
     /// The TCP connection failed.
-    #[error("dial tcp {address}: {}", in_words(.error))]
+    #[error("dial tcp {address}: {}", go_style_message(.error))]
     Dial {
         /// The address that was dialled.
         address: SocketAddr,
@@ -66,22 +66,22 @@ pub(crate) enum ConnectionError {
 
 impl ConnectionError {
     /// Returns whether the node lacked the resources to connect, in which case the server's health is unknown.
-    pub(crate) fn is_the_nodes(&self) -> bool {
-        const OURS: [Errno; 5] = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
+    pub(crate) fn is_local_failure(&self) -> bool {
+        const LOCAL_ERRORS: [Errno; 5] = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
         match self {
-            Self::Dial { error, .. } => Errno::from_io_error(error).is_some_and(|error| OURS.contains(&error)),
+            Self::Dial { error, .. } => Errno::from_io_error(error).is_some_and(|error| LOCAL_ERRORS.contains(&error)),
             Self::Lookup { .. } | Self::NotTls | Self::Tls(_) | Self::NotHttp2(_) | Self::Http(_) => false,
         }
     }
 }
 
 /// Connects to the first of the endpoint's addresses that accepts.
-pub(crate) async fn dial(endpoint: &Endpoint, reach: &impl Reach) -> Result<TcpStream, ConnectionError> {
+pub(crate) async fn dial(endpoint: &Endpoint, map_address: &impl AddressMap) -> Result<TcpStream, ConnectionError> {
     let addresses = lookup(endpoint).await?;
     let mut last = ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
     for address in addresses {
         let connected = async {
-            let stream = TcpStream::connect(reach(address)).await?;
+            let stream = TcpStream::connect(map_address(address)).await?;
             stream.set_nodelay(true)?;
             Ok(stream)
         };
@@ -99,10 +99,10 @@ async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError>
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
     // The semaphore is never closed.
-    let turn = LOOKUPS.acquire().await;
+    let permit = LOOKUPS.acquire().await;
     let found = husk_engine::task::spawn_blocking(move || {
         let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
-        drop(turn);
+        drop(permit);
         found
     });
     let found = found.await.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -110,7 +110,7 @@ async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError>
 }
 
 /// Formats an I/O error as upstream does, without the error number.
-pub(super) fn in_words(error: &io::Error) -> String {
+pub(super) fn go_style_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused".into(),
         io::ErrorKind::ConnectionReset => "connection reset by peer".into(),
@@ -122,11 +122,11 @@ pub(super) fn in_words(error: &io::Error) -> String {
 }
 
 fn causes(error: &hyper::Error) -> String {
-    let mut words = error.to_string();
+    let mut message = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
-        words = format!("{words}: {error}");
+        message = format!("{message}: {error}");
         cause = error.source();
     }
-    words
+    message
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use husk_core::backoff::Spoken;
+use husk_core::backoff::GoDuration;
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper::header::{CONTENT_TYPE, HeaderValue, USER_AGENT};
@@ -19,19 +19,19 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::Unwell;
-use super::carrier::Carrier;
-use super::dial::{ConnectionError, Endpoint, Reach, dial};
-use super::greeting::{Greeted, Greeting};
+use super::ProbeFailure;
+use super::task_scope::TaskScope;
+use super::dial::{ConnectionError, Endpoint, AddressMap, dial};
+use super::preface::{PrefaceDetector, Preface};
 use super::http::Caller;
 use super::tls;
 use super::url::parse;
 
 /// Maximum size of a response. A real one is a few bytes long.
-const MOST_ANSWER: usize = 10 * 1024;
+const MAX_RESPONSE: usize = 10 * 1024;
 /// Delay before the first reconnection attempt. Later delays grow exponentially.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGER: f64 = 1.6;
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF_MULTIPLIER: f64 = 1.6;
 
 /// The parameters of a health check.
 #[derive(Clone, Debug)]
@@ -45,42 +45,42 @@ pub(super) struct Check<'a> {
 }
 
 /// The reason that a check returned no serving status.
-enum Refusal {
+enum CheckError {
     /// No HTTP/2 connection was established.
     NotConnected(ConnectionError),
     /// The connection was established, and the call failed with this status.
-    Answered(Status),
+    Rpc(Status),
 }
 
-impl From<ConnectionError> for Refusal {
+impl From<ConnectionError> for CheckError {
     fn from(error: ConnectionError) -> Self {
         Self::NotConnected(error)
     }
 }
 
 /// Checks whether a service is healthy. Failed connections are retried until the timeout.
-pub(super) async fn check(check: Check<'_>, reach: &impl Reach, timeout: Duration) -> Result<(), Unwell> {
-    let greeting = Arc::new(Greeting::default());
-    let asked = async {
-        let mut pause = FIRST_PAUSE;
+pub(super) async fn check(check: Check<'_>, map_address: &impl AddressMap, timeout: Duration) -> Result<(), ProbeFailure> {
+    let preface = Arc::new(Preface::default());
+    let attempts = async {
+        let mut pause = INITIAL_BACKOFF;
         loop {
-            match ask(&check, reach, timeout, &greeting).await {
-                Err(Refusal::NotConnected(error)) if !error.is_the_nodes() => sleep(pause).await,
-                answer => return answer,
+            match attempt(&check, map_address, timeout, &preface).await {
+                Err(CheckError::NotConnected(error)) if !error.is_local_failure() => sleep(pause).await,
+                response => return response,
             }
-            pause = pause.mul_f64(LONGER);
+            pause = pause.mul_f64(BACKOFF_MULTIPLIER);
         }
     };
-    let (endpoint, limit) = (&check.endpoint, Spoken(timeout));
-    Err(Unwell::Failed(match timeout_at(Instant::now() + timeout, asked).await {
+    let (endpoint, limit) = (&check.endpoint, GoDuration(timeout));
+    Err(ProbeFailure::Failed(match timeout_at(Instant::now() + timeout, attempts).await {
         Ok(Ok(status)) if status == ServingStatus::Serving as i32 => return Ok(()),
         Ok(Ok(status)) => {
             let status = ServingStatus::try_from(status)
                 .map_or_else(|_| status.to_string(), |status| status.as_str_name().to_owned());
             format!("service unhealthy (responded with {status:?})")
         }
-        Ok(Err(Refusal::NotConnected(error))) => return Err(error.into()),
-        Ok(Err(Refusal::Answered(status))) => match status.code() {
+        Ok(Err(CheckError::NotConnected(error))) => return Err(error.into()),
+        Ok(Err(CheckError::Rpc(status))) => match status.code() {
             Code::Unimplemented => format!(
                 "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {}",
                 status.message()
@@ -91,7 +91,7 @@ pub(super) async fn check(check: Check<'_>, reach: &impl Reach, timeout: Duratio
                 format!("error: health rpc probe failed: rpc error: code = {} desc = {message}", name(code))
             }
         },
-        Err(_) if greeting.was_heard() => format!("timeout: health rpc did not complete within {limit}"),
+        Err(_) if preface.was_received() => format!("timeout: health rpc did not complete within {limit}"),
         Err(_) => {
             format!("timeout: failed to connect service \"{endpoint}\" within {limit}: context deadline exceeded")
         }
@@ -103,42 +103,42 @@ fn name(code: Code) -> String {
     if code == Code::Cancelled { "Canceled".into() } else { format!("{code:?}") }
 }
 
-async fn ask(
+async fn attempt(
     check: &Check<'_>,
-    reach: &impl Reach,
+    map_address: &impl AddressMap,
     timeout: Duration,
-    greeting: &Arc<Greeting>,
-) -> Result<i32, Refusal> {
-    let tcp = dial(&check.endpoint, reach).await?;
+    preface: &Arc<Preface>,
+) -> Result<i32, CheckError> {
+    let tcp = dial(&check.endpoint, map_address).await?;
     if !check.tls {
-        return call(tcp, check, timeout, greeting).await;
+        return call(tcp, check, timeout, preface).await;
     }
     let stream = tls::connect(tcp, &check.endpoint.host, tls::GRPC).await?;
-    if tls::agreed(&stream) != Some(tls::H2) {
+    if tls::negotiated(&stream) != Some(tls::H2) {
         return Err(ConnectionError::Tls("the server did not negotiate HTTP/2".into()).into());
     }
-    call(stream, check, timeout, greeting).await
+    call(stream, check, timeout, preface).await
 }
 
 async fn call(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     check: &Check<'_>,
     timeout: Duration,
-    greeting: &Arc<Greeting>,
-) -> Result<i32, Refusal> {
-    let carrier = Carrier::default();
-    let stream = TokioIo::new(Greeted::new(stream, greeting.clone()));
-    let handshake = http2::handshake(carrier.spawner(), stream).await;
+    preface: &Arc<Preface>,
+) -> Result<i32, CheckError> {
+    let tasks = TaskScope::default();
+    let stream = TokioIo::new(PrefaceDetector::new(stream, preface.clone()));
+    let handshake = http2::handshake(tasks.spawner(), stream).await;
     let (sender, connection) = handshake.map_err(ConnectionError::from)?;
-    carrier.carry(connection);
+    tasks.drive(connection);
     let scheme = if check.tls { "https" } else { "http" };
     let origin = parse(scheme, &check.endpoint.to_string(), "").unwrap_or_default();
     let mut request = tonic::Request::new(HealthCheckRequest { service: check.service.to_owned() });
     request.set_timeout(timeout);
-    let mut client = HealthClient::with_origin(Sender(sender), origin).max_decoding_message_size(MOST_ANSWER);
+    let mut client = HealthClient::with_origin(Sender(sender), origin).max_decoding_message_size(MAX_RESPONSE);
     match client.check(request).await {
-        Ok(answer) => Ok(answer.into_inner().status),
-        Err(status) if greeting.was_heard() => Err(Refusal::Answered(status)),
+        Ok(response) => Ok(response.into_inner().status),
+        Err(status) if preface.was_received() => Err(CheckError::Rpc(status)),
         Err(status) => Err(ConnectionError::NotHttp2(status.message().to_owned()).into()),
     }
 }
@@ -152,25 +152,25 @@ impl tower_service::Service<Request<Body>> for Sender {
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Status>> + Send>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        self.0.poll_ready(context).map_err(lost)
+        self.0.poll_ready(context).map_err(unavailable)
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(Caller::Probe.user_agent()));
-        let answer = self.0.send_request(request);
-        Box::pin(async move { only_grpc(answer.await.map_err(lost)?) })
+        let response = self.0.send_request(request);
+        Box::pin(async move { only_grpc(response.await.map_err(unavailable)?) })
     }
 }
 
 /// Passes a gRPC response through. For any other response, derives a gRPC status from the HTTP status.
-fn only_grpc(answer: Response<Incoming>) -> Result<Response<Incoming>, Status> {
-    let kind = answer.headers().get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes()));
+fn only_grpc(response: Response<Incoming>) -> Result<Response<Incoming>, Status> {
+    let kind = response.headers().get(CONTENT_TYPE).map(|kind| String::from_utf8_lossy(kind.as_bytes()));
     let why = match kind {
-        Some(kind) if kind.starts_with("application/grpc") => return Ok(answer),
+        Some(kind) if kind.starts_with("application/grpc") => return Ok(response),
         Some(kind) => format!("transport: received unexpected content-type {kind:?}"),
         None => "malformed header: missing HTTP content-type".into(),
     };
-    let status = answer.status();
+    let status = response.status();
     let code = match status.as_u16() {
         400 => Code::Internal,
         401 => Code::Unauthenticated,
@@ -183,6 +183,6 @@ fn only_grpc(answer: Response<Incoming>) -> Result<Response<Incoming>, Status> {
     Err(Status::new(code, format!("unexpected HTTP status code received from server: {number} ({reason}); {why}")))
 }
 
-fn lost(error: hyper::Error) -> Status {
+fn unavailable(error: hyper::Error) -> Status {
     Status::unavailable(ConnectionError::from(error).to_string())
 }

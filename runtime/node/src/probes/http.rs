@@ -7,14 +7,14 @@ use hyper::header::{ACCEPT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, 
 use hyper::{Request, Response, Uri};
 use k8s_openapi::api::core::v1::HTTPGetAction;
 
-use super::connection::{Connection, Speech};
-use super::dial::{ConnectionError, Endpoint, Reach};
+use super::connection::{Connection, Transport};
+use super::dial::{ConnectionError, Endpoint, AddressMap};
 use super::url::{join, parse};
 
 /// Maximum number of bytes of a response body that are read.
 const MAX_BODY: usize = 10 * 1024;
 /// Maximum number of redirects to follow.
-const MOST_REDIRECTS: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 /// The statuses that are redirects if the response has a `Location` header.
 const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 
@@ -37,13 +37,13 @@ impl Caller {
 }
 
 /// The final response, after following redirects.
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     response: Response<Incoming>,
     /// Keeps the connection open until the body has been read.
     _connection: Connection,
 }
 
-impl Answer {
+impl HttpResponse {
     pub(crate) fn status(&self) -> u16 {
         self.response.status().as_u16()
     }
@@ -93,18 +93,18 @@ pub(crate) async fn get(
     action: &HTTPGetAction,
     endpoint: &Endpoint,
     caller: Caller,
-    reach: &impl Reach,
-) -> Result<Answer, GetError> {
+    map_address: &impl AddressMap,
+) -> Result<HttpResponse, GetError> {
     let mut url = url(action, endpoint)?;
     let mut headers = headers(action, caller)?;
-    let in_the_clear = if action.protocol.as_deref() == Some("HTTP2") { Speech::Http2 } else { Speech::Http1 };
+    let cleartext = if action.protocol.as_deref() == Some("HTTP2") { Transport::Http2 } else { Transport::Http1 };
     let mut redirects = 0;
     loop {
-        let answer = once(&url, in_the_clear, &headers, reach).await?;
-        let followed = redirect(&answer.response, &url).filter(|_| redirects < MOST_REDIRECTS);
-        let Some((next, keeps_name)) = followed else { return Ok(answer) };
+        let answer = once(&url, cleartext, &headers, map_address).await?;
+        let followed = redirect(&answer.response, &url).filter(|_| redirects < MAX_REDIRECTS);
+        let Some((next, keeps_host)) = followed else { return Ok(answer) };
         // A redirect to an absolute URL drops the custom Host header.
-        if !keeps_name {
+        if !keeps_host {
             headers.remove(HOST);
         }
         url = next;
@@ -123,17 +123,17 @@ pub(crate) fn is_https(action: &HTTPGetAction) -> bool {
     action.scheme.as_deref().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"))
 }
 
-async fn once(url: &Uri, in_the_clear: Speech, headers: &HeaderMap, reach: &impl Reach) -> Result<Answer, GetError> {
-    let (speech, port) = if url.scheme_str() == Some("https") { (Speech::Tls, 443) } else { (in_the_clear, 80) };
+async fn once(url: &Uri, cleartext: Transport, headers: &HeaderMap, map_address: &impl AddressMap) -> Result<HttpResponse, GetError> {
+    let (transport, port) = if url.scheme_str() == Some("https") { (Transport::Tls, 443) } else { (cleartext, 80) };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let endpoint = Endpoint { host, port: url.port_u16().unwrap_or(port) };
     let answer = async {
         let mut request = Request::new(Empty::<Bytes>::new());
         *request.uri_mut() = url.clone();
         *request.headers_mut() = headers.clone();
-        let mut connection = Connection::open(&endpoint, speech, reach).await?;
+        let mut connection = Connection::open(&endpoint, transport, map_address).await?;
         let response = connection.send(request).await?;
-        Ok(Answer { response, _connection: connection })
+        Ok(HttpResponse { response, _connection: connection })
     };
     answer.await.map_err(|error| GetError::NoAnswer { url: url.to_string(), error })
 }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     /// Returns the status of the response, and its body if it could be read.
-    async fn asked(action: &HTTPGetAction, address: SocketAddr) -> (u16, Option<String>) {
+    async fn fetch(action: &HTTPGetAction, address: SocketAddr) -> (u16, Option<String>) {
         let endpoint = Endpoint { host: address.ip().to_string(), port: address.port() };
         let answer = get(action, &endpoint, Caller::Probe, &|address| address).await.expect("an answer");
         (answer.status(), answer.body().await.ok())
@@ -233,11 +233,11 @@ mod tests {
     async fn returns_response_and_sends_requested_headers() {
         let (address, requests) = server(vec![answer("204 x", ""), answer("503 x", ""), answer("200 x", "")]).await;
         let plain = action("healthz", &[]);
-        assert_eq!(asked(&plain, address).await.0, 204);
-        assert_eq!(asked(&plain, address).await, (503, Some("no".into())));
+        assert_eq!(fetch(&plain, address).await.0, 204);
+        assert_eq!(fetch(&plain, address).await, (503, Some("no".into())));
         let own =
             action("/x", &[("User-Agent", ""), ("Accept", "text/plain"), ("X-A", "1"), ("X-A", "2"), ("Host", "me")]);
-        assert_eq!(asked(&own, address).await.0, 200);
+        assert_eq!(fetch(&own, address).await.0, 200);
         let requests = requests.await.expect("served");
         assert!(requests[0].starts_with("GET /healthz HTTP/1.1\r\n"), "{}", requests[0]);
         assert!(requests[0].contains("User-Agent: kube-probe/1.37") && requests[0].contains("Accept: */*\r\n"));
@@ -253,17 +253,17 @@ mod tests {
         let (other_port, there) = server(vec![answer("200 x", "")]).await;
         let hops = vec![to("/b"), to("c"), to(&format!("http://{other_port}/d"))];
         let (address, requests) = server(hops).await;
-        assert_eq!(asked(&action("/a", &[("Host", "me")]), address).await.0, 200);
+        assert_eq!(fetch(&action("/a", &[("Host", "me")]), address).await.0, 200);
         assert!(requests.await.expect("served")[2].starts_with("GET /c "));
         // An absolute URL sets the Host header. A different port still counts as the same host.
         let there = &there.await.expect("served")[0];
         assert!(there.starts_with("GET /d ") && there.contains(&format!("Host: {other_port}")), "{there}");
         let (address, _) = server(vec![to("http://elsewhere.example/")]).await;
-        assert_eq!(asked(&action("/", &[]), address).await.0, 302);
+        assert_eq!(fetch(&action("/", &[]), address).await.0, 302);
         let (address, _) = server(vec![answer("302 x", "")]).await;
-        assert_eq!(asked(&action("/", &[]), address).await.0, 302);
+        assert_eq!(fetch(&action("/", &[]), address).await.0, 302);
         let (address, requests) = server(vec![to("/again"); 11]).await;
-        assert_eq!(asked(&action("/", &[]), address).await.0, 302);
+        assert_eq!(fetch(&action("/", &[]), address).await.0, 302);
         assert_eq!(requests.await.expect("served").len(), 11);
     }
 
@@ -271,7 +271,7 @@ mod tests {
     async fn body_is_read_up_to_the_limit() {
         let long = format!("HTTP/1.1 200 x\r\nContent-Length: 99999999\r\n\r\n{}", "x".repeat(20_000));
         let (address, _) = server(vec![long, "HTTP/1.1 200 x\r\nContent-Length: 9\r\n\r\nbroken".into()]).await;
-        assert_eq!(asked(&action("/", &[]), address).await.1.map(|body| body.len()), Some(MAX_BODY));
-        assert_eq!(asked(&action("/", &[]), address).await, (200, None));
+        assert_eq!(fetch(&action("/", &[]), address).await.1.map(|body| body.len()), Some(MAX_BODY));
+        assert_eq!(fetch(&action("/", &[]), address).await, (200, None));
     }
 }

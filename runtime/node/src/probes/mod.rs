@@ -1,19 +1,19 @@
 //! Execution of probes: exec in the container, HTTP GET, TCP connect and gRPC health check.
 
-mod carrier;
+mod task_scope;
 mod connection;
 mod dial;
-mod greeting;
+mod preface;
 mod grpc;
 pub(crate) mod http;
 mod tls;
-mod turns;
+mod limiter;
 mod url;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use husk_core::backoff::Spoken;
+use husk_core::backoff::GoDuration;
 use husk_core::io::ProbeOutcome;
 use husk_engine::Container as Running;
 use husk_engine::net::Protocol;
@@ -24,8 +24,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use self::http::{Caller, GetError};
 use crate::container::instance::{ExecFailure, exec};
 
-pub(crate) use self::dial::{ConnectionError, Endpoint, Reach};
-pub(crate) use self::turns::Turns;
+pub(crate) use self::dial::{ConnectionError, Endpoint, AddressMap};
+pub(crate) use self::limiter::ProbeLimiter;
 
 /// The outcome of a probe and its output.
 pub(crate) type Verdict = (ProbeOutcome, String);
@@ -43,7 +43,7 @@ pub(crate) struct Target<'a> {
 
 impl Target<'_> {
     /// Returns the mapping from the pod's addresses to those that the node connects to.
-    pub(crate) fn reach(&self) -> impl Reach {
+    pub(crate) fn address_map(&self) -> impl AddressMap {
         |address: SocketAddr| self.running.locate(Protocol::Tcp, address)
     }
 
@@ -56,27 +56,27 @@ impl Target<'_> {
 
 /// The reason that a probe did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Unwell {
+enum ProbeFailure {
     /// The container is unhealthy.
     Failed(String),
     /// The probe could not be run, so the container's health is unknown.
-    NotAsked(String),
+    NotRun(String),
 }
 
-impl From<ConnectionError> for Unwell {
+impl From<ConnectionError> for ProbeFailure {
     fn from(error: ConnectionError) -> Self {
-        let said = if error.is_the_nodes() { Self::NotAsked } else { Self::Failed };
-        said(error.to_string())
+        let variant = if error.is_local_failure() { Self::NotRun } else { Self::Failed };
+        variant(error.to_string())
     }
 }
 
-impl From<GetError> for Unwell {
+impl From<GetError> for ProbeFailure {
     fn from(error: GetError) -> Self {
-        let said = match &error {
-            GetError::NoAnswer { error, .. } if !error.is_the_nodes() => Self::Failed,
-            GetError::NoAnswer { .. } | GetError::Unsendable(_) => Self::NotAsked,
+        let variant = match &error {
+            GetError::NoAnswer { error, .. } if !error.is_local_failure() => Self::Failed,
+            GetError::NoAnswer { .. } | GetError::Unsendable(_) => Self::NotRun,
         };
-        said(error.to_string())
+        variant(error.to_string())
     }
 }
 
@@ -87,68 +87,68 @@ pub(crate) async fn run(probe: &Probe, target: Target<'_>, limit: Duration) -> V
         (_, Some(action), ..) => by_http(action, target, limit).await,
         (.., Some(action), _) => by_tcp(action, target, limit).await,
         (.., Some(action)) => by_grpc(action, target, limit).await,
-        (None, None, None, None) => Err(Unwell::NotAsked("the probe has no handler".into())),
+        (None, None, None, None) => Err(ProbeFailure::NotRun("the probe has no handler".into())),
     };
     match result {
-        Ok(remark) if remark.is_empty() => (ProbeOutcome::Success, remark),
+        Ok(warning) if warning.is_empty() => (ProbeOutcome::Success, warning),
         // A success with a warning.
-        Ok(remark) => (ProbeOutcome::Warning, remark),
-        Err(Unwell::Failed(message)) => (ProbeOutcome::Failure, message),
-        Err(Unwell::NotAsked(message)) => (ProbeOutcome::Error, message),
+        Ok(warning) => (ProbeOutcome::Warning, warning),
+        Err(ProbeFailure::Failed(message)) => (ProbeOutcome::Failure, message),
+        Err(ProbeFailure::NotRun(message)) => (ProbeOutcome::Error, message),
     }
 }
 
-async fn by_exec(command: &[String], target: Target<'_>, limit: Duration) -> Result<String, Unwell> {
+async fn by_exec(command: &[String], target: Target<'_>, limit: Duration) -> Result<String, ProbeFailure> {
     let command = husk_api::probe_command(target.container, command);
-    let command = command.map_err(|error| Unwell::NotAsked(error.to_string()))?;
+    let command = command.map_err(|error| ProbeFailure::NotRun(error.to_string()))?;
     match timeout(limit, exec(target.running, &command)).await {
         Ok(Ok(())) => Ok(String::new()),
-        Ok(Err(ExecFailure::Failed(message))) => Err(Unwell::Failed(message)),
-        Ok(Err(ExecFailure::NotRun(message))) => Err(Unwell::NotAsked(message)),
-        Err(_) => Err(Unwell::Failed(format!("timed out after {}", Spoken(limit)))),
+        Ok(Err(ExecFailure::Failed(message))) => Err(ProbeFailure::Failed(message)),
+        Ok(Err(ExecFailure::NotRun(message))) => Err(ProbeFailure::NotRun(message)),
+        Err(_) => Err(ProbeFailure::Failed(format!("timed out after {}", GoDuration(limit)))),
     }
 }
 
-async fn by_http(action: &HTTPGetAction, target: Target<'_>, limit: Duration) -> Result<String, Unwell> {
-    let endpoint = target.endpoint(action.host.as_deref(), &action.port).map_err(Unwell::NotAsked)?;
+async fn by_http(action: &HTTPGetAction, target: Target<'_>, limit: Duration) -> Result<String, ProbeFailure> {
+    let endpoint = target.endpoint(action.host.as_deref(), &action.port).map_err(ProbeFailure::NotRun)?;
     let deadline = Instant::now() + limit;
-    let late = |doing: &str| {
+    let timeout_message = |doing: &str| {
         let url = http::url(action, &endpoint)?;
-        Ok::<_, Unwell>(format!("Get \"{url}\": context deadline exceeded (Client.Timeout {doing})"))
+        Ok::<_, ProbeFailure>(format!("Get \"{url}\": context deadline exceeded (Client.Timeout {doing})"))
     };
-    let Ok(answer) = timeout_at(deadline, http::get(action, &endpoint, Caller::Probe, &target.reach())).await else {
-        return Err(Unwell::Failed(late("exceeded while awaiting headers")?));
+    let Ok(response) = timeout_at(deadline, http::get(action, &endpoint, Caller::Probe, &target.address_map())).await else {
+        return Err(ProbeFailure::Failed(timeout_message("exceeded while awaiting headers")?));
     };
-    let answer = answer?;
-    let status = answer.status();
+    let response = response?;
+    let status = response.status();
     // Upstream treats a truncated response as a probe error and retries.
-    let body = match timeout_at(deadline, answer.body()).await {
-        Ok(body) => body.map_err(|error| Unwell::NotAsked(error.to_string()))?,
-        Err(_) => return Err(Unwell::NotAsked(late("or context cancellation while reading body")?)),
+    let body = match timeout_at(deadline, response.body()).await {
+        Ok(body) => body.map_err(|error| ProbeFailure::NotRun(error.to_string()))?,
+        Err(_) => return Err(ProbeFailure::NotRun(timeout_message("or context cancellation while reading body")?)),
     };
     match status {
         200..300 => Ok(String::new()),
         300..400 => Ok(format!("Probe terminated redirects, Response body: {body}")),
-        status => Err(Unwell::Failed(format!("HTTP probe failed with statuscode: {status}"))),
+        status => Err(ProbeFailure::Failed(format!("HTTP probe failed with statuscode: {status}"))),
     }
 }
 
-async fn by_tcp(action: &TCPSocketAction, target: Target<'_>, limit: Duration) -> Result<String, Unwell> {
-    let endpoint = target.endpoint(action.host.as_deref(), &action.port).map_err(Unwell::NotAsked)?;
-    match timeout(limit, dial::dial(&endpoint, &target.reach())).await {
+async fn by_tcp(action: &TCPSocketAction, target: Target<'_>, limit: Duration) -> Result<String, ProbeFailure> {
+    let endpoint = target.endpoint(action.host.as_deref(), &action.port).map_err(ProbeFailure::NotRun)?;
+    match timeout(limit, dial::dial(&endpoint, &target.address_map())).await {
         Ok(connected) => Ok(connected.map(|_| String::new())?),
-        Err(_) => Err(Unwell::Failed(format!("dial tcp {endpoint}: i/o timeout"))),
+        Err(_) => Err(ProbeFailure::Failed(format!("dial tcp {endpoint}: i/o timeout"))),
     }
 }
 
-async fn by_grpc(action: &GRPCAction, target: Target<'_>, limit: Duration) -> Result<String, Unwell> {
+async fn by_grpc(action: &GRPCAction, target: Target<'_>, limit: Duration) -> Result<String, ProbeFailure> {
     let port = IntOrString::Int(action.port);
     let check = grpc::Check {
         service: action.service.as_deref().unwrap_or_default(),
-        endpoint: target.endpoint(None, &port).map_err(Unwell::NotAsked)?,
+        endpoint: target.endpoint(None, &port).map_err(ProbeFailure::NotRun)?,
         tls: action.mode.as_deref() == Some("TLS"),
     };
-    grpc::check(check, &target.reach(), limit).await.map(|()| String::new())
+    grpc::check(check, &target.address_map(), limit).await.map(|()| String::new())
 }
 
 /// Resolves a port number, or the name of one of the container's ports.
@@ -180,11 +180,11 @@ mod tests {
     fn resolves_port_numbers_and_names() {
         let ports = vec![ContainerPort { name: Some("web".into()), container_port: 8080, ..ContainerPort::default() }];
         let container = Container { ports: Some(ports), ..Container::default() };
-        let of = |port| port_of(&port, &container);
-        assert_eq!(of(IntOrString::Int(80)), Ok(80));
-        assert_eq!(of(IntOrString::String("81".into())), Ok(81));
-        assert_eq!(of(IntOrString::String("web".into())), Ok(8080));
-        assert!(of(IntOrString::String("ftp".into())).expect_err("unknown").contains("`ftp`"));
-        assert!(of(IntOrString::Int(70_000)).is_err());
+        let resolve = |port| port_of(&port, &container);
+        assert_eq!(resolve(IntOrString::Int(80)), Ok(80));
+        assert_eq!(resolve(IntOrString::String("81".into())), Ok(81));
+        assert_eq!(resolve(IntOrString::String("web".into())), Ok(8080));
+        assert!(resolve(IntOrString::String("ftp".into())).expect_err("unknown").contains("`ftp`"));
+        assert!(resolve(IntOrString::Int(70_000)).is_err());
     }
 }

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, InvalidMessage, SignatureScheme};
 
-use super::dial::{ConnectionError, in_words};
+use super::dial::{ConnectionError, go_style_message};
 
 /// The ALPN identifier of HTTP/2.
 pub(super) const H2: &[u8] = b"h2";
@@ -35,13 +35,13 @@ pub(super) async fn connect(
         match tls {
             Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => ConnectionError::NotTls,
             Some(error) => ConnectionError::Tls(error.to_string()),
-            None => ConnectionError::Tls(in_words(&error)),
+            None => ConnectionError::Tls(go_style_message(&error)),
         }
     })
 }
 
 /// Returns the protocol that the server selected.
-pub(super) fn agreed(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
+pub(super) fn negotiated(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     stream.get_ref().1.alpn_protocol()
 }
 

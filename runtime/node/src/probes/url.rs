@@ -30,8 +30,8 @@ pub(super) fn join(from: &Uri, location: &str) -> Option<(Uri, bool)> {
     }
     let path = match before {
         "" => from.path().to_owned(),
-        path if path.starts_with('/') => plain(path),
-        path => plain(&format!("{}/{path}", from.path().rsplit_once('/').map_or("", |(folder, _)| folder))),
+        path if path.starts_with('/') => remove_dot_segments(path),
+        path => remove_dot_segments(&format!("{}/{path}", from.path().rsplit_once('/').map_or("", |(dir, _)| dir))),
     };
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     Some((parse(scheme, authority, &format!("{path}{query}"))?, false))
@@ -45,7 +45,7 @@ fn absolute(scheme: &str, rest: &str) -> Option<Uri> {
 }
 
 /// Removes the `.` and `..` segments from a path.
-fn plain(path: &str) -> String {
+fn remove_dot_segments(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     let all: Vec<&str> = path.split('/').skip(1).collect();
     for (n, part) in all.iter().enumerate() {

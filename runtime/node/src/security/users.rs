@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use husk_engine::Owner;
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
-use crate::security::{self, Wanted};
+use crate::security::{self, RequestedUser};
 
 /// Default number of IDs per pod. Ranges start at multiples of it, and the IDs below it are left to the host.
 pub const IDS_PER_POD: u32 = 65_536;
 
 /// Name of the subdirectory of the data directory that holds the pods' directories.
-pub const PODS: &str = "pods";
+pub const PODS_DIR: &str = "pods";
 
 /// The conventional ID of the user `nobody`.
 const NOBODY: i64 = 65_534;
@@ -34,9 +34,9 @@ pub(crate) struct Users {
     ids_per_pod: u32,
     /// Whether the agent can change file ownership, which requires root. Otherwise all files belong to the agent's
     /// user.
-    may_give: bool,
+    can_chown: bool,
     /// Serialises the allocation of ranges.
-    taking: Arc<Mutex<()>>,
+    allocation_lock: Arc<Mutex<()>>,
 }
 
 /// The range of host IDs of one pod.
@@ -48,7 +48,7 @@ pub(crate) struct UserRange {
 
 /// The user that a container runs as.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Whom {
+pub(crate) struct RunAs {
     /// The host user, or `None` for the agent's own user.
     pub(crate) owner: Option<Owner>,
     /// The user as shown in the status, in the pod's own IDs.
@@ -66,25 +66,25 @@ pub(crate) struct VolumeOwner {
 impl Users {
     /// Creates the allocator for the pods in the given data directory.
     pub(crate) fn new(data_dir: &Path, ids_per_pod: u32) -> Self {
-        let may_give = rustix::process::geteuid().is_root() && may_give(data_dir, ids_per_pod);
-        Self { pods: data_dir.join(PODS), ids_per_pod, may_give, taking: Arc::default() }
+        let can_chown = rustix::process::geteuid().is_root() && can_chown(data_dir, ids_per_pod);
+        Self { pods: data_dir.join(PODS_DIR), ids_per_pod, can_chown, allocation_lock: Arc::default() }
     }
 
     /// Returns whether a pod requests its own IDs and the node can provide them.
-    pub(crate) fn gives_range(&self, pod: &Pod) -> bool {
-        self.may_give && pod.spec.as_ref().and_then(|spec| spec.host_users) == Some(false)
+    pub(crate) fn assigns_range(&self, pod: &Pod) -> bool {
+        self.can_chown && pod.spec.as_ref().and_then(|spec| spec.host_users) == Some(false)
     }
 
     /// Returns the range of the pod with this directory, allocating one if needed, or `None` if it uses the host's
     /// users.
-    pub(crate) fn range(&self, pod: &Pod, folder: &Path) -> io::Result<Option<UserRange>> {
-        if self.gives_range(pod) { self.take(folder).map(Some) } else { Ok(None) }
+    pub(crate) fn range(&self, pod: &Pod, dir: &Path) -> io::Result<Option<UserRange>> {
+        if self.assigns_range(pod) { self.allocate(dir).map(Some) } else { Ok(None) }
     }
 
-    fn take(&self, folder: &Path) -> io::Result<UserRange> {
-        let _taking = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
-        fs::create_dir_all(folder)?;
-        if let Some(own) = UserRange::of(folder)? {
+    fn allocate(&self, dir: &Path) -> io::Result<UserRange> {
+        let _guard = self.allocation_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        fs::create_dir_all(dir)?;
+        if let Some(own) = UserRange::of(dir)? {
             return Ok(own);
         }
         let mut taken = Vec::new();
@@ -94,31 +94,31 @@ impl Users {
         let ranges = (1..).map_while(|n| UserRange::new(n, self.ids_per_pod));
         let free = ranges.into_iter().find(|range| !taken.iter().any(|other| range.overlaps(*other)));
         let free = free.ok_or_else(|| io::Error::other("all user ID ranges are in use by other pods"))?;
-        lchown(folder, Some(free.first), Some(free.last))?;
+        lchown(dir, Some(free.first), Some(free.last))?;
         Ok(free)
     }
 
     /// Returns the user to show for a container, if it can be determined without the image.
-    pub(crate) fn of_manifest(&self, pod: &Pod, container: &Container) -> Option<LinuxContainerUser> {
-        let decides = !self.may_give || security::wanted_user(pod, container).user.is_some();
-        decides.then(|| self.whom(pod, container, None, None).ok().map(|whom| whom.shown)).flatten()
+    pub(crate) fn user_from_manifest(&self, pod: &Pod, container: &Container) -> Option<LinuxContainerUser> {
+        let decides = !self.can_chown || security::requested_user(pod, container).user.is_some();
+        decides.then(|| self.run_as(pod, container, None, None).ok().map(|whom| whom.shown)).flatten()
     }
 
     /// Resolves the user that a container runs as. `image_user` is the image's user
     /// ([`Image::user`](husk_engine::Image::user)). The error is a message for the user, with upstream's wording where
     /// it exists.
-    pub(crate) fn whom(
+    pub(crate) fn run_as(
         &self,
         pod: &Pod,
         container: &Container,
         image_user: Option<&str>,
         range: Option<UserRange>,
-    ) -> Result<Whom, String> {
-        let Wanted { user, group } = security::wanted_user(pod, container);
+    ) -> Result<RunAs, String> {
+        let RequestedUser { user, group } = security::requested_user(pod, container);
         let not_root = security::must_not_be_root(pod, container);
-        let of_image = image_user.filter(|_| user.is_none()).map(of_image);
-        let whom = || security::named(pod, container);
-        let (user, group) = match (user, of_image) {
+        let parse_image_user = image_user.filter(|_| user.is_none()).map(parse_image_user);
+        let whom = || security::describe_container(pod, container);
+        let (user, group) = match (user, parse_image_user) {
             (Some(0), _) if not_root => {
                 return Err(format!("container's runAsUser breaks non-root policy {}", whom()));
             }
@@ -133,7 +133,7 @@ impl Users {
                     whom()
                 ));
             }
-            (None, Some(Err(name))) if self.may_give => {
+            (None, Some(Err(name))) if self.can_chown => {
                 return Err(format!(
                     "the image's user {name:?} is a name, but this node supports only numeric IDs: set runAsUser"
                 ));
@@ -142,31 +142,31 @@ impl Users {
             (None, None) if not_root => (NOBODY, group.unwrap_or(NOBODY)),
             (None, _) => (0, group.unwrap_or(0)),
         };
-        if !self.may_give {
-            return Ok(Whom { owner: None, shown: node_user() });
+        if !self.can_chown {
+            return Ok(RunAs { owner: None, shown: node_user() });
         }
         // As in container runtimes, the primary group is listed among the supplementary groups.
-        let more = security::more_groups(pod).map(|(_, id)| id);
+        let more = security::supplementary_groups(pod).map(|(_, id)| id);
         let shown = user_and_groups(user, group, more);
         if (user, group, range) == (0, 0, None) {
-            return Ok(Whom { owner: None, shown });
+            return Ok(RunAs { owner: None, shown });
         }
-        let of_machine = |field: &str, id: i64| {
+        let to_host_id = |field: &str, id: i64| {
             let id = u32::try_from(id).map_err(|_| format!("{field}: {id} is not a valid ID"))?;
             match range {
-                Some(range) => range.of_machine(id).ok_or_else(|| {
+                Some(range) => range.to_host_id(id).ok_or_else(|| {
                     format!("{field}: {id} is outside the {} IDs of a pod with hostUsers: false", range.length())
                 }),
                 None => Ok(id),
             }
         };
-        let groups = security::more_groups(pod).map(|(field, id)| of_machine(field, id));
+        let groups = security::supplementary_groups(pod).map(|(field, id)| to_host_id(field, id));
         let owner = Owner {
-            user: of_machine("runAsUser", user)?,
-            group: of_machine("runAsGroup", group)?,
+            user: to_host_id("runAsUser", user)?,
+            group: to_host_id("runAsGroup", group)?,
             groups: groups.collect::<Result<_, _>>()?,
         };
-        Ok(Whom { owner: Some(owner), shown })
+        Ok(RunAs { owner: Some(owner), shown })
     }
 }
 
@@ -193,7 +193,7 @@ fn user_and_groups(uid: i64, gid: i64, more: impl Iterator<Item = i64>) -> Linux
 }
 
 /// Parses an image's user and group. A non-numeric user name is returned as the error.
-fn of_image(written: &str) -> Result<(i64, Option<i64>), &str> {
+fn parse_image_user(written: &str) -> Result<(i64, Option<i64>), &str> {
     let (user, group) = written.split_once(':').map_or((written, None), |(user, group)| (user, Some(group)));
     let user = if user == "root" { Ok(0) } else { user.parse::<u32>().map(i64::from).map_err(|_| user) };
     Ok((user?, group.and_then(|group| group.parse::<u32>().ok()).map(i64::from)))
@@ -201,17 +201,17 @@ fn of_image(written: &str) -> Result<(i64, Option<i64>), &str> {
 
 /// Returns whether files here can be assigned to a pod's users. Even root cannot do so in a container, or on a file
 /// system without owners.
-fn may_give(data_dir: &Path, ids_per_pod: u32) -> bool {
-    let given =
+fn can_chown(data_dir: &Path, ids_per_pod: u32) -> bool {
+    let chowned =
         UserRange::new(1, ids_per_pod).ok_or_else(|| io::Error::other("idsPerPod is too large")).and_then(|range| {
             let probe = tempfile::tempdir_in(data_dir)?;
             lchown(probe.path(), Some(range.first), Some(range.last))
         });
-    given
+    chowned
         .inspect_err(|error| {
-            let folder = data_dir.display();
+            let dir = data_dir.display();
             tracing::warn!(
-                "all pod files will belong to the agent's user: can't change file ownership in {folder}: {error}"
+                "all pod files will belong to the agent's user: can't change file ownership in {dir}: {error}"
             );
         })
         .is_ok()
@@ -227,13 +227,13 @@ impl UserRange {
     }
 
     /// Returns the range of the pod with this directory, if it has one.
-    fn of(folder: &Path) -> io::Result<Option<Self>> {
-        let about = match fs::symlink_metadata(folder) {
+    fn of(dir: &Path) -> io::Result<Option<Self>> {
+        let metadata = match fs::symlink_metadata(dir) {
             // Another pod's directory was just removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            about => about?,
+            metadata => metadata?,
         };
-        let (first, last) = (about.uid(), about.gid());
+        let (first, last) = (metadata.uid(), metadata.gid());
         let is_range = first >= IDS_PER_POD && first % IDS_PER_POD == 0 && last > first;
         Ok((is_range && (last - first) % IDS_PER_POD == IDS_PER_POD - 1).then_some(Self { first, last }))
     }
@@ -247,7 +247,7 @@ impl UserRange {
     }
 
     /// Maps one of the pod's IDs to the host ID.
-    fn of_machine(self, id: u32) -> Option<u32> {
+    fn to_host_id(self, id: u32) -> Option<u32> {
         self.first.checked_add(id).filter(|id| *id <= self.last)
     }
 }
@@ -265,27 +265,27 @@ impl VolumeOwner {
     }
 
     /// Changes the owner of a file or directory, to one of the pod's users if `user` is set.
-    pub(crate) fn give(self, path: &Path, user: Option<u32>) -> io::Result<()> {
-        self.give_by(user, |user, group| lchown(path, user, group))
+    pub(crate) fn chown_path(self, path: &Path, user: Option<u32>) -> io::Result<()> {
+        self.chown_with(user, |user, group| lchown(path, user, group))
     }
 
     /// Changes the owner of an open file.
-    pub(crate) fn give_open(self, file: impl AsFd) -> io::Result<()> {
-        self.give_by(None, |user, group| fchown(file, user, group))
+    pub(crate) fn chown_open(self, file: impl AsFd) -> io::Result<()> {
+        self.chown_with(None, |user, group| fchown(file, user, group))
     }
 
     /// Applies the ownership with `chown`. A non-root agent can assign only its own groups, so permission errors are
     /// ignored.
-    fn give_by(
+    fn chown_with(
         self,
         user: Option<u32>,
         chown: impl FnOnce(Option<u32>, Option<u32>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let of_machine = |id: Option<u32>| match self.range {
-            Some(range) => range.of_machine(id.unwrap_or(0)),
+        let to_host_id = |id: Option<u32>| match self.range {
+            Some(range) => range.to_host_id(id.unwrap_or(0)),
             None => id,
         };
-        let (user, group) = (of_machine(user), of_machine(self.fs_group));
+        let (user, group) = (to_host_id(user), to_host_id(self.fs_group));
         if user.is_none() && group.is_none() {
             return Ok(());
         }
@@ -305,7 +305,7 @@ mod tests {
         let range = UserRange::new(3, IDS_PER_POD).expect("a range");
         assert_eq!((range.first, range.last, range.length()), (196_608, 262_143, 65_536));
         assert_eq!(
-            (range.of_machine(0), range.of_machine(65_535), range.of_machine(65_536)),
+            (range.to_host_id(0), range.to_host_id(65_535), range.to_host_id(65_536)),
             (Some(196_608), Some(262_143), None)
         );
         let all = (1..).map_while(|n| UserRange::new(n, IDS_PER_POD)).count();
@@ -328,7 +328,7 @@ mod tests {
             ("app:2000", Err("app")),
             ("-1", Err("-1")),
         ] {
-            assert_eq!(of_image(written), read, "{written}");
+            assert_eq!(parse_image_user(written), read, "{written}");
         }
     }
 }

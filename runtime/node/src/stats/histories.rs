@@ -11,19 +11,19 @@ use husk_timeline::{Recorder, Timeline};
 use crate::host::clock::Clock;
 
 /// Maximum size of one pod's timeline, in bytes. An idle pod needs a few hundred.
-const BYTES: usize = 8 << 10;
+const MAX_BYTES_PER_POD: usize = 8 << 10;
 /// Number of most recently removed pods whose timelines are kept.
-const GONE: usize = 64;
+const MAX_REMOVED_PODS: usize = 64;
 
 /// The timelines of a node's pods. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Histories {
     clock: Clock,
-    kept: Arc<Mutex<Kept>>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct State {
     pods: HashMap<PodUid, Recorder>,
     /// Pods whose changed status has not been recorded yet.
     changed: HashSet<PodUid>,
@@ -34,23 +34,23 @@ struct Kept {
 impl Histories {
     /// Creates empty timelines that use the node's clock.
     pub(crate) fn new(clock: Clock) -> Self {
-        Self { clock, kept: Arc::default() }
+        Self { clock, state: Arc::default() }
     }
 
     /// Records an input to the core.
     pub(crate) fn input(&self, now: Instant, input: &Input) {
-        let mut kept = self.kept();
+        let mut state = self.state();
         match input {
-            Input::Applied { meta, spec } => match kept.pods.entry(PodUid::from(meta.uid.as_str())) {
+            Input::Applied { meta, spec } => match state.pods.entry(PodUid::from(meta.uid.as_str())) {
                 Entry::Occupied(known) => known.into_mut().input(now, input),
-                Entry::Vacant(new) => drop(new.insert(Recorder::bounded(now, meta, spec, BYTES))),
+                Entry::Vacant(new) => drop(new.insert(Recorder::bounded(now, meta, spec, MAX_BYTES_PER_POD))),
             },
             Input::Restored { record, after } => {
-                kept.pods.insert(record.uid().clone(), Recorder::restored(now, record, *after, BYTES));
+                state.pods.insert(record.uid().clone(), Recorder::restored(now, record, *after, MAX_BYTES_PER_POD));
             }
             _ => {
                 let pod = input.pod();
-                if let Some(recorder) = pod.and_then(|pod| kept.pods.get_mut(&pod)) {
+                if let Some(recorder) = pod.and_then(|pod| state.pods.get_mut(&pod)) {
                     recorder.input(now, input);
                 }
             }
@@ -59,23 +59,23 @@ impl Histories {
 
     /// Records an action of the core.
     pub(crate) fn action(&self, now: Instant, action: &Action) {
-        let mut kept = self.kept();
+        let mut state = self.state();
         if let Action::Forget { pod } = action {
-            kept.changed.remove(pod);
-            if let Some(mut recorder) = kept.pods.remove(pod) {
+            state.changed.remove(pod);
+            if let Some(mut recorder) = state.pods.remove(pod) {
                 recorder.shrink();
-                kept.gone.push_back((pod.clone(), recorder));
-                kept.gone.len().checked_sub(GONE).into_iter().for_each(|over| drop(kept.gone.drain(..over)));
+                state.gone.push_back((pod.clone(), recorder));
+                state.gone.len().checked_sub(MAX_REMOVED_PODS).into_iter().for_each(|over| drop(state.gone.drain(..over)));
             }
-        } else if kept.pods.get_mut(action.pod()).is_some_and(|recorder| recorder.action(now, action)) {
-            kept.changed.insert(action.pod().clone());
+        } else if state.pods.get_mut(action.pod()).is_some_and(|recorder| recorder.action(now, action)) {
+            state.changed.insert(action.pod().clone());
         }
     }
 
     /// Records the current status of each changed pod. Called after the core has returned all its actions.
     pub(crate) fn settled(&self, now: Instant, node: &Node) {
-        let mut kept = self.kept();
-        let Kept { pods, changed, .. } = &mut *kept;
+        let mut state = self.state();
+        let State { pods, changed, .. } = &mut *state;
         for pod in changed.drain() {
             if let (Some(recorder), Some(status)) = (pods.get_mut(&pod), node.status(&pod)) {
                 recorder.settled(now, status);
@@ -85,11 +85,11 @@ impl Histories {
 
     /// Returns the timeline of the named pod or, if `previous` is set, of the preceding pod with that name.
     pub fn find(&self, namespace: &str, name: &str, previous: bool) -> Option<Timeline> {
-        let kept = self.kept();
+        let state = self.state();
         let name = format!("{namespace}/{name}");
-        let gone = kept.gone.iter().map(|(uid, recorder)| (uid, recorder));
+        let gone = state.gone.iter().map(|(uid, recorder)| (uid, recorder));
         let mut found: Vec<(&PodUid, &Recorder)> =
-            kept.pods.iter().chain(gone).filter(|(_, recorder)| recorder.name() == name).collect();
+            state.pods.iter().chain(gone).filter(|(_, recorder)| recorder.name() == name).collect();
         found.sort_by_key(|(_, recorder)| recorder.origin());
         let (uid, recorder) = found[found.len().checked_sub(1 + usize::from(previous))?];
         let now = self.clock.now();
@@ -99,7 +99,7 @@ impl Histories {
         Some(timeline)
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -17,9 +17,9 @@ use prometheus_client::registry::Registry;
 
 use self::machine::ThisProcess;
 use self::pods::Pods;
-use self::usage::WhatPodsUse;
-use crate::stats::measures::Measures;
-use crate::updates::Notice;
+use self::usage::UsageCollector;
+use crate::stats::usage::UsageSampler;
+use crate::updates::NodeUpdate;
 
 /// The metrics of a node.
 #[derive(Clone, Debug)]
@@ -41,11 +41,11 @@ impl Metrics {
     pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
     /// Creates the metrics of a node whose time starts at `epoch`, including the pods' resource usage.
-    pub(crate) fn new(node_name: &str, epoch: SystemTime, measures: Measures) -> Self {
+    pub(crate) fn new(node_name: &str, epoch: SystemTime, measures: UsageSampler) -> Self {
         let mut registry = Registry::default();
         let pods = Pods::new(&mut registry, node_name, epoch);
         registry.register_collector(Box::new(ThisProcess::new()));
-        registry.register_collector(Box::new(WhatPodsUse(measures)));
+        registry.register_collector(Box::new(UsageCollector(measures)));
         Self(Arc::new(Inner { registry, pods: Mutex::new(pods) }))
     }
 
@@ -58,15 +58,15 @@ impl Metrics {
     }
 
     /// Updates the metrics from an update about a pod.
-    pub(crate) fn observe(&self, notice: &Notice) {
+    pub(crate) fn observe(&self, notice: &NodeUpdate) {
         self.pods(|pods| pods.observe(notice));
     }
 
     /// Registers a pod. `has_users` specifies whether it has its own user namespace.
-    pub(crate) fn take(&self, pod: &Pod, has_users: bool) {
-        let of = |field: &Option<String>| field.clone().unwrap_or_default();
+    pub(crate) fn add_pod(&self, pod: &Pod, has_users: bool) {
+        let text_of = |field: &Option<String>| field.clone().unwrap_or_default();
         let meta = &pod.metadata;
-        self.pods(|pods| pods.take(PodUid::from(&*of(&meta.uid)), of(&meta.namespace), of(&meta.name), has_users));
+        self.pods(|pods| pods.add_pod(PodUid::from(&*text_of(&meta.uid)), text_of(&meta.namespace), text_of(&meta.name), has_users));
     }
 
     /// Records the result of a probe.

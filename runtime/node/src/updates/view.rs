@@ -28,7 +28,7 @@ pub struct ContainerView {
 
 impl ContainerView {
     /// Returns the views for the containers of a pod that has been torn down.
-    pub fn of_ended(spec: Option<&PodSpec>) -> Arc<[Self]> {
+    pub fn for_terminated(spec: Option<&PodSpec>) -> Arc<[Self]> {
         let all = containers(spec).cloned().chain(ephemeral_containers(spec));
         all.map(|container| Self { mounts: mounts(&container), name: container.name, ..Self::default() }).collect()
     }

@@ -26,23 +26,23 @@ const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";
 
 /// Updates the directory to contain exactly these files, unless it already does. Only the node writes to it.
-pub(super) fn write(folder: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
-    fs::set_permissions(folder, Permissions::from_mode(0o755))?;
-    let old = fs::read_link(folder.join(DATA)).ok().map(OsString::from);
+pub(super) fn write(dir: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+    let old = fs::read_link(dir.join(DATA)).ok().map(OsString::from);
     let wanted = |file: &File| File { mode: mode_for(file.mode, owner), ..file.clone() };
     let files: Collected = files.iter().map(|(path, file)| (path.clone(), wanted(file))).collect();
-    if old.as_ref().is_some_and(|old| is_same(&folder.join(old), &files)) {
-        link(folder, &files)?;
+    if old.as_ref().is_some_and(|old| is_same(&dir.join(old), &files)) {
+        link(dir, &files)?;
         return Ok(());
     }
-    let name = new_folder(folder)?;
-    fill(&folder.join(&name), &files, owner)?;
-    let _ = fs::remove_file(folder.join(NEW_DATA));
-    symlink(&name, folder.join(NEW_DATA))?;
-    fs::rename(folder.join(NEW_DATA), folder.join(DATA))?;
-    link(folder, &files)?;
-    sweep(folder, &name)
+    let name = create_timestamped_dir(dir)?;
+    fill(&dir.join(&name), &files, owner)?;
+    let _ = fs::remove_file(dir.join(NEW_DATA));
+    symlink(&name, dir.join(NEW_DATA))?;
+    fs::rename(dir.join(NEW_DATA), dir.join(DATA))?;
+    link(dir, &files)?;
+    sweep(dir, &name)
 }
 
 /// Returns a file's mode, with read permission added if the pod has an `fsGroup`.
@@ -51,27 +51,27 @@ fn mode_for(mode: u32, owner: VolumeOwner) -> u32 {
 }
 
 /// Creates a timestamped directory and returns its name. Retries if the name is taken.
-fn new_folder(folder: &Path) -> io::Result<String> {
+fn create_timestamped_dir(dir: &Path) -> io::Result<String> {
     loop {
         let name = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%9f").to_string();
-        match fs::create_dir(folder.join(&name)) {
+        match fs::create_dir(dir.join(&name)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             made => return made.map(|()| name),
         }
     }
 }
 
-fn fill(folder: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
+fn fill(dir: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
     for (path, File { bytes, mode, user }) in files {
         let path = checked(path)?;
-        let target = folder.join(path);
-        if let Some(above) = target.parent() {
-            fs::create_dir_all(above)?;
+        let target = dir.join(path);
+        if let Some(parent) = target.parent() {
+            fs::create_dir_all(parent)?;
         }
         // Keep the file private to the node until its content, owner and mode are final.
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&target)?;
         file.write_all(bytes)?;
-        owner.give(&target, *user)?;
+        owner.chown_path(&target, *user)?;
         file.set_permissions(Permissions::from_mode(*mode))?;
     }
     Ok(())
@@ -91,20 +91,20 @@ fn checked(path: &str) -> io::Result<&Path> {
     }
 }
 
-fn is_same(folder: &Path, files: &Collected) -> bool {
-    let Ok(there) = walk(folder, Path::new("")) else { return false };
+fn is_same(dir: &Path, files: &Collected) -> bool {
+    let Ok(there) = walk(dir, Path::new("")) else { return false };
     there.len() == files.len()
-        && files.iter().all(|(path, file)| there.contains(path) && holds(&folder.join(path), file))
+        && files.iter().all(|(path, file)| there.contains(path) && holds(&dir.join(path), file))
 }
 
 /// Returns the relative paths of all files under a directory.
-fn walk(folder: &Path, rest: &Path) -> io::Result<BTreeSet<String>> {
+fn walk(dir: &Path, rest: &Path) -> io::Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
-    for entry in fs::read_dir(folder.join(rest))? {
+    for entry in fs::read_dir(dir.join(rest))? {
         let entry = entry?;
         let path = rest.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            found.extend(walk(folder, &path)?);
+            found.extend(walk(dir, &path)?);
         } else {
             found.insert(path.display().to_string());
         }
@@ -116,35 +116,35 @@ fn holds(path: &Path, file: &File) -> bool {
     let Ok(mut open) = fs::File::open(path) else { return false };
     let same_size = open
         .metadata()
-        .is_ok_and(|about| about.len() == file.bytes.len() as u64 && about.permissions().mode() & 0o777 == file.mode);
+        .is_ok_and(|metadata| metadata.len() == file.bytes.len() as u64 && metadata.permissions().mode() & 0o777 == file.mode);
     let mut bytes = Vec::with_capacity(file.bytes.len());
     same_size && open.read_to_end(&mut bytes).is_ok() && bytes == file.bytes
 }
 
 /// Creates the visible symlinks, one for each top-level name, and removes all others.
-fn link(folder: &Path, files: &Collected) -> io::Result<()> {
+fn link(dir: &Path, files: &Collected) -> io::Result<()> {
     let top = |path: &String| Path::new(path).components().next().map(|part| part.as_os_str().to_owned());
     let names: BTreeSet<OsString> = files.keys().filter_map(top).collect();
     for name in &names {
-        match symlink(Path::new(DATA).join(name), folder.join(name)) {
+        match symlink(Path::new(DATA).join(name), dir.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
     }
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
-        if !is_own(&name) && !names.contains(&name) {
-            fs::remove_file(folder.join(name))?;
+        if !is_internal(&name) && !names.contains(&name) {
+            fs::remove_file(dir.join(name))?;
         }
     }
     Ok(())
 }
 
 /// Removes old timestamped directories, including incomplete ones that a power cut left behind.
-fn sweep(folder: &Path, current: &str) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn sweep(dir: &Path, current: &str) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() && is_own(&entry.file_name()) && entry.file_name() != current {
+        if entry.file_type()?.is_dir() && is_internal(&entry.file_name()) && entry.file_name() != current {
             fs::remove_dir_all(entry.path())?;
         }
     }
@@ -152,7 +152,7 @@ fn sweep(folder: &Path, current: &str) -> io::Result<()> {
 }
 
 /// Returns whether a name is one of this writer's internal entries.
-fn is_own(name: &OsStr) -> bool {
+fn is_internal(name: &OsStr) -> bool {
     name.as_bytes().starts_with(b"..")
 }
 
@@ -167,8 +167,8 @@ mod tests {
         entries.iter().map(|(path, text)| ((*path).to_owned(), file(text))).collect()
     }
 
-    fn names(folder: &Path) -> Vec<String> {
-        let mut names: Vec<_> = fs::read_dir(folder)
+    fn names(dir: &Path) -> Vec<String> {
+        let mut names: Vec<_> = fs::read_dir(dir)
             .expect("there")
             .flatten()
             .map(|entry| entry.file_name().display().to_string())
@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn layout_matches_upstream() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let volume = folder.path().join("v");
+        let dir = tempfile::tempdir().expect("a directory");
+        let volume = dir.path().join("v");
         write(&volume, &files(&[("a", "1"), ("d/e/f", "2")]), VolumeOwner::default()).expect("written");
         assert_eq!(names(&volume), ["..data", "a", "d"]);
         let data = fs::read_link(volume.join(DATA)).expect("a link");
@@ -201,13 +201,13 @@ mod tests {
             fs::read_dir(&volume).expect("there").flatten().filter(|e| e.path().is_dir() && !e.path().is_symlink());
         assert_eq!(own.count(), 1);
         assert!(write(&volume, &files(&[("../out", "5")]), VolumeOwner::default()).is_err());
-        assert!(!folder.path().join("out").exists());
+        assert!(!dir.path().join("out").exists());
     }
 
     #[test]
     fn readers_never_see_a_partial_update() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let volume = folder.path();
+        let dir = tempfile::tempdir().expect("a directory");
+        let volume = dir.path();
         let version = |n: usize| (0..20).map(|file| (format!("f{file}"), n.to_string())).collect::<Vec<_>>();
         let write_version = |n: usize| {
             let entries = version(n);

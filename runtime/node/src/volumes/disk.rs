@@ -20,42 +20,42 @@ pub(super) struct Disk {
     pub(super) number: DiskNumber,
     /// Whether the disk must stay writable: it is not the node's own disk, a container mounts it read-write, and it was
     /// writable at first.
-    is_written: bool,
+    needs_write: bool,
 }
 
 impl Disk {
     /// Identifies the disk of a newly created volume. The last argument is the directory for the pod's own volumes, on
     /// the node's disk. If that disk becomes read-only, as during a remount, it is the node's problem and terminates no
     /// pod.
-    pub(super) fn under(path: &Path, volume: &Volume, pod: &Pod, folder: &Path) -> io::Result<Self> {
+    pub(super) fn under(path: &Path, volume: &Volume, pod: &Pod, volumes_dir: &Path) -> io::Result<Self> {
         let number = DiskNumber(fs::metadata(path)?.dev());
-        let above = folder.ancestors().find_map(|folder| fs::metadata(folder).ok());
-        let is_of_node = above.is_some_and(|above| above.dev() == number.0);
+        let above = volumes_dir.ancestors().find_map(|volumes_dir| fs::metadata(volumes_dir).ok());
+        let is_node_disk = above.is_some_and(|above| above.dev() == number.0);
         let all = containers(pod.spec.as_ref()).cloned().chain(ephemeral_containers(pod.spec.as_ref()));
         let mut mounts = all.flat_map(|container| container.volume_mounts.unwrap_or_default());
         let is_wanted = mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true));
-        Ok(Self { number, is_written: is_wanted && !is_of_node && !is_read_only(path)? })
+        Ok(Self { number, needs_write: is_wanted && !is_node_disk && !is_read_only(path)? })
     }
 
     /// Checks that the volume is still usable: a directory can be listed and a file exists. Permission errors are
     /// ignored, because they do not show that the disk has failed.
-    pub(super) fn look_into(self, path: &Path) -> io::Result<()> {
-        match self.look(path) {
+    pub(super) fn check(self, path: &Path) -> io::Result<()> {
+        match self.probe(path) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            looked => looked,
+            result => result,
         }
     }
 
-    fn look(self, path: &Path) -> io::Result<()> {
-        let about = fs::metadata(path)?;
-        if about.is_dir() {
+    fn probe(self, path: &Path) -> io::Result<()> {
+        let metadata = fs::metadata(path)?;
+        if metadata.is_dir() {
             // Check only directories, because an overlayfs file changes its device number when it is first written.
-            if about.dev() != self.number.0 {
+            if metadata.dev() != self.number.0 {
                 return Err(io::Error::other("the disk is not mounted any more, or was replaced"));
             }
             fs::read_dir(path)?.next().transpose()?;
         }
-        if self.is_written && is_read_only(path)? {
+        if self.needs_write && is_read_only(path)? {
             return Err(io::Error::other("the disk has become read-only"));
         }
         Ok(())

@@ -10,36 +10,36 @@ use husk_core::quantity::Quantity;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
 
 use super::usage::usage;
-use super::{Volumes, World, volumes};
+use super::{Volumes, VolumeContext, volumes};
 use crate::security::users::VolumeOwner;
 
 /// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable
 /// or the volume already exists on disk.
-pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, world: World<'_>) -> Option<PathBuf> {
+pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, world: VolumeContext<'_>) -> Option<PathBuf> {
     let medium = source.medium.as_deref().filter(|medium| !medium.is_empty())?;
     if on_disk.exists() {
         return None;
     }
     let meta = &world.pod.metadata;
-    let folder = match medium {
-        "Memory" => world.memory.make(meta.uid.as_deref().unwrap_or_default()),
+    let dir = match medium {
+        "Memory" => world.memory.create(meta.uid.as_deref().unwrap_or_default()),
         _ => Err(io::Error::other("this machine has no such medium")),
     };
-    let refused = |error: &io::Error| {
+    let log_fallback = |error: &io::Error| {
         let (pod, volume) = (meta.name.as_deref().unwrap_or_default(), on_disk.display());
         tracing::warn!(pod, %volume, %error, "an emptyDir of medium {medium} is on the disk");
     };
-    Some(folder.inspect_err(refused).ok()?.join(on_disk.file_name()?))
+    Some(dir.inspect_err(log_fallback).ok()?.join(on_disk.file_name()?))
 }
 
 /// Creates the directory, keeping any content from the agent's previous run.
-pub(super) fn make(folder: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwner) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
+pub(super) fn create(dir: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwner) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
     let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(0o777) & 0o7777;
-    owner.give(folder, None)?;
+    owner.chown_path(dir, None)?;
     // Set the setgid bit so that new files belong to the group too.
     let mode = if owner.has_group() { mode | 0o2070 } else { mode };
-    fs::set_permissions(folder, Permissions::from_mode(mode))
+    fs::set_permissions(dir, Permissions::from_mode(mode))
 }
 
 /// The size limits of a pod's volumes (RES-06).
@@ -49,7 +49,7 @@ pub(crate) struct Limits {
     volumes: Vec<(String, Option<Limit>)>,
     /// The limit for all the volumes together.
     together: Option<Limit>,
-    is_of_memory: bool,
+    memory_backed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Limits {
     /// Returns the limits of the memory-backed volumes, for a pod with the given memory limit.
     pub(crate) fn in_memory(spec: Option<&PodSpec>, memory: Option<&Quantity>) -> Self {
         let volumes = own_limits(spec, true).collect();
-        Self { volumes, together: memory.and_then(Limit::of), is_of_memory: true }
+        Self { volumes, together: memory.and_then(Limit::from_quantity), memory_backed: true }
     }
 
     /// Returns whether there is no limit to enforce.
@@ -78,8 +78,8 @@ impl Limits {
     }
 
     /// Returns whether these are the limits of memory-backed volumes.
-    pub(crate) fn are_of_memory(&self) -> bool {
-        self.is_of_memory
+    pub(crate) fn is_memory_backed(&self) -> bool {
+        self.memory_backed
     }
 
     /// Measures the volumes and returns a message if they exceed a limit. For a single volume the message is
@@ -89,8 +89,8 @@ impl Limits {
         for (name, own) in &self.volumes {
             let Some(made) = volumes.made.get(name) else { continue };
             let left = self.together.iter().map(|limit| limit.bytes.saturating_sub(all));
-            let most = own.iter().map(|limit| limit.bytes).chain(left).min().unwrap_or(u64::MAX);
-            let Ok(bytes) = usage(&made.path, most) else { continue };
+            let max_bytes = own.iter().map(|limit| limit.bytes).chain(left).min().unwrap_or(u64::MAX);
+            let Ok(bytes) = usage(&made.path, max_bytes) else { continue };
             if let Some(limit) = own.as_ref().filter(|limit| bytes > limit.bytes) {
                 return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", limit.text));
             }
@@ -101,7 +101,7 @@ impl Limits {
                 return Some(format!("Usage of EmptyDir volumes in memory exceeds the pod's limit {:?}. ", limit.text));
             }
         }
-        if self.is_of_memory {
+        if self.memory_backed {
             volumes.memory.store(in_memory, Ordering::Relaxed);
         }
         None
@@ -110,7 +110,7 @@ impl Limits {
 
 impl Limit {
     /// Converts a quantity to a limit. As elsewhere in Kubernetes, 0 means no limit.
-    fn of(quantity: &Quantity) -> Option<Self> {
+    fn from_quantity(quantity: &Quantity) -> Option<Self> {
         let bytes = u64::try_from(quantity.value()).unwrap_or(u64::MAX);
         (*quantity > Quantity::ZERO).then(|| Self { bytes, text: quantity.to_string() })
     }
@@ -119,7 +119,7 @@ impl Limit {
 fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (String, Option<Limit>)> {
     volumes(spec).filter_map(move |volume| {
         let source = volume.empty_dir.as_ref()?;
-        let own = source.size_limit.as_ref().and_then(|limit| Limit::of(&Quantity::parse(&limit.0).ok()?));
+        let own = source.size_limit.as_ref().and_then(|limit| Limit::from_quantity(&Quantity::parse(&limit.0).ok()?));
         ((source.medium.as_deref() == Some("Memory")) == in_memory).then(|| (volume.name.clone(), own))
     })
 }
@@ -130,7 +130,7 @@ mod tests {
 
     use k8s_openapi::api::core::v1::Pod;
 
-    use super::super::Made;
+    use super::super::CreatedVolume;
     use super::*;
 
     fn pod() -> Pod {
@@ -156,7 +156,7 @@ mod tests {
         let pod = pod();
         let names = |limits: &Limits| limits.volumes.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
         let on_disk = Limits::on_disk(pod.spec.as_ref());
-        assert_eq!((names(&on_disk), on_disk.are_of_memory()), (vec!["small-disk".to_owned()], false));
+        assert_eq!((names(&on_disk), on_disk.is_memory_backed()), (vec!["small-disk".to_owned()], false));
         let limits = in_memory(&pod, None);
         assert_eq!((names(&limits), limits.is_empty()), (vec!["mem".to_owned(), "small".to_owned()], false));
         let spec = PodSpec { volumes: None, ..PodSpec::default() };
@@ -171,7 +171,7 @@ mod tests {
             let path = place.path().join(name);
             fs::create_dir(&path).expect("made");
             fs::write(path.join("file"), vec![7; bytes]).expect("written");
-            (name.to_owned(), Made { path, disk: None, read_only: false, follows: false })
+            (name.to_owned(), CreatedVolume { path, disk: None, read_only: false, tracks_objects: false })
         };
         let made = BTreeMap::from([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
         let volumes = Volumes { made, ..Volumes::default() };

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
     VolumeProjection,
 };
 
-use super::World;
+use super::VolumeContext;
 
 /// Default mode of the files.
 const DEFAULT_MODE: i32 = 0o644;
@@ -33,7 +33,7 @@ pub(super) struct File {
 
 impl Files {
     /// Returns the sources of a volume, or `None` if it is of another kind.
-    pub(super) fn of(volume: &Volume) -> Option<Self> {
+    pub(super) fn from_volume(volume: &Volume) -> Option<Self> {
         let (default_mode, default_user, sources) = if let Some(source) = &volume.config_map {
             let config_map = ConfigMapProjection {
                 name: source.name.clone(),
@@ -71,17 +71,17 @@ impl Files {
     }
 
     /// Returns the current content of the files, or upstream's message for a missing object or key.
-    pub(super) fn collect(&self, world: World<'_>) -> Result<Collected, String> {
+    pub(super) fn collect(&self, context: VolumeContext<'_>) -> Result<Collected, String> {
         let mut files = Collected::new();
         for source in &self.sources {
             if let Some(source) = &source.config_map {
-                self.config_map(source, world, &mut files)?;
+                self.config_map(source, context, &mut files)?;
             }
             if let Some(source) = &source.secret {
-                self.secret(source, world, &mut files)?;
+                self.secret(source, context, &mut files)?;
             }
             for item in source.downward_api.iter().flat_map(|source| source.items.iter().flatten()) {
-                let bytes = downward(item, world)?.into_bytes();
+                let bytes = downward(item, context)?.into_bytes();
                 files.insert(item.path.clone(), self.file(bytes, item.mode, item.user));
             }
             // Tokens, trust bundles and certificates come from a cluster, so a standalone node has none.
@@ -89,9 +89,9 @@ impl Files {
         Ok(files)
     }
 
-    fn config_map(&self, source: &ConfigMapProjection, world: World<'_>, files: &mut Collected) -> Result<(), String> {
+    fn config_map(&self, source: &ConfigMapProjection, context: VolumeContext<'_>, files: &mut Collected) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
-        let Some(object) = world.references.config_map(namespace(world), &source.name) else {
+        let Some(object) = context.references.config_map(namespace(context), &source.name) else {
             return absent("configmap", &source.name, optional);
         };
         let text = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.as_bytes()));
@@ -99,9 +99,9 @@ impl Files {
         self.add("config", &text.chain(binary).collect(), source.items.as_deref(), optional, files)
     }
 
-    fn secret(&self, source: &SecretProjection, world: World<'_>, files: &mut Collected) -> Result<(), String> {
+    fn secret(&self, source: &SecretProjection, context: VolumeContext<'_>, files: &mut Collected) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
-        let Some(object) = world.references.secret(namespace(world), &source.name) else {
+        let Some(object) = context.references.secret(namespace(context), &source.name) else {
             return absent("secret", &source.name, optional);
         };
         let data = object.data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()));
@@ -140,8 +140,8 @@ impl Files {
     }
 }
 
-fn namespace(world: World<'_>) -> &str {
-    world.pod.metadata.namespace.as_deref().unwrap_or_default()
+fn namespace(context: VolumeContext<'_>) -> &str {
+    context.pod.metadata.namespace.as_deref().unwrap_or_default()
 }
 
 fn absent(kind: &str, name: &str, optional: bool) -> Result<(), String> {
@@ -149,12 +149,12 @@ fn absent(kind: &str, name: &str, optional: bool) -> Result<(), String> {
 }
 
 /// Returns the value of a downward API item.
-fn downward(item: &DownwardAPIVolumeFile, world: World<'_>) -> Result<String, String> {
+fn downward(item: &DownwardAPIVolumeFile, context: VolumeContext<'_>) -> Result<String, String> {
     let value = match (&item.field_ref, &item.resource_field_ref) {
-        (Some(field), _) => husk_api::field_value(&field.field_path, world.pod),
+        (Some(field), _) => husk_api::field_value(&field.field_path, context.pod),
         // The reference itself names the container.
         (None, Some(field)) => {
-            husk_api::resource_value(field, world.pod, &Container::default(), &world.machine.allocatable())
+            husk_api::resource_value(field, context.pod, &Container::default(), &context.machine.allocatable())
         }
         (None, None) => return Ok(String::new()),
     };

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
-use super::Wrong;
+use super::FieldError;
 
 /// Creates the path if its `type` requires that, then checks and returns it.
-pub(super) fn make(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
+pub(super) fn create(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError> {
     let path = PathBuf::from(&source.path);
     let made = match kind(source) {
         "DirectoryOrCreate" if !path.exists() => fs::create_dir_all(&path),
@@ -25,14 +25,14 @@ pub(super) fn make(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
 }
 
 /// Returns the path if it matches its `type` or can be created.
-pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, Wrong> {
+pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError> {
     let path = PathBuf::from(&source.path);
-    let about = fs::metadata(&path);
-    let failed = |what: &str| Err(("hostPath.path", format!("hostPath type check failed: {} {what}", path.display())));
-    match (kind(source), about) {
+    let metadata = fs::metadata(&path);
+    let failed = |problem: &str| Err(("hostPath.path", format!("hostPath type check failed: {} {problem}", path.display())));
+    match (kind(source), metadata) {
         ("DirectoryOrCreate" | "FileOrCreate", Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(path),
-        ("" | "Directory" | "DirectoryOrCreate", Ok(about)) if about.is_dir() => Ok(path),
-        ("" | "File" | "FileOrCreate", Ok(about)) if about.is_file() => Ok(path),
+        ("" | "Directory" | "DirectoryOrCreate", Ok(metadata)) if metadata.is_dir() => Ok(path),
+        ("" | "File" | "FileOrCreate", Ok(metadata)) if metadata.is_file() => Ok(path),
         ("Directory" | "DirectoryOrCreate", Ok(_)) => failed("is not a directory"),
         ("File" | "FileOrCreate", Ok(_)) => failed("is not a file"),
         ("", Ok(_)) => failed("is neither a directory nor a file: WASI can mount nothing else"),

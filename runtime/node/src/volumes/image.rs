@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use husk_core::spec::PullPolicy;
-use husk_images::{Asker, Found, Images};
+use husk_images::{PullContext, ResolvedImage, Images};
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 
-use super::{Wrong, volumes};
+use super::{FieldError, volumes};
 
 /// The images that a pod mounts, by volume name. They are not garbage-collected while this value exists.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mounted(BTreeMap<String, Result<Files, String>>);
+pub(crate) struct MountedImages(BTreeMap<String, Result<Files, String>>);
 
 #[derive(Clone, Debug)]
 enum Files {
     /// The files of an image in the node's store.
-    Image(Found),
+    Image(ResolvedImage),
     /// A directory relative to the manifest. It can be mounted without containing a module.
-    Folder(PathBuf),
+    Directory(PathBuf),
 }
 
-impl Mounted {
+impl MountedImages {
     /// Resolves the images, pulling those that are not present. `base` is the directory of the manifest.
-    pub(crate) async fn find(spec: &PodSpec, base: &Path, images: &Images, asker: &Asker) -> Self {
+    pub(crate) async fn find(spec: &PodSpec, base: &Path, images: &Images, pull_context: &PullContext) -> Self {
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {
             let Some(source) = &volume.image else { continue };
@@ -34,9 +34,9 @@ impl Mounted {
                 _ => PullPolicy::IfNotPresent,
             };
             let files = if name.starts_with(['.', '/']) && base.join(name).is_dir() {
-                Ok(Files::Folder(base.join(name)))
+                Ok(Files::Directory(base.join(name)))
             } else {
-                let ensured = images.ensure(name, base, policy, asker).await;
+                let ensured = images.ensure(name, base, policy, pull_context).await;
                 ensured.map(Files::Image).map_err(|error| format!("failed to pull image {name:?}: {error}"))
             };
             found.insert(volume.name.clone(), files);
@@ -45,16 +45,16 @@ impl Mounted {
     }
 
     /// Returns the directory with the files of a volume's image.
-    pub(super) fn folder(&self, volume: &Volume) -> Result<PathBuf, Wrong> {
-        let wrong = |why: String| ("image.reference", why);
+    pub(super) fn dir(&self, volume: &Volume) -> Result<PathBuf, FieldError> {
+        let invalid = |why: String| ("image.reference", why);
         match self.0.get(&volume.name) {
-            Some(Ok(Files::Folder(folder))) => Ok(folder.clone()),
+            Some(Ok(Files::Directory(dir))) => Ok(dir.clone()),
             Some(Ok(Files::Image(found))) => match found.image.root() {
                 Some(root) => Ok(root.to_owned()),
-                None => Err(wrong("the image is a module and has no files; use an image that is a directory".into())),
+                None => Err(invalid("the image is a module and has no files; use an image that is a directory".into())),
             },
-            Some(Err(why)) => Err(wrong(why.clone())),
-            None => Err(wrong("the image has not been resolved".into())),
+            Some(Err(why)) => Err(invalid(why.clone())),
+            None => Err(invalid("the image has not been resolved".into())),
         }
     }
 }

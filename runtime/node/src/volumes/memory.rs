@@ -25,54 +25,54 @@ use uuid::Uuid;
 /// The `statfs` magic number of tmpfs.
 const TMPFS: u32 = 0x0102_1994;
 /// Name of the directory, in the runtime directory, that holds the directories of all agents.
-const AGENTS: &str = "husk-memory";
+const AGENTS_DIR: &str = "husk-memory";
 /// Name of the file, in the data directory, that holds the name of this agent's directory.
-const ID: &str = "memory-id";
+const ID_FILE: &str = "memory-id";
 
 /// Flags that open a directory but not a symlink in its place.
-const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The location of an agent's memory-backed volumes, or the reason that there is none.
 #[derive(Clone, Debug)]
-pub struct Memory(Result<Arc<Own>, Arc<str>>);
+pub struct MemoryVolumes(Result<Arc<AgentDir>, Arc<str>>);
 
 /// The agent's directory, with one subdirectory per pod.
 #[derive(Debug)]
-struct Own {
+struct AgentDir {
     path: PathBuf,
     /// The open directory. It stays locked while the agent runs, to exclude an agent that has a copy of the data
     /// directory.
-    folder: File,
+    dir: File,
 }
 
 /// A user's runtime directory.
-struct Place {
+struct RuntimeDir {
     path: PathBuf,
     /// The permission bits that it must not have.
-    closed: Mode,
+    forbidden: Mode,
 }
 
-impl Memory {
+impl MemoryVolumes {
     /// Returns no location, for an agent without persistent state. If it were killed, its files would never be removed.
     pub(crate) fn none() -> Self {
         Self(Err("memory-backed volumes need an agent with its own data directory".into()))
     }
 
     /// Opens the location for the agent with this data directory.
-    pub fn of(data_dir: &Path) -> Self {
-        Self::at(Place::of_this_user(), data_dir)
+    pub fn for_data_dir(data_dir: &Path) -> Self {
+        Self::at(RuntimeDir::for_current_user(), data_dir)
     }
 
-    fn at(place: Option<Place>, data_dir: &Path) -> Self {
+    fn at(place: Option<RuntimeDir>, data_dir: &Path) -> Self {
         let place = place.ok_or_else(|| io::Error::other("this user has no XDG_RUNTIME_DIR"));
-        let own = place.and_then(|place| Own::open(&place, data_dir));
+        let own = place.and_then(|place| AgentDir::open(&place, data_dir));
         Self(own.map(Arc::new).map_err(|error| error.to_string().into()))
     }
 
     /// Creates and returns the directory for a pod's volumes.
-    pub(super) fn make(&self, pod: &str) -> io::Result<PathBuf> {
+    pub(super) fn create(&self, pod: &str) -> io::Result<PathBuf> {
         let own = self.0.as_ref().map_err(|why| io::Error::other(&**why))?;
-        private(&own.folder, pod)?;
+        private(&own.dir, pod)?;
         Ok(own.path.join(pod))
     }
 
@@ -87,7 +87,7 @@ impl Memory {
     pub fn leftovers(&self, used: &HashSet<&OsStr>) -> Vec<PathBuf> {
         let Ok(own) = &self.0 else { return Vec::new() };
         let mut left = Vec::new();
-        for entry in Dir::read_from(&own.folder).into_iter().flatten().flatten() {
+        for entry in Dir::read_from(&own.dir).into_iter().flatten().flatten() {
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
             if ![".", ".."].map(OsStr::new).contains(&name) && !used.contains(name) {
                 left.push(own.path.join(name));
@@ -97,60 +97,60 @@ impl Memory {
     }
 }
 
-impl Own {
-    fn open(place: &Place, data_dir: &Path) -> io::Result<Self> {
+impl AgentDir {
+    fn open(place: &RuntimeDir, data_dir: &Path) -> io::Result<Self> {
         let failed = |path: &Path| {
             let path = path.display().to_string();
             move |error: io::Error| io::Error::other(format!("{path}: {error}"))
         };
-        let runtime = open(CWD, &place.path, place.closed).map_err(failed(&place.path))?;
-        let mut path = place.path.join(AGENTS);
+        let runtime = open(CWD, &place.path, place.forbidden).map_err(failed(&place.path))?;
+        let mut path = place.path.join(AGENTS_DIR);
         // An administrator may have mounted a tmpfs there, either to limit the size or because there is no other.
-        let is_there = rustix::fs::statat(&runtime, AGENTS, rustix::fs::AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        let is_there = rustix::fs::statat(&runtime, AGENTS_DIR, rustix::fs::AtFlags::SYMLINK_NOFOLLOW).is_ok();
         if !is_there && !is_in_memory(&runtime)? {
             return Err(failed(&place.path)(io::Error::other("not a file system in memory")));
         }
-        let agents = private(&runtime, AGENTS).map_err(failed(&path))?;
+        let agents = private(&runtime, AGENTS_DIR).map_err(failed(&path))?;
         if !is_in_memory(&agents)? {
             return Err(failed(&path)(io::Error::other("not a file system in memory")));
         }
-        let id = id(data_dir).map_err(failed(&data_dir.join(ID)))?;
+        let id = id(data_dir).map_err(failed(&data_dir.join(ID_FILE)))?;
         path.push(&id);
-        let folder = File::from(private(&agents, &id).map_err(failed(&path))?);
-        folder.try_lock().map_err(|error| match error {
+        let dir = File::from(private(&agents, &id).map_err(failed(&path))?);
+        dir.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => failed(&path)(io::Error::other("another agent uses it")),
             TryLockError::Error(error) => failed(&path)(error),
         })?;
-        Ok(Self { path, folder })
+        Ok(Self { path, dir })
     }
 
     fn remove(&self, name: &OsStr) {
-        match remove_tree_in(&self.folder, Path::new(name)) {
+        match remove_tree_in(&self.dir, Path::new(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                let folder = self.path.join(name);
-                tracing::warn!(folder = %folder.display(), %error, "can't remove a pod's volumes in memory");
+                let dir = self.path.join(name);
+                tracing::warn!(folder = %dir.display(), %error, "can't remove a pod's volumes in memory");
             }
             _ => {}
         }
     }
 }
 
-impl Place {
+impl RuntimeDir {
     /// Returns `/run` for root and `XDG_RUNTIME_DIR` otherwise. The system creates both. `/dev/shm` is not used because
     /// it is world-writable.
-    fn of_this_user() -> Option<Self> {
+    fn for_current_user() -> Option<Self> {
         if rustix::process::geteuid().is_root() {
-            return Some(Self { path: "/run".into(), closed: Mode::WGRP | Mode::WOTH });
+            return Some(Self { path: "/run".into(), forbidden: Mode::WGRP | Mode::WOTH });
         }
         let path = env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|path| path.is_absolute())?;
-        Some(Self { path, closed: Mode::RWXG | Mode::RWXO })
+        Some(Self { path, forbidden: Mode::RWXG | Mode::RWXO })
     }
 }
 
 /// Returns the name of the agent's directory. It is random, so that a new data directory never inherits the files of an
 /// old one.
 fn id(data_dir: &Path) -> io::Result<String> {
-    let file = data_dir.join(ID);
+    let file = data_dir.join(ID_FILE);
     // Accept only a UUID, so that the file's content cannot name another path.
     let known = fs::read_to_string(&file).ok().and_then(|text| Uuid::parse_str(text.trim()).ok());
     if let Some(known) = known {
@@ -162,23 +162,23 @@ fn id(data_dir: &Path) -> io::Result<String> {
 }
 
 /// Opens a directory that the current user owns and that has none of the forbidden permission bits.
-fn open(above: impl AsFd, name: impl rustix::path::Arg, closed: Mode) -> io::Result<OwnedFd> {
-    let folder = rustix::fs::openat(above, name, FOLDER, Mode::empty())?;
-    let about = rustix::fs::fstat(&folder)?;
-    let is_own = about.st_uid == rustix::process::geteuid().as_raw();
-    match is_own && !Mode::from_raw_mode(about.st_mode).intersects(closed) {
-        true => Ok(folder),
+fn open(parent: impl AsFd, name: impl rustix::path::Arg, forbidden: Mode) -> io::Result<OwnedFd> {
+    let dir = rustix::fs::openat(parent, name, DIR_FLAGS, Mode::empty())?;
+    let stat = rustix::fs::fstat(&dir)?;
+    let is_own = stat.st_uid == rustix::process::geteuid().as_raw();
+    match is_own && !Mode::from_raw_mode(stat.st_mode).intersects(forbidden) {
+        true => Ok(dir),
         false => Err(io::Error::other("owned by another user, or open to others")),
     }
 }
 
 /// Opens a directory that only the current user can access, creating it if needed.
-fn private(above: impl AsFd, name: &str) -> io::Result<OwnedFd> {
-    match rustix::fs::mkdirat(&above, name, Mode::RWXU) {
+fn private(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
+    match rustix::fs::mkdirat(&parent, name, Mode::RWXU) {
         Err(error) if error != Errno::EXIST => return Err(error.into()),
         _ => {}
     }
-    open(above, name, Mode::RWXG | Mode::RWXO)
+    open(parent, name, Mode::RWXG | Mode::RWXO)
 }
 
 /// Returns whether an open file is on a tmpfs.
@@ -195,8 +195,8 @@ mod tests {
 
     use super::*;
 
-    fn private_in(folder: &Path) -> io::Result<TempDir> {
-        tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(folder)
+    fn private_in(dir: &Path) -> io::Result<TempDir> {
+        tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(dir)
     }
 
     /// Returns a directory on a tmpfs and a data directory, or `None` if there is no tmpfs.
@@ -206,39 +206,39 @@ mod tests {
         Some((husk_prerequisites::SHARED_MEMORY.check_some(place)?, tempfile::tempdir().expect("a directory")))
     }
 
-    fn memory(place: &TempDir, data: &TempDir) -> Memory {
-        let place = Place { path: place.path().to_owned(), closed: Mode::RWXG | Mode::RWXO };
-        Memory::at(Some(place), data.path())
+    fn memory(place: &TempDir, data: &TempDir) -> MemoryVolumes {
+        let place = RuntimeDir { path: place.path().to_owned(), forbidden: Mode::RWXG | Mode::RWXO };
+        MemoryVolumes::at(Some(place), data.path())
     }
 
-    fn refused(memory: &Memory) -> String {
-        memory.make("u-1").expect_err("refused").to_string()
+    fn refused(memory: &MemoryVolumes) -> String {
+        memory.create("u-1").expect_err("refused").to_string()
     }
 
     #[test]
     fn each_data_dir_has_an_exclusive_directory() {
         let Some((place, data)) = places() else { return };
         let first = memory(&place, &data);
-        let own = first.make("u-1").expect("made");
-        assert!(own.starts_with(place.path().join(AGENTS)), "{own:?}");
+        let own = first.create("u-1").expect("made");
+        assert!(own.starts_with(place.path().join(AGENTS_DIR)), "{own:?}");
         fs::write(own.join("kept"), "k").expect("written");
         assert!(refused(&memory(&place, &data)).contains("another agent uses it"));
         let other = tempfile::tempdir().expect("a directory");
-        assert_ne!(memory(&place, &other).make("u-1").expect("made"), own);
+        assert_ne!(memory(&place, &other).create("u-1").expect("made"), own);
         drop(first);
-        let again = memory(&place, &data).make("u-1").expect("it is free again");
+        let again = memory(&place, &data).create("u-1").expect("it is free again");
         assert_eq!(fs::read(again.join("kept")).expect("kept"), b"k");
         // The ID file cannot be used to escape.
-        fs::write(data.path().join(ID), "../../outside").expect("written");
-        let new = memory(&place, &data).make("u-1").expect("made");
-        assert!(new != own && new.starts_with(place.path().join(AGENTS)) && !new.join("kept").exists(), "{new:?}");
+        fs::write(data.path().join(ID_FILE), "../../outside").expect("written");
+        let new = memory(&place, &data).create("u-1").expect("made");
+        assert!(new != own && new.starts_with(place.path().join(AGENTS_DIR)) && !new.join("kept").exists(), "{new:?}");
     }
 
     #[test]
     fn removes_only_stale_pods_without_following_symlinks() {
         let Some((place, data)) = places() else { return };
         let memory = memory(&place, &data);
-        let [used, left, removed] = ["u-1", "u-2", "u-3"].map(|pod| memory.make(pod).expect("made"));
+        let [used, left, removed] = ["u-1", "u-2", "u-3"].map(|pod| memory.create(pod).expect("made"));
         let outside = tempfile::tempdir().expect("a directory");
         fs::write(outside.path().join("kept"), "k").expect("written");
         symlink(outside.path(), left.with_file_name("link")).expect("linked");
@@ -248,7 +248,7 @@ mod tests {
         memory
             .leftovers(&HashSet::from([OsStr::new("u-1")]))
             .iter()
-            .for_each(|folder| drop(husk_engine::remove_tree(folder)));
+            .for_each(|dir| drop(husk_engine::remove_tree(dir)));
         assert!(used.exists() && !left.exists());
         assert!(fs::symlink_metadata(left.with_file_name("link")).is_ok(), "a symlink is not a pod directory");
         assert!(outside.path().join("kept").exists());
@@ -263,7 +263,7 @@ mod tests {
         set(place.path(), 0o700);
         // The target of the planted symlink holds files that the sweep would remove.
         let victim = tempfile::tempdir_in(place.path()).expect("a directory");
-        let agents = place.path().join(AGENTS);
+        let agents = place.path().join(AGENTS_DIR);
         symlink(victim.path(), &agents).expect("linked");
         refused(&memory(&place, &data));
         fs::remove_file(&agents).expect("removed");
@@ -280,7 +280,7 @@ mod tests {
         fs::create_dir(victim.path().join("u-9")).expect("made");
         let memory = memory(&place, &data);
         refused(&memory);
-        memory.leftovers(&HashSet::new()).iter().for_each(|folder| drop(husk_engine::remove_tree(folder)));
+        memory.leftovers(&HashSet::new()).iter().for_each(|dir| drop(husk_engine::remove_tree(dir)));
         assert!(victim.path().join("u-9").exists());
     }
 
@@ -292,7 +292,7 @@ mod tests {
         let Some(place) = husk_prerequisites::TEMP_DIR_ON_DISK.check_some(on_disk.next()) else { return };
         let data = tempfile::tempdir().expect("a directory");
         assert!(refused(&memory(&place, &data)).contains("not a file system in memory"));
-        assert!(!place.path().join(AGENTS).exists() && !data.path().join(ID).exists());
-        assert!(refused(&Memory::at(None, data.path())).contains("XDG_RUNTIME_DIR"));
+        assert!(!place.path().join(AGENTS_DIR).exists() && !data.path().join(ID_FILE).exists());
+        assert!(refused(&MemoryVolumes::at(None, data.path())).contains("XDG_RUNTIME_DIR"));
     }
 }

@@ -13,7 +13,7 @@ mod empty_dir;
 mod files;
 mod host_path;
 mod image;
-mod inside;
+mod confined;
 mod memory;
 mod usage;
 
@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use husk_core::expansion::{Room, expand};
+use husk_core::expansion::{ByteBudget, expand};
 use husk_engine::Mount;
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, HostPathVolumeSource, Pod, PodSpec, Volume, VolumeMount,
@@ -40,14 +40,14 @@ use crate::security::users::VolumeOwner;
 pub(crate) use self::disk::DiskNumber;
 pub use self::disk::is_read_only;
 pub(crate) use self::empty_dir::Limits;
-pub(crate) use self::image::Mounted;
-pub use self::memory::Memory;
-pub(crate) use self::usage::DiskUse;
+pub(crate) use self::image::MountedImages;
+pub use self::memory::MemoryVolumes;
+pub(crate) use self::usage::DiskUsage;
 
 /// The volumes that were created for one pod.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
-    made: BTreeMap<String, Made>,
+    made: BTreeMap<String, CreatedVolume>,
     /// Whether the volumes are closed to updates. The lock also serialises updates, so that a later one sees newer
     /// objects.
     closed: Mutex<bool>,
@@ -57,29 +57,29 @@ pub(crate) struct Volumes {
 }
 
 #[derive(Debug)]
-struct Made {
+struct CreatedVolume {
     path: PathBuf,
     /// The disk that holds the volume, if it is on one that can fail: a separate disk or the node's.
     disk: Option<Disk>,
     /// Whether the volume is read-only for all containers.
     read_only: bool,
     /// Whether its files come from objects and are kept up to date.
-    follows: bool,
+    tracks_objects: bool,
 }
 
 /// The inputs from which volumes are created.
 #[derive(Clone, Copy)]
-pub(crate) struct World<'a> {
+pub(crate) struct VolumeContext<'a> {
     /// The pod.
     pub(crate) pod: &'a Pod,
     /// The source of ConfigMaps and Secrets.
     pub(crate) references: &'a dyn References,
     /// The images that the pod mounts.
-    pub(crate) images: &'a Mounted,
+    pub(crate) images: &'a MountedImages,
     /// The machine's resources.
     pub(crate) machine: &'a ThisMachine,
     /// The location of memory-backed volumes.
-    pub(crate) memory: &'a Memory,
+    pub(crate) memory: &'a MemoryVolumes,
 }
 
 /// An error in a volume, with its field and a remedy.
@@ -94,7 +94,7 @@ pub(crate) struct VolumeError {
 }
 
 /// A field path relative to the volume, and an error message.
-type Wrong = (&'static str, String);
+type FieldError = (&'static str, String);
 
 enum Kind<'a> {
     EmptyDir(&'a EmptyDirVolumeSource),
@@ -106,40 +106,40 @@ enum Kind<'a> {
 impl Volumes {
     /// Creates the volumes of a pod. Those that the pod owns are placed in the given directory, which is private to the
     /// agent.
-    pub(crate) fn make(world: World<'_>, folder: &Path, owner: VolumeOwner) -> Result<Self, VolumeError> {
+    pub(crate) fn make(context: VolumeContext<'_>, dir: &Path, owner: VolumeOwner) -> Result<Self, VolumeError> {
         let mut made = BTreeMap::new();
-        for (n, volume) in volumes(world.pod.spec.as_ref()).enumerate() {
-            let one = make(volume, world, folder, owner).map_err(|wrong| VolumeError::new(n, volume, wrong))?;
+        for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
+            let one = make(volume, context, dir, owner).map_err(|field_error| VolumeError::new(n, volume, field_error))?;
             made.insert(volume.name.clone(), one);
         }
         Ok(Self { made, closed: Mutex::default(), memory: AtomicU64::new(0), owner })
     }
 
     /// Returns all the errors that `make` would report, without creating anything.
-    pub(crate) fn check(world: World<'_>) -> Vec<VolumeError> {
-        let check = |(n, volume)| check(volume, world).err().map(|wrong| VolumeError::new(n, volume, wrong));
-        volumes(world.pod.spec.as_ref()).enumerate().filter_map(check).collect()
+    pub(crate) fn check(context: VolumeContext<'_>) -> Vec<VolumeError> {
+        let check = |(n, volume)| check(volume, context).err().map(|field_error| VolumeError::new(n, volume, field_error));
+        volumes(context.pod.spec.as_ref()).enumerate().filter_map(check).collect()
     }
 
     /// Updates the files that come from objects. A volume whose sources are unavailable keeps its content.
-    pub(crate) fn update(&self, world: World<'_>) {
+    pub(crate) fn update(&self, context: VolumeContext<'_>) {
         let closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
         if *closed {
             return;
         }
-        for volume in volumes(world.pod.spec.as_ref()) {
+        for volume in volumes(context.pod.spec.as_ref()) {
             let (Some(made), Ok(Kind::Files(files))) = (self.made.get(&volume.name), kind(volume)) else { continue };
-            let updated = files.collect(world).and_then(|files| write(&made.path, &files, self.owner));
+            let updated = files.collect(context).and_then(|files| write(&made.path, &files, self.owner));
             if let Err(why) = updated {
-                let pod = world.pod.metadata.name.as_deref().unwrap_or_default();
+                let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
                 tracing::debug!(pod, volume = volume.name, why, "volume not updated");
             }
         }
     }
 
     /// Returns whether any of the volumes must be kept up to date.
-    pub(crate) fn follow_objects(&self) -> bool {
-        self.made.values().any(|made| made.follows)
+    pub(crate) fn need_updates(&self) -> bool {
+        self.made.values().any(|made| made.tracks_objects)
     }
 
     /// Returns the disks that hold the volumes and can fail.
@@ -151,7 +151,7 @@ impl Volumes {
     pub(crate) fn failed_on(&self, disk: DiskNumber) -> Option<String> {
         self.made.iter().find_map(|(name, made)| {
             let disk = made.disk.filter(|made| made.number == disk)?;
-            let error = disk.look_into(&made.path).err()?;
+            let error = disk.check(&made.path).err()?;
             Some(format!("The disk of volume {name:?} failed: {}: {error}. ", made.path.display()))
         })
     }
@@ -168,7 +168,7 @@ impl Volumes {
 
     /// Reads a text file in a volume. Returns `None` if it is missing, not UTF-8, or larger than a manifest may be.
     pub(crate) fn text(&self, volume: &str, path: &str) -> Option<String> {
-        inside::read_text(&self.made.get(volume)?.path, path)
+        confined::read_text(&self.made.get(volume)?.path, path)
     }
 
     /// Returns the mounts for a new instance of a container whose environment is `env`.
@@ -181,7 +181,7 @@ impl Volumes {
             .collect()
     }
 
-    fn mount(&self, mount: &VolumeMount, env: &[(String, String)]) -> Result<Mount, Wrong> {
+    fn mount(&self, mount: &VolumeMount, env: &[(String, String)]) -> Result<Mount, FieldError> {
         let made = self.made.get(&mount.name);
         let made = made.ok_or_else(|| ("name", format!("the pod has no volume `{}`", mount.name)))?;
         let read_only = made.read_only || mount.read_only.unwrap_or(false);
@@ -192,14 +192,14 @@ impl Volumes {
             (Some(path), _) if !path.is_empty() => ("subPath", path.clone()),
             _ => return Ok(Mount::new(&made.path, &mount.mount_path, read_only)),
         };
-        let open = inside::open(&made.path, &path, (!made.read_only).then_some(self.owner));
+        let open = confined::open(&made.path, &path, (!made.read_only).then_some(self.owner));
         let open = open.map_err(|error| (field, format!("can't use `{path}` of volume `{}`: {error}", mount.name)))?;
-        Ok(Mount::of(open, &mount.mount_path, read_only))
+        Ok(Mount::from_fd(open, &mount.mount_path, read_only))
     }
 }
 
 impl VolumeError {
-    fn new(n: usize, volume: &Volume, (field, message): Wrong) -> Self {
+    fn new(n: usize, volume: &Volume, (field, message): FieldError) -> Self {
         let field = format!("spec.volumes[{n}]{}{field}", if field.is_empty() { "" } else { "." });
         Self { field, volume: volume.name.clone(), message }
     }
@@ -214,7 +214,7 @@ fn volumes(spec: Option<&PodSpec>) -> impl Iterator<Item = &Volume> {
     spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
-fn kind(volume: &Volume) -> Result<Kind<'_>, Wrong> {
+fn kind(volume: &Volume) -> Result<Kind<'_>, FieldError> {
     if let Some(source) = &volume.empty_dir {
         return Ok(Kind::EmptyDir(source));
     }
@@ -224,65 +224,65 @@ fn kind(volume: &Volume) -> Result<Kind<'_>, Wrong> {
     if volume.image.is_some() {
         return Ok(Kind::Image);
     }
-    Files::of(volume).map(Kind::Files).ok_or_else(|| {
+    Files::from_volume(volume).map(Kind::Files).ok_or_else(|| {
         let message = "volumes of this kind are not supported here; use emptyDir, hostPath, configMap, secret, \
                        downwardAPI, projected or image";
         ("", message.to_owned())
     })
 }
 
-fn make(volume: &Volume, world: World<'_>, folder: &Path, owner: VolumeOwner) -> Result<Made, Wrong> {
+fn make(volume: &Volume, context: VolumeContext<'_>, dir: &Path, owner: VolumeOwner) -> Result<CreatedVolume, FieldError> {
     let kind = kind(volume)?;
     if matches!(kind, Kind::EmptyDir(_) | Kind::Files(_)) {
-        private(folder).map_err(|error| ("", format!("can't make {}: {error}", folder.display())))?;
+        private(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display())))?;
     }
-    let own = folder.join(&volume.name);
+    let own = dir.join(&volume.name);
     let under = |path: &Path| {
-        let disk = Disk::under(path, volume, world.pod, folder);
+        let disk = Disk::under(path, volume, context.pod, dir);
         disk.map_err(|error| format!("can't access {}: {error}", path.display()))
     };
     match kind {
         Kind::EmptyDir(source) => {
-            let in_memory = empty_dir::in_memory(&own, source, world);
+            let in_memory = empty_dir::in_memory(&own, source, context);
             let path = in_memory.clone().unwrap_or(own);
-            empty_dir::make(&path, source, owner)
+            empty_dir::create(&path, source, owner)
                 .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
-            let disk = if in_memory.is_some() { None } else { Some(under(&path).map_err(|wrong| ("", wrong))?) };
-            Ok(Made { path, disk, read_only: false, follows: false })
+            let disk = if in_memory.is_some() { None } else { Some(under(&path).map_err(|field_error| ("", field_error))?) };
+            Ok(CreatedVolume { path, disk, read_only: false, tracks_objects: false })
         }
         Kind::HostPath(source) => {
-            let path = host_path::make(source)?;
-            let disk = under(&path).map_err(|wrong| ("hostPath.path", wrong))?;
-            Ok(Made { path, disk: Some(disk), read_only: false, follows: false })
+            let path = host_path::create(source)?;
+            let disk = under(&path).map_err(|field_error| ("hostPath.path", field_error))?;
+            Ok(CreatedVolume { path, disk: Some(disk), read_only: false, tracks_objects: false })
         }
-        Kind::Image => Ok(Made { path: world.images.folder(volume)?, disk: None, read_only: true, follows: false }),
+        Kind::Image => Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false }),
         Kind::Files(files) => {
-            let made = files.collect(world).and_then(|files| write(&own, &files, owner));
+            let made = files.collect(context).and_then(|files| write(&own, &files, owner));
             made.map_err(|why| ("", why))?;
-            Ok(Made { path: own, disk: None, read_only: true, follows: true })
+            Ok(CreatedVolume { path: own, disk: None, read_only: true, tracks_objects: true })
         }
     }
 }
 
-fn check(volume: &Volume, world: World<'_>) -> Result<(), Wrong> {
+fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> {
     match kind(volume)? {
         Kind::EmptyDir(_) => Ok(()),
         Kind::HostPath(source) => host_path::check(source).map(|_| ()),
-        Kind::Image => world.images.folder(volume).map(|_| ()),
-        Kind::Files(files) => files.collect(world).map(|_| ()).map_err(|why| ("", why)),
+        Kind::Image => context.images.dir(volume).map(|_| ()),
+        Kind::Files(files) => files.collect(context).map(|_| ()).map_err(|why| ("", why)),
     }
 }
 
-fn write(folder: &Path, files: &files::Collected, owner: VolumeOwner) -> Result<(), String> {
-    atomic::write(folder, files, owner).map_err(|error| format!("can't write {}: {error}", folder.display()))
+fn write(dir: &Path, files: &files::Collected, owner: VolumeOwner) -> Result<(), String> {
+    atomic::write(dir, files, owner).map_err(|error| format!("can't write {}: {error}", dir.display()))
 }
 
 /// Creates a directory that only the agent's user can access.
-fn private(folder: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(folder) {
+fn private(dir: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            folder.parent().map_or(Ok(()), fs::create_dir_all)?;
-            private(folder)
+            dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+            private(dir)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         done => done,
@@ -299,7 +299,7 @@ fn expanded(written: &str, env: &[(String, String)]) -> Result<String, String> {
         }
         value
     };
-    let path = expand(written, value, &mut Room::default()).map_err(|error| error.to_string())?;
+    let path = expand(written, value, &mut ByteBudget::default()).map_err(|error| error.to_string())?;
     match missing.into_inner() {
         Some(name) => Err(format!("missing value for {name:?}")),
         None => Ok(path),

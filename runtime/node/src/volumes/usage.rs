@@ -14,38 +14,38 @@ use super::memory::is_in_memory;
 
 /// Maximum number of directories that are open at once. Higher ones are closed and later reopened through `..`, or else
 /// from the root.
-const MOST_OPEN: usize = 32;
+const MAX_OPEN_DIRS: usize = 32;
 /// Maximum number of hard-linked inodes that are remembered. Beyond it, each link is counted separately.
-const MOST_LINKED: usize = 1 << 18;
+const MAX_HARD_LINKS: usize = 1 << 18;
 /// Maximum number of directories that one walk reopens to recover its position. Reaching it takes seconds.
-const MOST_AGAIN: u32 = 1 << 21;
+const MAX_REOPENS: u32 = 1 << 21;
 
 /// Minimum size that is counted for each directory entry on a tmpfs, which reports no blocks for empty files or extra
 /// links.
-const IN_MEMORY: u64 = 1 << 10;
+const TMPFS_ENTRY_BYTES: u64 = 1 << 10;
 
 /// Flags that open a directory but not a symlink that a guest put in its place.
-const FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The disk usage of a directory tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DiskUse {
+pub(crate) struct DiskUsage {
     /// Number of bytes.
     pub(crate) bytes: u64,
     /// Number of inodes.
     pub(crate) inodes: u64,
 }
 
-impl DiskUse {
+impl DiskUsage {
     /// Measures a directory tree, ignoring missing parts. The time it takes is proportional to the number of files.
-    pub(crate) fn of(folder: &Path) -> Self {
-        let Ok(mut walk) = Walk::new(folder) else { return Self::default() };
+    pub(crate) fn measure(dir: &Path) -> Self {
+        let Ok(mut walk) = Walk::new(dir) else { return Self::default() };
         while walk.step().is_some() {}
         Self { bytes: walk.bytes, inodes: walk.inodes }
     }
 }
 
-impl std::ops::AddAssign for DiskUse {
+impl std::ops::AddAssign for DiskUsage {
     fn add_assign(&mut self, other: Self) {
         self.bytes = self.bytes.saturating_add(other.bytes);
         self.inodes = self.inodes.saturating_add(other.inodes);
@@ -54,9 +54,9 @@ impl std::ops::AddAssign for DiskUse {
 
 /// Returns the size of a volume in bytes. Symlinks are not followed, and a hard-linked file counts once. The walk stops
 /// as soon as the size exceeds the given maximum.
-pub(super) fn usage(volume: &Path, most: u64) -> io::Result<u64> {
+pub(super) fn usage(volume: &Path, max_bytes: u64) -> io::Result<u64> {
     let mut walk = Walk::new(volume)?;
-    while walk.bytes <= most && walk.step().is_some() {}
+    while walk.bytes <= max_bytes && walk.step().is_some() {}
     Ok(walk.bytes)
 }
 
@@ -64,21 +64,21 @@ pub(super) fn usage(volume: &Path, most: u64) -> io::Result<u64> {
 struct Walk {
     top: OwnedFd,
     /// The current directory and its nearest ancestors, which are open.
-    open: VecDeque<Folder>,
+    open: VecDeque<OpenDir>,
     /// The remaining ancestors, which are closed.
-    left: Vec<Left>,
+    closed: Vec<ClosedDir>,
     /// The hard-linked inodes that have been counted.
     linked: HashSet<u64>,
     /// Minimum size that is counted for each entry.
-    least: u64,
+    min_entry_bytes: u64,
     /// Number of directories that may still be reopened to recover the position.
-    again: u32,
+    reopens_left: u32,
     bytes: u64,
     inodes: u64,
 }
 
 /// A directory that is being read.
-struct Folder {
+struct OpenDir {
     name: CString,
     entries: Dir,
     /// Offset of the next entry.
@@ -86,32 +86,32 @@ struct Folder {
 }
 
 /// A closed ancestor to which the walk will return.
-struct Left {
+struct ClosedDir {
     /// The directory's name in its parent.
     name: CString,
     /// The directory's identity.
-    number: Number,
+    file_id: FileId,
     /// Offset of the next entry.
     at: i64,
 }
 
 /// Major device number, minor device number and inode number.
-type Number = (u32, u32, u64);
+type FileId = (u32, u32, u64);
 
 impl Walk {
     fn new(volume: &Path) -> io::Result<Self> {
-        let top = rustix::fs::openat(CWD, volume, FOLDER, Mode::empty())?;
-        let least = if is_in_memory(&top)? { IN_MEMORY } else { 0 };
-        let open = VecDeque::from([Folder::new(&top, c".")?]);
-        Ok(Self { top, open, left: Vec::new(), linked: HashSet::new(), least, again: MOST_AGAIN, bytes: 0, inodes: 0 })
+        let top = rustix::fs::openat(CWD, volume, DIR_FLAGS, Mode::empty())?;
+        let min_entry_bytes = if is_in_memory(&top)? { TMPFS_ENTRY_BYTES } else { 0 };
+        let open = VecDeque::from([OpenDir::new(&top, c".")?]);
+        Ok(Self { top, open, closed: Vec::new(), linked: HashSet::new(), min_entry_bytes, reopens_left: MAX_REOPENS, bytes: 0, inodes: 0 })
     }
 
     /// Processes one entry. Returns `None` at the end of the walk.
     fn step(&mut self) -> Option<()> {
-        let folder = self.open.back_mut()?;
-        match folder.entries.read() {
+        let dir = self.open.back_mut()?;
+        match dir.entries.read() {
             Some(Ok(entry)) => {
-                folder.at = entry.offset();
+                dir.at = entry.offset();
                 if let Some(below) = self.count(entry.file_name()) {
                     self.descend(below);
                 }
@@ -123,32 +123,32 @@ impl Walk {
     }
 
     /// Counts an entry of the current directory. If it is a directory, returns it for the walk to descend into.
-    fn count(&mut self, name: &CStr) -> Option<Folder> {
+    fn count(&mut self, name: &CStr) -> Option<OpenDir> {
         if [c".", c".."].contains(&name) {
             return None;
         }
-        let folder = self.open.back()?.entries.fd().ok()?;
+        let dir = self.open.back()?.entries.fd().ok()?;
         // An error means that the entry was removed meanwhile.
-        let about = about(folder, name).ok()?;
-        let is_folder = FileType::from_raw_mode(about.stx_mode.into()) == FileType::Directory;
+        let stat = stat(dir, name).ok()?;
+        let is_dir = FileType::from_raw_mode(stat.stx_mode.into()) == FileType::Directory;
         let is_known =
-            !is_folder && about.stx_nlink > 1 && self.linked.len() < MOST_LINKED && !self.linked.insert(about.stx_ino);
-        let bytes = if is_known { 0 } else { about.stx_blocks.saturating_mul(512) };
-        self.bytes = self.bytes.saturating_add(bytes.max(self.least));
+            !is_dir && stat.stx_nlink > 1 && self.linked.len() < MAX_HARD_LINKS && !self.linked.insert(stat.stx_ino);
+        let bytes = if is_known { 0 } else { stat.stx_blocks.saturating_mul(512) };
+        self.bytes = self.bytes.saturating_add(bytes.max(self.min_entry_bytes));
         self.inodes += u64::from(!is_known);
-        if !is_folder {
+        if !is_dir {
             return None;
         }
-        Folder::new(folder, name).ok()
+        OpenDir::new(dir, name).ok()
     }
 
-    fn descend(&mut self, below: Folder) {
+    fn descend(&mut self, below: OpenDir) {
         self.open.push_back(below);
-        if self.open.len() > MOST_OPEN
+        if self.open.len() > MAX_OPEN_DIRS
             && let Some(highest) = self.open.pop_front()
-            && let Ok(number) = highest.number()
+            && let Ok(file_id) = highest.file_id()
         {
-            self.left.push(Left { name: highest.name, number, at: highest.at });
+            self.closed.push(ClosedDir { name: highest.name, file_id, at: highest.at });
         }
     }
 
@@ -157,9 +157,9 @@ impl Walk {
         if !self.open.is_empty() {
             return;
         }
-        let (Some(done), Some(above)) = (done, self.left.last()) else { return };
+        let (Some(done), Some(above)) = (done, self.closed.last()) else { return };
         match above.open_above(&done) {
-            Some(folder) => self.open.extend(self.left.pop().and_then(|above| above.read_on(folder))),
+            Some(dir) => self.open.extend(self.closed.pop().and_then(|above| above.resume(dir))),
             // The directory was moved or removed.
             None => self.descend_again(),
         }
@@ -170,42 +170,42 @@ impl Walk {
     fn descend_again(&mut self) {
         let mut found = VecDeque::new();
         let mut depth = 0;
-        for left in &self.left {
-            let Some(again) = self.again.checked_sub(1) else {
+        for closed in &self.closed {
+            let Some(reopens_left) = self.reopens_left.checked_sub(1) else {
                 // Only a guest that is evading the measurement moves this many directories, so treat the volume as over
                 // its limit.
                 self.bytes = u64::MAX;
-                return self.left.clear();
+                return self.closed.clear();
             };
-            self.again = again;
+            self.reopens_left = reopens_left;
             let above = found.back().unwrap_or(&self.top);
-            let Some(folder) = left.open_in(above) else { break };
-            found.push_back(folder);
+            let Some(dir) = closed.open_in(above) else { break };
+            found.push_back(dir);
             depth += 1;
-            if found.len() > MOST_OPEN {
+            if found.len() > MAX_OPEN_DIRS {
                 found.pop_front();
             }
         }
-        self.left.truncate(depth);
-        let found_again = self.left.split_off(depth - found.len());
-        self.open = found.into_iter().zip(found_again).filter_map(|(folder, left)| left.read_on(folder)).collect();
+        self.closed.truncate(depth);
+        let found_again = self.closed.split_off(depth - found.len());
+        self.open = found.into_iter().zip(found_again).filter_map(|(dir, closed)| closed.resume(dir)).collect();
     }
 }
 
-impl Folder {
+impl OpenDir {
     fn new(above: impl AsFd, name: &CStr) -> io::Result<Self> {
-        let folder = rustix::fs::openat(above, name, FOLDER, Mode::empty())?;
-        Ok(Self { name: name.to_owned(), entries: Dir::new(folder)?, at: 0 })
+        let dir = rustix::fs::openat(above, name, DIR_FLAGS, Mode::empty())?;
+        Ok(Self { name: name.to_owned(), entries: Dir::new(dir)?, at: 0 })
     }
 
-    fn number(&self) -> io::Result<Number> {
-        number(self.entries.fd()?)
+    fn file_id(&self) -> io::Result<FileId> {
+        file_id(self.entries.fd()?)
     }
 }
 
-impl Left {
+impl ClosedDir {
     /// Reopens this directory from one of its children.
-    fn open_above(&self, below: &Folder) -> Option<OwnedFd> {
+    fn open_above(&self, below: &OpenDir) -> Option<OwnedFd> {
         self.open(below.entries.fd().ok()?, c"..")
     }
 
@@ -216,25 +216,25 @@ impl Left {
 
     /// Opens a directory, or returns `None` if it is not this one.
     fn open(&self, from: impl AsFd, name: &CStr) -> Option<OwnedFd> {
-        let folder = rustix::fs::openat(from, name, FOLDER, Mode::empty()).ok()?;
-        number(&folder).is_ok_and(|number| number == self.number).then_some(folder)
+        let dir = rustix::fs::openat(from, name, DIR_FLAGS, Mode::empty()).ok()?;
+        file_id(&dir).is_ok_and(|file_id| file_id == self.file_id).then_some(dir)
     }
 
-    fn read_on(self, folder: OwnedFd) -> Option<Folder> {
+    fn resume(self, dir: OwnedFd) -> Option<OpenDir> {
         // `Dir` can seek only on 64-bit targets.
-        rustix::fs::seek(&folder, rustix::fs::SeekFrom::Start(self.at.cast_unsigned())).ok()?;
-        let entries = Dir::new(folder).ok()?;
-        Some(Folder { name: self.name, entries, at: self.at })
+        rustix::fs::seek(&dir, rustix::fs::SeekFrom::Start(self.at.cast_unsigned())).ok()?;
+        let entries = Dir::new(dir).ok()?;
+        Some(OpenDir { name: self.name, entries, at: self.at })
     }
 }
 
-fn number(folder: impl AsFd) -> io::Result<Number> {
-    let about = rustix::fs::statx(folder, c"", AtFlags::EMPTY_PATH, StatxFlags::INO)?;
-    Ok((about.stx_dev_major, about.stx_dev_minor, about.stx_ino))
+fn file_id(dir: impl AsFd) -> io::Result<FileId> {
+    let stat = rustix::fs::statx(dir, c"", AtFlags::EMPTY_PATH, StatxFlags::INO)?;
+    Ok((stat.stx_dev_major, stat.stx_dev_minor, stat.stx_ino))
 }
 
-fn about(folder: impl AsFd, name: &CStr) -> io::Result<Statx> {
-    Ok(rustix::fs::statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?)
+fn stat(dir: impl AsFd, name: &CStr) -> io::Result<Statx> {
+    Ok(rustix::fs::statx(dir, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?)
 }
 
 #[cfg(test)]
@@ -248,8 +248,8 @@ mod tests {
 
     #[test]
     fn hard_links_count_once_and_symlinks_are_not_followed() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
+        let dir = tempfile::tempdir().expect("a directory");
+        let (volume, outside) = (dir.path().join("v"), dir.path().join("outside"));
         fs::create_dir_all(volume.join("a/b")).expect("made");
         fs::create_dir(&outside).expect("made");
         fs::write(outside.join("big"), vec![7; 1 << 20]).expect("written");
@@ -270,7 +270,7 @@ mod tests {
             fs::write(volume.path().join(format!("{n}")), "").expect("written");
             fs::hard_link(volume.path().join("0"), volume.path().join(format!("link-{n}"))).expect("linked");
         }
-        assert_eq!(usage(volume.path(), u64::MAX).expect("measured"), 200 * IN_MEMORY);
+        assert_eq!(usage(volume.path(), u64::MAX).expect("measured"), 200 * TMPFS_ENTRY_BYTES);
     }
 
     #[test]
@@ -286,9 +286,9 @@ mod tests {
     fn wide_tree_is_fully_counted() {
         let volume = tempfile::tempdir().expect("a directory");
         for n in 0..300 {
-            let folder = volume.path().join(format!("{n}/below"));
-            fs::create_dir_all(&folder).expect("made");
-            fs::write(folder.join("file"), vec![7; 4 << 10]).expect("written");
+            let dir = volume.path().join(format!("{n}/below"));
+            fs::create_dir_all(&dir).expect("made");
+            fs::write(dir.join("file"), vec![7; 4 << 10]).expect("written");
         }
         let measured = usage(volume.path(), u64::MAX).expect("measured");
         assert!(measured >= 300 * (4 << 10), "{measured}");
@@ -298,21 +298,21 @@ mod tests {
     #[test]
     fn deep_tree_is_fully_counted() {
         let volume = tempfile::tempdir().expect("a directory");
-        let mut folder = rustix::fs::openat(CWD, volume.path(), FOLDER, Mode::empty()).expect("open");
+        let mut dir = rustix::fs::openat(CWD, volume.path(), DIR_FLAGS, Mode::empty()).expect("open");
         let mut written = 0;
         for level in 0..1500 {
             // The sibling files are read before or after the subdirectory, depending on the file system's order.
             if level % 100 == 0 {
                 for name in [c"a", c"z"] {
                     let flags = OFlags::CREATE | OFlags::WRONLY;
-                    let file = rustix::fs::openat(&folder, name, flags, Mode::RUSR | Mode::WUSR).expect("made");
+                    let file = rustix::fs::openat(&dir, name, flags, Mode::RUSR | Mode::WUSR).expect("made");
                     let bytes = vec![7; usize::try_from(FILE).expect("small")];
                     assert_eq!(rustix::io::write(file, &bytes).expect("written"), bytes.len());
                     written += FILE;
                 }
             }
-            rustix::fs::mkdirat(&folder, c"deeper", Mode::RWXU).expect("made");
-            folder = rustix::fs::openat(&folder, c"deeper", FOLDER, Mode::empty()).expect("open");
+            rustix::fs::mkdirat(&dir, c"deeper", Mode::RWXU).expect("made");
+            dir = rustix::fs::openat(&dir, c"deeper", DIR_FLAGS, Mode::empty()).expect("open");
         }
         let measured = usage(volume.path(), u64::MAX).expect("measured");
         husk_engine::remove_tree(volume.path()).expect("removed");
@@ -320,17 +320,17 @@ mod tests {
     }
     /// Creates a chain of directories with two files at each level, and returns a walk that has reached the deepest.
     fn at_the_deepest(volume: &Path) -> Walk {
-        let mut folder = volume.to_owned();
+        let mut dir = volume.to_owned();
         for n in 0..DEEP {
             // Some files are read before the subdirectory and some after it, depending on the file system's order.
-            let write = |name: String| fs::write(folder.join(name), vec![7; 64 << 10]).expect("written");
+            let write = |name: String| fs::write(dir.join(name), vec![7; 64 << 10]).expect("written");
             write(format!("a{n}"));
-            fs::create_dir(folder.join("d")).expect("made");
+            fs::create_dir(dir.join("d")).expect("made");
             write(format!("z{n}"));
-            folder.push("d");
+            dir.push("d");
         }
         let mut walk = Walk::new(volume).expect("begun");
-        while walk.left.len() + walk.open.len() <= DEEP {
+        while walk.closed.len() + walk.open.len() <= DEEP {
             walk.step().expect("there is more");
         }
         walk
@@ -347,7 +347,7 @@ mod tests {
     fn moved_directory_hides_only_its_own_content() {
         // Move the highest open directory, through which the closed ones are reopened, and then also one far above it.
         for (moved, hidden) in
-            [(&[DEEP + 1 - MOST_OPEN][..], 0), (&[DEEP + 1 - MOST_OPEN, 40], DEEP + 1 - MOST_OPEN - 40)]
+            [(&[DEEP + 1 - MAX_OPEN_DIRS][..], 0), (&[DEEP + 1 - MAX_OPEN_DIRS, 40], DEEP + 1 - MAX_OPEN_DIRS - 40)]
         {
             let place = tempfile::tempdir().expect("a directory");
             let volume = place.path().join("v");
@@ -366,8 +366,8 @@ mod tests {
     fn endless_moves_count_as_over_the_limit() {
         let volume = tempfile::tempdir().expect("a directory");
         let mut walk = at_the_deepest(volume.path());
-        walk.again = 10;
-        fs::rename(chain(volume.path(), DEEP + 1 - MOST_OPEN), volume.path().join("moved")).expect("moved");
+        walk.reopens_left = 10;
+        fs::rename(chain(volume.path(), DEEP + 1 - MAX_OPEN_DIRS), volume.path().join("moved")).expect("moved");
         while walk.step().is_some() {}
         assert_eq!(walk.bytes, u64::MAX);
     }

@@ -37,7 +37,7 @@ impl Layout {
     pub(crate) fn add(&self, name: &str, layers: &[Layer<'_>], config: &str) -> Digest {
         let manifest = self.manifest(layers, config);
         let digest = manifest["digest"].as_str().expect("a digest").parse().expect("a digest");
-        self.point(name, manifest);
+        self.tag(name, manifest);
         digest
     }
 
@@ -59,7 +59,7 @@ impl Layout {
     }
 
     /// Assigns a name to a manifest or an index, replacing any previous entry of that name.
-    pub(crate) fn point(&self, name: &str, mut to: Value) {
+    pub(crate) fn tag(&self, name: &str, mut to: Value) {
         to["annotations"] = json!({ "org.opencontainers.image.ref.name": name });
         let index: Value = serde_json::from_slice(&fs::read(self.0.join("index.json")).expect("read")).expect("JSON");
         let known = index["manifests"].as_array().expect("a list").iter();

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use husk_images::{ImageStore, ImagesConfig, Registries, RegistryConfig};
-use husk_node::Notice;
+use husk_node::NodeUpdate;
 
 use crate::layout::{Layer, Layout};
-use crate::support::{self, Device, Seen, exits, module};
+use crate::support::{self, TestNode, Observed, exits, module};
 
-fn import(device: &Device, name: &str, code: u32) {
+fn import(device: &TestNode, name: &str, code: u32) {
     let file = device.path("app.wasm");
     fs::write(&file, exits(code)).expect("written");
     device.store().import(&file, Some(name)).expect("imported");
@@ -21,7 +21,7 @@ fn import(device: &Device, name: &str, code: u32) {
 // spec: STATE-05
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_image_runs_and_reports_its_digest() {
-    let device = Device::new();
+    let device = TestNode::new();
     import(&device, "registry.example.com/team/app:1.0", 7);
     let digest = device.store().list().expect("a list")[0].digest;
     let seen = device.run("registry.example.com/team/app:1.0", "IfNotPresent").await;
@@ -35,7 +35,7 @@ async fn stored_image_runs_and_reports_its_digest() {
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_image_is_pulled_from_a_source() {
-    let device = Device::new();
+    let device = TestNode::new();
     let layout = Layout::new(&device.path("stick/app"));
     layout.add("1.0", &[Layer::Module("app.wasm", &exits(5))], "{}");
     let seen = device.run_with(|config| config.with_source(device.path("stick")), "app:1.0", "IfNotPresent").await;
@@ -52,12 +52,12 @@ async fn missing_image_is_pulled_from_a_source() {
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn always_pulls_newest_and_falls_back_to_stored() {
-    let device = Device::new();
+    let device = TestNode::new();
     import(&device, "app:latest", 1);
     let layout = Layout::new(&device.path("stick/app"));
     layout.add("latest", &[Layer::Module("app.wasm", &exits(2))], "{}");
-    let stick = |config: ImagesConfig| config.with_source(device.path("stick"));
-    let code = async |policy: &str| device.run_with(stick, "app", policy).await.exit_code();
+    let with_usb = |config: ImagesConfig| config.with_source(device.path("stick"));
+    let code = async |policy: &str| device.run_with(with_usb, "app", policy).await.exit_code();
     assert_eq!(code("IfNotPresent").await, Some(1));
     assert_eq!(code("Never").await, Some(1));
     assert_eq!(code("Always").await, Some(2));
@@ -69,11 +69,11 @@ async fn always_pulls_newest_and_falls_back_to_stored() {
         .expect("written");
     assert_eq!(code("Always").await, Some(2));
     let seen =
-        device.watch(stick(ImagesConfig::default()), "other", "", |seen| seen.waiting().0 == "ErrImagePull").await;
+        device.watch(with_usb(ImagesConfig::default()), "other", "", |seen| seen.waiting().0 == "ErrImagePull").await;
     assert!(seen.waiting().1.contains("other.tar"), "{seen:?}");
     // Without a policy, the tag determines it.
     layout_with(&device.path("stick/app"), "latest", 3);
-    assert_eq!(device.run_with(stick, "app", "").await.exit_code(), Some(3));
+    assert_eq!(device.run_with(with_usb, "app", "").await.exit_code(), Some(3));
 }
 
 fn layout_with(path: &Path, tag: &str, code: u32) {
@@ -83,18 +83,18 @@ fn layout_with(path: &Path, tag: &str, code: u32) {
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_use_upstream_reasons_and_messages() {
-    let device = Device::new();
+    let device = TestNode::new();
     let seen = device.fails("Team/App", "IfNotPresent").await;
     let parse = "couldn't parse image name \"Team/App\": invalid reference format: repository name must be lowercase";
-    let words = format!("Failed to apply default image tag \"Team/App\": {parse}");
-    assert_eq!(seen.waiting(), ("InvalidImageName".into(), words.clone()));
-    assert_eq!(seen.events("InspectFailed"), [words]);
+    let expected = format!("Failed to apply default image tag \"Team/App\": {parse}");
+    assert_eq!(seen.waiting(), ("InvalidImageName".into(), expected.clone()));
+    assert_eq!(seen.events("InspectFailed"), [expected]);
     assert_eq!(seen.events("Failed"), ["Error: InvalidImageName"]);
 
     let seen = device.fails("no-such:1", "Never").await;
-    let words = "Container image \"no-such:1\" is not present with pull policy of Never";
-    assert_eq!(seen.waiting(), ("ErrImageNeverPull".into(), words.into()));
-    assert_eq!(seen.events("ErrImageNeverPull"), [words]);
+    let expected = "Container image \"no-such:1\" is not present with pull policy of Never";
+    assert_eq!(seen.waiting(), ("ErrImageNeverPull".into(), expected.into()));
+    assert_eq!(seen.events("ErrImageNeverPull"), [expected]);
 
     let seen = device.fails("no-such:1", "IfNotPresent").await;
     let (reason, message) = seen.waiting();
@@ -106,7 +106,7 @@ async fn failures_use_upstream_reasons_and_messages() {
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_pull_backs_off() {
-    let device = Device::new();
+    let device = TestNode::new();
     let seen = device.waits_for("no-such:1", "IfNotPresent", "ImagePullBackOff").await;
     let (_, message) = seen.waiting();
     assert!(message.starts_with("Back-off pulling image \"no-such:1\": ErrImagePull: "), "{message}");
@@ -116,10 +116,10 @@ async fn a_failed_pull_backs_off() {
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_image_is_never_run_and_is_repulled() {
-    let device = Device::new();
+    let device = TestNode::new();
     layout_with(&device.path("stick/app"), "1", 4);
-    let stick = |config: ImagesConfig| config.with_source(device.path("stick"));
-    assert_eq!(device.run_with(stick, "app:1", "IfNotPresent").await.exit_code(), Some(4));
+    let with_usb = |config: ImagesConfig| config.with_source(device.path("stick"));
+    assert_eq!(device.run_with(with_usb, "app:1", "IfNotPresent").await.exit_code(), Some(4));
     // Replace the blob with another valid module, so that only the digest reveals the change.
     let blobs = device.path("data/images/blobs/sha256");
     let is_module = |path: &Path| fs::read(path).expect("a blob").starts_with(b"\0asm");
@@ -132,13 +132,13 @@ async fn damaged_image_is_never_run_and_is_repulled() {
     assert_eq!(reason, "ImageInspectError");
     assert!(message.starts_with("Failed to inspect image \"app:1\": blob sha256:"), "{message}");
     assert!(message.contains("damaged") && message.contains("import"), "{message}");
-    assert_eq!(device.run_with(stick, "app:1", "IfNotPresent").await.exit_code(), Some(4));
+    assert_eq!(device.run_with(with_usb, "app:1", "IfNotPresent").await.exit_code(), Some(4));
     assert!(fs::read(blob).expect("a blob") != exits(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn layers_form_the_root_and_config_is_applied() {
-    let device = Device::new();
+    let device = TestNode::new();
     // The guest reads a file of the second layer and exits with its first byte.
     let layout = Layout::new(&device.path("app"));
     let reader = module(support::EXIT_WITH_FILE);
@@ -152,8 +152,8 @@ async fn layers_form_the_root_and_config_is_applied() {
     let root = fs::read_dir(&roots).expect("roots").next().expect("one").expect("an entry").path();
     assert!(root.join("work").is_dir() && !root.join("data/gone").exists());
     // A non-root user can read the file too.
-    let anybody = config.replace("\"WorkingDir\"", "\"User\": \"1000:2000\", \"WorkingDir\"");
-    layout.add("2", &[Layer::Tar(&first), Layer::TarGzip(&second)], &anybody);
+    let non_root = config.replace("\"WorkingDir\"", "\"User\": \"1000:2000\", \"WorkingDir\"");
+    layout.add("2", &[Layer::Tar(&first), Layer::TarGzip(&second)], &non_root);
     device.store().import(&device.path("app"), None).expect("imported");
     assert_eq!(device.run("app:2", "Never").await.exit_code(), Some(9));
 
@@ -166,7 +166,7 @@ async fn layers_form_the_root_and_config_is_applied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn gc_keeps_images_that_pods_need() {
-    let device = Device::new();
+    let device = TestNode::new();
     fs::create_dir(device.path("stick"))
         .and_then(|()| fs::rename(device.forever(), device.path("stick/forever.wasm")))
         .expect("moved");
@@ -185,7 +185,7 @@ async fn gc_keeps_images_that_pods_need() {
     let notices = node.watch();
     let running = device.apply(&node, "forever", "IfNotPresent");
     device.apply_after(&node, "missing:1", "used:1");
-    Seen::of(notices, running).until(Seen::is_running).await;
+    Observed::new(notices, running).until(Observed::is_running).await;
     import(&device, "used:1", 2);
     import(&device, "unused:1", 1);
     support::until(|| !names(&device.store()).contains(&"docker.io/library/unused:1".into())).await;
@@ -199,7 +199,7 @@ async fn gc_keeps_images_that_pods_need() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_image_affects_only_its_own_pod() {
-    let device = Device::new();
+    let device = TestNode::new();
     import(&device, "good:1", 7);
     fs::write(device.path("script.wasm"), "#!/bin/sh").expect("written");
     fs::write(device.path("cut.wasm"), b"\0asm\x01\0\0\0\x01\x40\x01\x60").expect("written");
@@ -221,23 +221,23 @@ async fn bad_image_affects_only_its_own_pod() {
         ("./none.wasm", "none.wasm"),
     ];
     let mut waiting = Vec::new();
-    for (image, words) in bad {
+    for (image, expected) in bad {
         let notices = node.watch();
-        waiting.push((Seen::of(notices, device.apply(&node, image, "IfNotPresent")), words));
+        waiting.push((Observed::new(notices, device.apply(&node, image, "IfNotPresent")), expected));
     }
     let notices = node.watch();
-    let mut good = Seen::of(notices, device.apply(&node, "good:1", "IfNotPresent"));
+    let mut good = Observed::new(notices, device.apply(&node, "good:1", "IfNotPresent"));
     good.until(|seen| seen.exit_code() == Some(7)).await;
-    for (mut seen, words) in waiting {
+    for (mut seen, expected) in waiting {
         seen.until(|seen| seen.waiting().0 == "ErrImagePull").await;
-        assert!(seen.waiting().1.contains(words), "{words}: {seen:?}");
+        assert!(seen.waiting().1.contains(expected), "{expected}: {seen:?}");
     }
     node.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_of_pending_pod_cannot_be_removed() {
-    let device = Device::new();
+    let device = TestNode::new();
     import(&device, "late:1", 1);
     let node = device.node(ImagesConfig::default());
     let pod = device.apply_after(&node, "missing:1", "late:1");
@@ -251,74 +251,74 @@ async fn image_of_pending_pod_cannot_be_removed() {
 }
 
 /// Returns the reason and message of the first event of a node whose disk is full.
-async fn first_remark(device: &Device) -> (&'static str, String) {
+async fn first_node_event(device: &TestNode) -> (&'static str, String) {
     let gc_period = Duration::from_millis(10);
     let full =
         ImagesConfig { gc_period, high_threshold_percent: 0, low_threshold_percent: 0, ..ImagesConfig::default() };
     let node = device.node(full);
     let mut notices = node.watch();
-    let said = support::in_time("a node event", async {
+    let event = support::with_timeout("a node event", async {
         loop {
-            if let Notice::Node { reason, message, .. } = notices.recv().await.expect("agent runs") {
+            if let NodeUpdate::Node { reason, message, .. } = notices.recv().await.expect("agent runs") {
                 return (reason, message);
             }
         }
     });
-    let said = said.await;
+    let event = event.await;
     node.shutdown().await.expect("clean shutdown");
-    said
+    event
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn gc_failure_is_reported_as_node_event() {
-    let device = Device::new();
+    let device = TestNode::new();
     import(&device, "young:1", 0);
-    let (reason, message) = first_remark(&device).await;
+    let (reason, message) = first_node_event(&device).await;
     assert_eq!(reason, "FreeDiskSpaceFailed");
     let (begin, end) =
         ("Failed to garbage collect required amount of images. Attempted to free ", " bytes eligible to free.");
     assert!(message.starts_with(begin) && message.ends_with(end), "{message}");
 
-    let device = Device::new();
+    let device = TestNode::new();
     fs::create_dir(device.path("data")).expect("made");
     fs::write(device.path("data/images"), "no folder").expect("written");
-    let (reason, message) = first_remark(&device).await;
+    let (reason, message) = first_node_event(&device).await;
     assert_eq!(reason, "ImageGCFailed");
     assert!(message.contains("data/images"), "{message}");
 }
 
 /// An address on which nothing listens.
-const NOWHERE: &str = "127.0.0.1:9";
+const CLOSED_ADDRESS: &str = "127.0.0.1:9";
 
 /// Enables in-process registry pulls.
 fn with_registries(config: ImagesConfig) -> ImagesConfig {
-    let known = vec![RegistryConfig { host: NOWHERE.into(), insecure: true, ca_file: None }];
+    let known = vec![RegistryConfig { host: CLOSED_ADDRESS.into(), insecure: true, ca_file: None }];
     ImagesConfig { registries: Some(Registries { known, ..Registries::default() }), ..config }
 }
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_registry_falls_back_to_stored_image() {
-    let device = Device::new();
-    let away = format!("registry {NOWHERE} can't be reached: ");
-    let gone = format!("{NOWHERE}/gone:1");
+    let device = TestNode::new();
+    let unreachable_prefix = format!("registry {CLOSED_ADDRESS} can't be reached: ");
+    let gone = format!("{CLOSED_ADDRESS}/gone:1");
     let seen = device
         .watch(with_registries(ImagesConfig::default()), &gone, "", |seen| seen.waiting().0 == "ErrImagePull")
         .await;
-    assert!(seen.waiting().1.starts_with(&away), "{seen:?}");
+    assert!(seen.waiting().1.starts_with(&unreachable_prefix), "{seen:?}");
     assert_eq!(seen.events("Pulling"), [format!("Pulling image {gone:?}")]);
-    let here = format!("{NOWHERE}/app:latest");
+    let here = format!("{CLOSED_ADDRESS}/app:latest");
     import(&device, &here, 6);
     let seen = device.run_with(with_registries, &here, "").await;
     assert_eq!(seen.exit_code(), Some(6));
-    assert!(seen.events("Failed")[0].starts_with(&format!("Failed to pull image {here:?}: {away}")), "{seen:?}");
+    assert!(seen.events("Failed")[0].starts_with(&format!("Failed to pull image {here:?}: {unreachable_prefix}")), "{seen:?}");
     assert!(seen.events("Pulled")[0].contains("already present on machine"), "{seen:?}");
 }
 
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn local_names_skip_unlisted_registries() {
-    let device = Device::new();
+    let device = TestNode::new();
     // A name without a registry is not pulled, and the error is reported immediately.
     let seen = device
         .watch(with_registries(ImagesConfig::default()), "no-such:1", "", |seen| seen.waiting().0 == "ErrImagePull")
@@ -334,13 +334,13 @@ async fn local_names_skip_unlisted_registries() {
     let seen = device.run_with(with_registries, other, "IfNotPresent").await;
     assert_eq!(seen.exit_code(), Some(4), "{seen:?}");
     // A configured registry takes precedence over the file.
-    let listed = format!("{NOWHERE}/own");
-    fs::create_dir_all(device.path(NOWHERE)).expect("made");
+    let listed = format!("{CLOSED_ADDRESS}/own");
+    fs::create_dir_all(device.path(CLOSED_ADDRESS)).expect("made");
     fs::write(device.path(&listed), exits(5)).expect("written");
     let seen = device
         .watch(with_registries(ImagesConfig::default()), &listed, "IfNotPresent", |seen| {
             seen.waiting().0 == "ErrImagePull"
         })
         .await;
-    assert!(seen.waiting().1.contains(NOWHERE), "{seen:?}");
+    assert!(seen.waiting().1.contains(CLOSED_ADDRESS), "{seen:?}");
 }

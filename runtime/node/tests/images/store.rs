@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use crate::layout::{Layer, Layout, tar_with_link};
 use crate::support::{exits, module};
 
-struct Place(TempDir);
+struct Fixture(TempDir);
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("temp dir"))
     }
@@ -44,74 +44,74 @@ impl Place {
     }
 }
 
-fn count(folder: &Path) -> usize {
-    fs::read_dir(folder).map_or(0, Iterator::count)
+fn count(dir: &Path) -> usize {
+    fs::read_dir(dir).map_or(0, Iterator::count)
 }
 
 #[test]
 fn names_are_normalized_and_blobs_are_shared() {
-    let place = Place::new();
-    let file = place.file("App.wasm", &exits(1));
-    let store = place.store();
+    let fixture = Fixture::new();
+    let file = fixture.file("App.wasm", &exits(1));
+    let store = fixture.store();
     let first = store.import(&file, None).expect("imported");
     assert_eq!(first[0].names, ["docker.io/library/app:latest"]);
     let again = store.import(&file, Some("Example.com/app:1.0")).expect("imported");
     assert_eq!(again[0].digest, first[0].digest);
     assert_eq!(store.list().expect("a list").len(), 1);
     // Manifest, config and module.
-    assert_eq!(place.blobs(), 3);
+    assert_eq!(fixture.blobs(), 3);
 
     assert_eq!(store.remove("app").expect("removed"), ["docker.io/library/app:latest"]);
-    assert_eq!(place.blobs(), 3);
+    assert_eq!(fixture.blobs(), 3);
     store.remove(&first[0].digest.hex()[..12]).expect("removed");
-    assert_eq!((place.names().len(), place.blobs()), (0, 0));
+    assert_eq!((fixture.names().len(), fixture.blobs()), (0, 0));
     assert!(store.remove("app").is_err_and(|error| error.to_string().contains("no image `app`")));
 }
 
 #[test]
 fn directory_import_is_reproducible() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     for copy in ["a/tools", "b/tools"] {
-        place.file(&format!("{copy}/bin/one.wasm"), &exits(1));
-        place.file(&format!("{copy}/bin/two.wasm"), &exits(2));
-        place.file(&format!("{copy}/entrypoint"), b"bin/two.wasm --flag\n");
-        std::os::unix::fs::symlink("one.wasm", place.path(copy).join("bin/uno.wasm")).expect("linked");
+        fixture.file(&format!("{copy}/bin/one.wasm"), &exits(1));
+        fixture.file(&format!("{copy}/bin/two.wasm"), &exits(2));
+        fixture.file(&format!("{copy}/entrypoint"), b"bin/two.wasm --flag\n");
+        std::os::unix::fs::symlink("one.wasm", fixture.path(copy).join("bin/uno.wasm")).expect("linked");
     }
     // The same bytes, once written and once as a hole.
-    place.file("a/tools/zeros", &[0; 1 << 16]);
-    fs::File::create(place.path("b/tools/zeros")).and_then(|file| file.set_len(1 << 16)).expect("made");
-    let import = |copy| place.store().import(&place.path(copy), None).expect("imported").remove(0);
+    fixture.file("a/tools/zeros", &[0; 1 << 16]);
+    fs::File::create(fixture.path("b/tools/zeros")).and_then(|file| file.set_len(1 << 16)).expect("made");
+    let import = |copy| fixture.store().import(&fixture.path(copy), None).expect("imported").remove(0);
     assert_eq!(import("a/tools"), import("b/tools"));
-    assert_eq!(place.names(), ["docker.io/library/tools:latest"]);
-    let root = place.path("images/roots").read_dir().expect("roots").next().expect("one").expect("an entry").path();
+    assert_eq!(fixture.names(), ["docker.io/library/tools:latest"]);
+    let root = fixture.path("images/roots").read_dir().expect("roots").next().expect("one").expect("an entry").path();
     assert!(root.join("bin/uno.wasm").is_symlink());
 }
 
 #[test]
 fn layout_imports_equally_as_directory_and_tar() {
-    let place = Place::new();
-    let layout = Layout::new(&place.path("stick"));
+    let fixture = Fixture::new();
+    let layout = Layout::new(&fixture.path("stick"));
     let digest = layout.add("registry.example.com/app:1", &[Layer::Module("app.wasm", &exits(1))], "{}");
     layout.add("2", &[Layer::Module("app.wasm", &exits(2))], "{}");
-    layout.as_tar(&place.path("stick.tar"));
+    layout.as_tar(&fixture.path("stick.tar"));
     for path in ["stick", "stick.tar"] {
-        let imported = place.store().import(&place.path(path), None).expect("imported");
+        let imported = fixture.store().import(&fixture.path(path), None).expect("imported");
         assert_eq!(imported.len(), 2);
         assert_eq!(imported[0].digest, digest);
-        assert_eq!(place.names(), ["docker.io/library/stick:2", "registry.example.com/app:1"]);
-        place.store().prune().expect("emptied");
-        let one = place.store().import(&place.path(path), Some("stick:2")).expect("imported");
+        assert_eq!(fixture.names(), ["docker.io/library/stick:2", "registry.example.com/app:1"]);
+        fixture.store().prune().expect("emptied");
+        let one = fixture.store().import(&fixture.path(path), Some("stick:2")).expect("imported");
         assert_eq!(one[0].names, ["docker.io/library/stick:2"]);
-        place.store().prune().expect("emptied");
-        let error = place.store().import(&place.path(path), Some("other:1")).expect_err("refused").to_string();
+        fixture.store().prune().expect("emptied");
+        let error = fixture.store().import(&fixture.path(path), Some("other:1")).expect_err("refused").to_string();
         assert!(error.contains("registry.example.com/app:1"), "{error}");
     }
 }
 
 #[test]
 fn multi_platform_import_selects_wasm() {
-    let place = Place::new();
-    let layout = Layout::new(&place.path("app"));
+    let fixture = Fixture::new();
+    let layout = Layout::new(&fixture.path("app"));
     let for_platform = |code: u32, os: &str, architecture: &str| {
         let mut manifest = layout.manifest(&[Layer::Module("app.wasm", &exits(code))], "{}");
         manifest["platform"] = json!({ "os": os, "architecture": architecture });
@@ -123,51 +123,51 @@ fn multi_platform_import_selects_wasm() {
         let index = json!({ "schemaVersion": 2, "manifests": manifests }).to_string();
         layout.blob("application/vnd.oci.image.index.v1+json", index.as_bytes())
     };
-    layout.point("1", index(&manifests));
-    let imported = place.store().import(&place.path("app"), None).expect("imported");
+    layout.tag("1", index(&manifests));
+    let imported = fixture.store().import(&fixture.path("app"), None).expect("imported");
     assert_eq!(manifests[1]["digest"], imported[0].digest.to_string());
 
     let arm = for_platform(4, "linux", "arm64");
-    layout.point("1", index(&[manifests[0].clone(), arm]));
-    let error = place.store().import(&place.path("app"), None).expect_err("refused").to_string();
+    layout.tag("1", index(&[manifests[0].clone(), arm]));
+    let error = fixture.store().import(&fixture.path("app"), None).expect_err("refused").to_string();
     assert!(error.contains("linux/amd64, linux/arm64") && error.contains("wasm"), "{error}");
 }
 
 /// A rejected import also leaves nothing behind.
 #[test]
 fn invalid_image_is_rejected_with_path_and_reason() {
-    let place = Place::new();
-    let refused = |path: &Path, words: &[&str]| {
-        let error = place.store().import(path, Some("app:1")).expect_err("refused").to_string();
+    let fixture = Fixture::new();
+    let refused = |path: &Path, fragments: &[&str]| {
+        let error = fixture.store().import(path, Some("app:1")).expect_err("refused").to_string();
         let file = path.file_name().expect("a name").to_string_lossy();
-        for word in words.iter().copied().chain([&*file]) {
-            assert!(error.contains(word), "`{word}` is not in: {error}");
+        for fragment in fragments.iter().copied().chain([&*file]) {
+            assert!(error.contains(fragment), "`{fragment}` is not in: {error}");
         }
         assert!(!error.contains("staging"), "{error}");
-        assert_eq!((place.names().len(), place.blobs()), (0, 0), "{error}");
-        assert_eq!(count(&place.path("images/staging")), 0, "{error}");
+        assert_eq!((fixture.names().len(), fixture.blobs()), (0, 0), "{error}");
+        assert_eq!(count(&fixture.path("images/staging")), 0, "{error}");
     };
-    refused(&place.file("script.wasm", b"#!/bin/sh\n"), &["not a Wasm file", "script"]);
-    refused(&place.file("cut.wasm", b"\0asm\x01\0\0\0\x01\x40\x01\x60"), &["truncated"]);
-    refused(&place.file("nothing.tar", &[0; 10240]), &["not a Wasm file"]);
-    let big = place.path("big.wasm");
+    refused(&fixture.file("script.wasm", b"#!/bin/sh\n"), &["not a Wasm file", "script"]);
+    refused(&fixture.file("cut.wasm", b"\0asm\x01\0\0\0\x01\x40\x01\x60"), &["truncated"]);
+    refused(&fixture.file("nothing.tar", &[0; 10240]), &["not a Wasm file"]);
+    let big = fixture.path("big.wasm");
     fs::File::create(&big).and_then(|file| file.set_len(1 << 30)).expect("made");
     refused(&big, &["bigger than"]);
     refused(Path::new("/dev/zero"), &["not a regular file"]);
-    place.file("empty/readme.txt", b"");
-    refused(&place.path("empty"), &["no Wasm module"]);
+    fixture.file("empty/readme.txt", b"");
+    refused(&fixture.path("empty"), &["no Wasm module"]);
 
     let layer = |name: &str, layers: &[Layer<'_>]| {
-        Layout::new(&place.path(name)).add("1", layers, "{}");
-        place.path(name)
+        Layout::new(&fixture.path(name)).add("1", layers, "{}");
+        fixture.path(name)
     };
     let wrong = |name: &str, change: &dyn Fn(&[u8]) -> Vec<u8>| {
-        let layout = Layout::new(&place.path(name));
+        let layout = Layout::new(&fixture.path(name));
         let module = layout.blob("application/wasm", &exits(1));
         layout.add("1", &[Layer::Module("app.wasm", &exits(1))], "{}");
         let path = layout.blob_path(&module);
         fs::write(&path, change(&fs::read(&path).expect("read"))).expect("changed");
-        place.path(name)
+        fixture.path(name)
     };
     refused(&wrong("changed", &|_| exits(2)), &["has the digest", "copy the image again"]);
     refused(&wrong("shortened", &|bytes| bytes[..bytes.len() / 2].to_vec()), &["is truncated"]);
@@ -180,104 +180,104 @@ fn invalid_image_is_rejected_with_path_and_reason() {
     refused(&layer("linux", &[Layer::Tar(&[("bin/sh", b"\x7fELF")])]), &["no Wasm module"]);
     refused(&layer("void", &[Layer::Raw("application/wasm", b"")]), &["it is empty"]);
 
-    let gone = Layout::new(&place.path("gone"));
+    let gone = Layout::new(&fixture.path("gone"));
     let module = gone.blob("application/wasm", &exits(1));
     gone.add("1", &[Layer::Module("app.wasm", &exits(1))], "{}");
     fs::remove_file(gone.blob_path(&module)).expect("removed");
-    refused(&place.path("gone"), &["is missing"]);
-    gone.as_tar(&place.path("gone.tar"));
-    refused(&place.path("gone.tar"), &["is missing"]);
-    let whole = fs::read(place.path("gone.tar")).expect("read");
-    refused(&place.file("half.tar", &whole[..whole.len() / 2]), &["half.tar"]);
+    refused(&fixture.path("gone"), &["is missing"]);
+    gone.as_tar(&fixture.path("gone.tar"));
+    refused(&fixture.path("gone.tar"), &["is missing"]);
+    let whole = fs::read(fixture.path("gone.tar")).expect("read");
+    refused(&fixture.file("half.tar", &whole[..whole.len() / 2]), &["half.tar"]);
 }
 
 #[test]
 fn layers_cannot_escape_the_image_root() {
-    let place = Place::new();
-    let victim = place.file("victim", b"untouched");
+    let fixture = Fixture::new();
+    let victim = fixture.file("victim", b"untouched");
     let good = ("app.wasm", &exits(1)[..]);
     let outside = victim.to_string_lossy().into_owned();
-    let folder = place.0.path().to_string_lossy().into_owned();
+    let dir = fixture.0.path().to_string_lossy().into_owned();
     let up = format!("{}victim", "../".repeat(12));
     let layers: [(&str, Vec<u8>); 6] = [
         ("parent", crate::layout::tar_of(&[good, (&up, b"bad")])),
         ("whiteout", crate::layout::tar_of(&[good, ("a/.wh...", b"")])),
-        ("folder-link", tar_with_link(EntryType::Symlink, "d", &folder, &[good, ("d/victim", b"bad")])),
-        ("whiteout-link", tar_with_link(EntryType::Symlink, "d", &folder, &[good, ("d/.wh.victim", b"")])),
+        ("folder-link", tar_with_link(EntryType::Symlink, "d", &dir, &[good, ("d/victim", b"bad")])),
+        ("whiteout-link", tar_with_link(EntryType::Symlink, "d", &dir, &[good, ("d/.wh.victim", b"")])),
         ("hard-link", tar_with_link(EntryType::Link, "l", &outside, &[good])),
         ("hard-link-up", tar_with_link(EntryType::Link, "l", &up, &[good])),
     ];
     for (name, layer) in layers {
         let tar = "application/vnd.oci.image.layer.v1.tar";
-        Layout::new(&place.path(name)).add("1", &[Layer::Raw(tar, &layer)], "{}");
-        let error = place.store().import(&place.path(name), None).expect_err(name).to_string();
+        Layout::new(&fixture.path(name)).add("1", &[Layer::Raw(tar, &layer)], "{}");
+        let error = fixture.store().import(&fixture.path(name), None).expect_err(name).to_string();
         assert!(error.contains(name) && error.contains("layer sha256:"), "{error}");
         assert_eq!(fs::read(&victim).expect("there"), b"untouched", "{name}");
     }
     // Absolute paths are relative to the image's root. A replaced symlink is not written through.
     let link = tar_with_link(EntryType::Symlink, "data", &outside, &[("/app.wasm", &exits(1)), ("data", b"own")]);
-    Layout::new(&place.path("fine")).add("1", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar", &link)], "{}");
-    place.store().import(&place.path("fine"), None).expect("imported");
+    Layout::new(&fixture.path("fine")).add("1", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar", &link)], "{}");
+    fixture.store().import(&fixture.path("fine"), None).expect("imported");
     assert_eq!(fs::read(&victim).expect("there"), b"untouched");
 }
 
 #[test]
 fn damaged_index_falls_back_to_previous() {
-    let place = Place::new();
-    let file = place.file("app.wasm", &exits(1));
-    place.store().import(&file, Some("app:1")).expect("imported");
-    place.store().import(&file, Some("app:2")).expect("imported");
-    let index = place.path("images/index.json");
+    let fixture = Fixture::new();
+    let file = fixture.file("app.wasm", &exits(1));
+    fixture.store().import(&file, Some("app:1")).expect("imported");
+    fixture.store().import(&file, Some("app:2")).expect("imported");
+    let index = fixture.path("images/index.json");
     let whole = fs::read(&index).expect("read");
     for damage in [&whole[..whole.len() / 2], b"", b"\0\0\0\0"] {
         fs::write(&index, damage).expect("damaged");
-        assert_eq!(place.names(), ["docker.io/library/app:1"]);
+        assert_eq!(fixture.names(), ["docker.io/library/app:1"]);
     }
-    place.store().import(&file, Some("app:3")).expect("imported");
-    assert_eq!(place.names(), ["docker.io/library/app:1", "docker.io/library/app:3"]);
+    fixture.store().import(&file, Some("app:3")).expect("imported");
+    assert_eq!(fixture.names(), ["docker.io/library/app:1", "docker.io/library/app:3"]);
     fs::write(&index, br#"{"version": 99, "images": 5}"#).expect("written");
-    let error = place.store().list().expect_err("refused").to_string();
+    let error = fixture.store().list().expect_err("refused").to_string();
     assert!(error.contains("newer husk") && error.contains("index.json"), "{error}");
 }
 
 /// Simulates a power loss with the files that an interrupted import leaves.
 #[test]
 fn interrupted_import_is_cleaned_up() {
-    let place = Place::new();
-    place.store().import(&place.file("app.wasm", &exits(1)), None).expect("imported");
-    let before = place.store().list().expect("a list");
+    let fixture = Fixture::new();
+    fixture.store().import(&fixture.file("app.wasm", &exits(1)), None).expect("imported");
+    let before = fixture.store().list().expect("a list");
     let stray = "0".repeat(64);
-    place.file("images/staging/abandoned/blobs/half", b"bytes");
-    place.file("images/staging/abandoned/owner", b"");
-    place.file(&format!("images/blobs/sha256/{stray}"), b"no index names it");
-    place.file(&format!("images/roots/{stray}/app.wasm"), b"nor this");
-    place.file("images/index.json.new", b"{\"half\":");
-    assert_eq!(place.store().list().expect("a list").len(), before.len());
+    fixture.file("images/staging/abandoned/blobs/half", b"bytes");
+    fixture.file("images/staging/abandoned/owner", b"");
+    fixture.file(&format!("images/blobs/sha256/{stray}"), b"no index names it");
+    fixture.file(&format!("images/roots/{stray}/app.wasm"), b"nor this");
+    fixture.file("images/index.json.new", b"{\"half\":");
+    assert_eq!(fixture.store().list().expect("a list").len(), before.len());
     // The next import removes the leftovers first, even if it then fails.
-    place.store().import(&place.file("bad.wasm", b"no module"), None).expect_err("refused");
-    assert_eq!((place.blobs(), count(&place.path("images/staging"))), (3, 0));
-    place.store().import(&place.file("other.wasm", &exits(2)), None).expect("imported");
-    assert_eq!((place.blobs(), count(&place.path("images/staging")), count(&place.path("images/roots"))), (6, 0, 0));
-    assert_eq!(place.names().len(), 2);
+    fixture.store().import(&fixture.file("bad.wasm", b"no module"), None).expect_err("refused");
+    assert_eq!((fixture.blobs(), count(&fixture.path("images/staging"))), (3, 0));
+    fixture.store().import(&fixture.file("other.wasm", &exits(2)), None).expect("imported");
+    assert_eq!((fixture.blobs(), count(&fixture.path("images/staging")), count(&fixture.path("images/roots"))), (6, 0, 0));
+    assert_eq!(fixture.names().len(), 2);
 }
 
 #[test]
 fn gc_removes_lru_images_and_keeps_young_ones() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     for (n, name) in ["a", "b", "c"].iter().enumerate() {
         let code = u32::try_from(n).expect("small");
-        place.store().import(&place.file("app.wasm", &exits(code)), Some(name)).expect("imported");
+        fixture.store().import(&fixture.file("app.wasm", &exits(code)), Some(name)).expect("imported");
     }
     let used = |name: &str, ago: u64| {
-        let digest = place.store().find(name).expect("there").digest;
-        let lease = fs::File::create(place.path("images/leases").join(digest.hex())).expect("made");
+        let digest = fixture.store().find(name).expect("there").digest;
+        let lease = fs::File::create(fixture.path("images/leases").join(digest.hex())).expect("made");
         lease.set_modified(SystemTime::now() - Duration::from_secs(ago)).expect("set");
     };
     used("a", 100);
     used("b", 100_000);
     let collect = |config: ImagesConfig, wanted: &[&str]| {
         let wanted: BTreeSet<String> = wanted.iter().map(|name| (*name).to_string()).collect();
-        place.store().collect(&config, &wanted).expect("collected")
+        fixture.store().collect(&config, &wanted).expect("collected")
     };
     let plenty = ImagesConfig { high_threshold_percent: 100, low_threshold_percent: 99, ..ImagesConfig::default() };
     assert_eq!(collect(plenty.clone(), &[]).removed, []);
@@ -287,15 +287,15 @@ fn gc_removes_lru_images_and_keeps_young_ones() {
     let old = ImagesConfig { maximum_age: Duration::from_secs(3600), ..plenty };
     assert_eq!(collect(old.clone(), &["b:latest"]).removed, []);
     assert_eq!(collect(old, &[]).removed.len(), 1);
-    assert_eq!(place.names(), ["docker.io/library/a:latest", "docker.io/library/c:latest"]);
+    assert_eq!(fixture.names(), ["docker.io/library/a:latest", "docker.io/library/c:latest"]);
     let none_is_young = ImagesConfig { minimum_age: Duration::ZERO, ..full };
-    let c = place.store().find("c").expect("there").digest;
-    let a = place.store().find("a").expect("there").digest;
+    let c = fixture.store().find("c").expect("there").digest;
+    let a = fixture.store().find("a").expect("there").digest;
     let both = collect(none_is_young, &[]);
     // `c` has never been used, and its import is more recent than the last use of `a`.
     assert_eq!(both.removed, [a, c]);
     assert!(both.freed > 0 && both.missing > 0, "{both:?}");
-    assert_eq!(place.blobs(), 0);
+    assert_eq!(fixture.blobs(), 0);
 }
 
 #[test]
@@ -313,24 +313,24 @@ fn invalid_gc_settings_name_their_field() {
 /// Concurrent imports and removals lose no image and leave no stray files.
 #[test]
 fn concurrent_imports_and_removals_keep_store_consistent() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     std::thread::scope(|scope| {
         for n in 0..4_u32 {
-            let place = &place;
+            let fixture = &fixture;
             scope.spawn(move || {
-                let file = place.file(&format!("app{n}.wasm"), &module(&format!("(call $exit (i32.const {n}))")));
+                let file = fixture.file(&format!("app{n}.wasm"), &module(&format!("(call $exit (i32.const {n}))")));
                 for round in 0..5 {
-                    place.store().import(&file, Some(&format!("app{n}:{round}"))).expect("imported");
-                    place.store().import(&file, Some("shared")).expect("imported");
-                    place.store().remove(&format!("app{n}:{round}")).expect("removed");
-                    place.store().import(&file, Some(&format!("app{n}:last"))).expect("imported");
+                    fixture.store().import(&file, Some(&format!("app{n}:{round}"))).expect("imported");
+                    fixture.store().import(&file, Some("shared")).expect("imported");
+                    fixture.store().remove(&format!("app{n}:{round}")).expect("removed");
+                    fixture.store().import(&file, Some(&format!("app{n}:last"))).expect("imported");
                 }
             });
         }
     });
-    let names = place.names();
+    let names = fixture.names();
     for n in 0..4 {
         assert!(names.contains(&format!("docker.io/library/app{n}:last")), "{names:?}");
     }
-    assert_eq!((place.blobs(), count(&place.path("images/staging"))), (12, 0));
+    assert_eq!((fixture.blobs(), count(&fixture.path("images/staging"))), (12, 0));
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, ContainerStatus};
 use husk_images::{ImageStore, ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits, Notice, PodHandle};
+use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate, PodHandle};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 
 /// Timeout after which a test is considered stuck.
-const STUCK: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a module with this body for `_start`.
 pub(crate) fn module(body: &str) -> Vec<u8> {
@@ -44,14 +44,14 @@ pub(crate) const EXIT_WITH_FILE: &str = "
     (call $exit (i32.load8_u (i32.const 200)))";
 
 /// Awaits a future, and panics on timeout.
-pub(crate) async fn in_time<T>(what: &str, wait: impl Future<Output = T>) -> T {
-    tokio::time::timeout(STUCK, wait).await.unwrap_or_else(|_| panic!("timed out after {STUCK:?}: {what}"))
+pub(crate) async fn with_timeout<T>(what: &str, wait: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?}: {what}"))
 }
 
 /// A node, backed by a temporary directory.
-pub(crate) struct Device(TempDir);
+pub(crate) struct TestNode(TempDir);
 
-impl Device {
+impl TestNode {
     pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().expect("temp dir"))
     }
@@ -66,12 +66,12 @@ impl Device {
     }
 
     pub(crate) fn node(&self, images_config: ImagesConfig) -> Kubelet {
-        let config = AgentConfig {
+        let config = KubeletConfig {
             data_dir: self.path("data"),
             cache_dir: None,
             images: ImageTable::new([]),
             images_config,
-            devices: Devices::default(),
+            devices: Peripherals::default(),
             references: Arc::new(MemoryReferences::default()),
             node_name: "edge".into(),
             limits: NodeLimits::default(),
@@ -113,7 +113,7 @@ impl Device {
     }
 
     /// Runs a pod with the given image to completion.
-    pub(crate) async fn run(&self, image: &str, policy: &str) -> Seen {
+    pub(crate) async fn run(&self, image: &str, policy: &str) -> Observed {
         self.run_with(|config| config, image, policy).await
     }
 
@@ -122,12 +122,12 @@ impl Device {
         configure: impl FnOnce(ImagesConfig) -> ImagesConfig,
         image: &str,
         policy: &str,
-    ) -> Seen {
+    ) -> Observed {
         self.watch(configure(ImagesConfig::default()), image, policy, |seen| seen.exit_code().is_some()).await
     }
 
     /// Applies a pod that cannot run, and waits until it reports the reason.
-    pub(crate) async fn fails(&self, image: &str, policy: &str) -> Seen {
+    pub(crate) async fn fails(&self, image: &str, policy: &str) -> Observed {
         self.watch(ImagesConfig::default(), image, policy, |seen| {
             let (reason, _) = seen.waiting();
             !matches!(&*reason, "" | "ContainerCreating" | "PodInitializing")
@@ -135,7 +135,7 @@ impl Device {
         .await
     }
 
-    pub(crate) async fn waits_for(&self, image: &str, policy: &str, reason: &str) -> Seen {
+    pub(crate) async fn waits_for(&self, image: &str, policy: &str, reason: &str) -> Observed {
         self.watch(ImagesConfig::default(), image, policy, |seen| seen.waiting().0 == reason).await
     }
 
@@ -144,13 +144,13 @@ impl Device {
         config: ImagesConfig,
         image: &str,
         policy: &str,
-        enough: impl Fn(&Seen) -> bool,
-    ) -> Seen {
+        is_done: impl Fn(&Observed) -> bool,
+    ) -> Observed {
         let node = self.node(config);
         let notices = node.watch();
         let pod = self.apply(&node, image, policy);
-        let mut seen = Seen::of(notices, pod);
-        seen.until(enough).await;
+        let mut seen = Observed::new(notices, pod);
+        seen.until(is_done).await;
         node.shutdown().await.expect("clean shutdown");
         seen
     }
@@ -158,33 +158,33 @@ impl Device {
 
 /// Observed status and events of a pod's only container.
 #[derive(Debug)]
-pub(crate) struct Seen {
-    notices: Receiver<Notice>,
+pub(crate) struct Observed {
+    notices: Receiver<NodeUpdate>,
     pod: PodUid,
     status: ContainerStatus,
     events: Vec<(String, String)>,
 }
 
-impl Seen {
-    pub(crate) fn of(notices: Receiver<Notice>, pod: PodHandle) -> Self {
+impl Observed {
+    pub(crate) fn new(notices: Receiver<NodeUpdate>, pod: PodHandle) -> Self {
         Self { notices, pod: pod.uid, status: ContainerStatus::default(), events: Vec::new() }
     }
 
-    pub(crate) async fn until(&mut self, enough: impl Fn(&Self) -> bool) {
+    pub(crate) async fn until(&mut self, is_done: impl Fn(&Self) -> bool) {
         let wait = async {
-            while !enough(self) {
+            while !is_done(self) {
                 match self.notices.recv().await.expect("the agent is running") {
-                    Notice::Event { event, .. } if event.pod == self.pod => {
+                    NodeUpdate::Event { event, .. } if event.pod == self.pod => {
                         self.events.push((event.reason.to_string(), event.message.clone()));
                     }
-                    Notice::Status { pod, status, .. } if pod == self.pod => {
+                    NodeUpdate::Status { pod, status, .. } if pod == self.pod => {
                         self.status = status.container_statuses[0].clone();
                     }
                     _ => {}
                 }
             }
         };
-        let done = tokio::time::timeout(STUCK, wait).await.is_ok();
+        let done = tokio::time::timeout(TIMEOUT, wait).await.is_ok();
         assert!(done, "stuck at {:?} after {:?}", self.status, self.events);
     }
 
@@ -218,11 +218,11 @@ impl Seen {
 }
 
 /// Polls until a condition holds for which there is no notification.
-pub(crate) async fn until(enough: impl Fn() -> bool) {
+pub(crate) async fn until(is_done: impl Fn() -> bool) {
     let wait = async {
-        while !enough() {
+        while !is_done() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(STUCK, wait).await.expect("in time");
+    tokio::time::timeout(TIMEOUT, wait).await.expect("in time");
 }

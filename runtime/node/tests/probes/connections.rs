@@ -6,19 +6,19 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::node::Node;
-use crate::servers::{HealthService, Server, Speaks};
+use crate::servers::{HealthService, Server, Protocol};
 
 /// Process resources that grow if something leaks.
 #[derive(Clone, Copy, Debug)]
-struct Size {
+struct ResourceCounts {
     files: usize,
     tasks: usize,
     threads: usize,
 }
 
-impl Size {
+impl ResourceCounts {
     fn now() -> Self {
-        let count = |folder: &str| std::fs::read_dir(folder).expect("readable").count();
+        let count = |dir: &str| std::fs::read_dir(dir).expect("readable").count();
         let tasks = Handle::current().metrics().num_alive_tasks();
         Self { files: count("/proc/self/fd"), tasks, threads: count("/proc/self/task") }
     }
@@ -48,8 +48,8 @@ fn nothing_is_left_of_hundreds_of_probes() {
 }
 
 async fn probe_and_count() {
-    let (plain, new) = (Server::start(Speaks::Http1).await, Server::start(Speaks::Http2).await);
-    let secure = Server::start(Speaks::Tls(&["h2"])).await;
+    let (plain, new) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
+    let secure = Server::start(Protocol::Tls(&["h2"])).await;
     let mut node = Node::start();
     let actions = [
         plain.get("/200", ""),
@@ -74,14 +74,14 @@ async fn probe_and_count() {
     };
     let containers: Vec<_> = names.iter().map(|name| &**name).zip(actions.iter().map(probed)).collect();
     let pod = node.apply("probed", &containers);
-    let (_server, _) = HealthService::start(SocketAddr::from((node.address(&pod).await, 50_061)), Speaks::Http2).await;
+    let (_server, _) = HealthService::start(SocketAddr::from((node.address(&pod).await, 50_061)), Protocol::Http2).await;
     rounds(&mut node, &plain, 3).await;
     // Take the peak usage during steady operation as the baseline.
-    let mut before = Size::now();
+    let mut before = ResourceCounts::now();
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let now = Size::now();
-        before = Size {
+        let now = ResourceCounts::now();
+        before = ResourceCounts {
             files: before.files.max(now.files),
             tasks: before.tasks.max(now.tasks),
             threads: before.threads.max(now.threads),
@@ -90,20 +90,20 @@ async fn probe_and_count() {
     rounds(&mut node, &plain, 10).await;
     // Usage returns to the baseline at some point unless there is a leak.
     let quiet = async {
-        while !Size::now().fits_in(before) {
+        while !ResourceCounts::now().fits_in(before) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     let quiet = tokio::time::timeout(Duration::from_secs(60), quiet).await;
-    assert!(quiet.is_ok(), "{before:?} grew to {:?}", Size::now());
+    assert!(quiet.is_ok(), "{before:?} grew to {:?}", ResourceCounts::now());
     node.shutdown().await;
 }
 
 /// Waits for `more` further rounds of probes.
 async fn rounds(node: &mut Node, server: &Server, more: usize) {
-    let asked = |server: &Server| server.seen().iter().filter(|request| request.path == "/500").count();
-    let wanted = asked(server) + 2 * more;
-    while asked(server) < wanted {
+    let probe_count = |server: &Server| server.seen().iter().filter(|request| request.path == "/500").count();
+    let wanted = probe_count(server) + 2 * more;
+    while probe_count(server) < wanted {
         tokio::time::sleep(Duration::from_millis(50)).await;
         node.drain();
     }

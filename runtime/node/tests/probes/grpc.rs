@@ -7,15 +7,15 @@ use tokio::net::TcpListener;
 use tonic_health::ServingStatus;
 
 use crate::node::Node;
-use crate::servers::{HealthService, Speaks};
+use crate::servers::{HealthService, Protocol};
 
-const WELL: u16 = 50_051;
+const HEALTHY: u16 = 50_051;
 const TLS: u16 = 50_052;
-const OLD: u16 = 50_053;
+const HTTP1: u16 = 50_053;
 const SILENT: u16 = 50_054;
 const SLOW: u16 = 50_055;
-const NOBODY: u16 = 50_056;
-const UNDECIDED: u16 = 50_057;
+const CLOSED: u16 = 50_056;
+const NO_ALPN: u16 = 50_057;
 const LATE: u16 = 50_058;
 
 fn probe(action: &str) -> String {
@@ -27,27 +27,27 @@ fn probe(action: &str) -> String {
 async fn probe_checks_named_service_or_whole_server() {
     let mut node = Node::start();
     let containers = [
-        ("whole", probe(&format!("port: {WELL}"))),
-        ("plain", probe(&format!("port: {WELL}, mode: Plaintext"))),
-        ("part", probe(&format!("port: {WELL}, service: part"))),
-        ("ill", probe(&format!("port: {WELL}, service: ill"))),
-        ("missing", probe(&format!("port: {WELL}, service: missing"))),
-        ("nobody", probe(&format!("port: {NOBODY}"))),
+        ("whole", probe(&format!("port: {HEALTHY}"))),
+        ("plain", probe(&format!("port: {HEALTHY}, mode: Plaintext"))),
+        ("part", probe(&format!("port: {HEALTHY}, service: part"))),
+        ("ill", probe(&format!("port: {HEALTHY}, service: ill"))),
+        ("missing", probe(&format!("port: {HEALTHY}, service: missing"))),
+        ("nobody", probe(&format!("port: {CLOSED}"))),
         ("tls", probe(&format!("port: {TLS}, mode: TLS"))),
         ("needs-tls", probe(&format!("port: {TLS}"))),
-        ("has-no-tls", probe(&format!("port: {WELL}, mode: TLS"))),
-        ("says-no-http2", probe(&format!("port: {UNDECIDED}, mode: TLS"))),
+        ("has-no-tls", probe(&format!("port: {HEALTHY}, mode: TLS"))),
+        ("says-no-http2", probe(&format!("port: {NO_ALPN}, mode: TLS"))),
     ];
     let pod = node.apply("grpc", &containers);
     let ip = node.address(&pod).await;
     let at = |port: u16| SocketAddr::from((ip, port));
-    let (_well, reporter) = HealthService::start(at(WELL), Speaks::Http2).await;
+    let (_healthy, reporter) = HealthService::start(at(HEALTHY), Protocol::Http2).await;
     reporter.set_service_status("part", ServingStatus::Serving).await;
     reporter.set_service_status("ill", ServingStatus::NotServing).await;
-    let (_tls, _) = HealthService::start(at(TLS), Speaks::Tls(&["h2"])).await;
-    let (_undecided, _) = HealthService::start(at(UNDECIDED), Speaks::Tls(&[])).await;
-    for well in ["whole", "plain", "part", "tls"] {
-        node.ready(&pod, well).await;
+    let (_tls, _) = HealthService::start(at(TLS), Protocol::Tls(&["h2"])).await;
+    let (_undecided, _) = HealthService::start(at(NO_ALPN), Protocol::Tls(&[])).await;
+    for healthy in ["whole", "plain", "part", "tls"] {
+        node.ready(&pod, healthy).await;
     }
     // The first probes may have run before the servers started.
     let cant_connect = |port: u16| {
@@ -56,15 +56,15 @@ async fn probe_checks_named_service_or_whole_server() {
             at(port)
         )
     };
-    for (name, port) in [("nobody", NOBODY), ("needs-tls", TLS), ("has-no-tls", WELL), ("says-no-http2", UNDECIDED)] {
+    for (name, port) in [("nobody", CLOSED), ("needs-tls", TLS), ("has-no-tls", HEALTHY), ("says-no-http2", NO_ALPN)] {
         assert_eq!(node.event(&pod, name, "Unhealthy").await, cant_connect(port), "{name}");
     }
     let ill = "Readiness probe failed: service unhealthy (responded with \"NOT_SERVING\")";
-    node.event_that_says(&pod, "ill", ill).await;
+    node.wait_for_unhealthy(&pod, "ill", ill).await;
     let missing = "Readiness probe failed: error: health rpc probe failed: rpc error: code = NotFound desc = ";
-    node.event_that_says(&pod, "missing", missing).await;
-    for unwell in ["ill", "missing", "nobody", "needs-tls", "has-no-tls", "says-no-http2"] {
-        assert!(!node.was_ready(&pod, unwell), "{unwell}");
+    node.wait_for_unhealthy(&pod, "missing", missing).await;
+    for unhealthy in ["ill", "missing", "nobody", "needs-tls", "has-no-tls", "says-no-http2"] {
+        assert!(!node.was_ready(&pod, unhealthy), "{unhealthy}");
     }
     // The probe follows the status that the service reports.
     reporter.set_service_status("ill", ServingStatus::Serving).await;
@@ -77,39 +77,39 @@ async fn probe_checks_named_service_or_whole_server() {
 async fn non_grpc_server_fails_the_probe() {
     let mut node = Node::start();
     let containers = [
-        ("old", probe(&format!("port: {OLD}"))),
+        ("old", probe(&format!("port: {HTTP1}"))),
         ("silent", probe(&format!("port: {SILENT}"))),
         ("slow", probe(&format!("port: {SLOW}"))),
-        ("other", probe(&format!("port: {WELL}"))),
+        ("other", probe(&format!("port: {HEALTHY}"))),
     ];
     let pod = node.apply("no-grpc", &containers);
     let ip = node.address(&pod).await;
-    let answers = |port: u16, greeting: &'static [u8]| says(ip, port, greeting);
-    answers(OLD, b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").await;
+    let answers = |port: u16, greeting: &'static [u8]| serve_greeting(ip, port, greeting);
+    answers(HTTP1, b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").await;
     answers(SILENT, b"").await;
     // An empty SETTINGS frame and nothing else.
     answers(SLOW, &[0, 0, 0, 4, 0, 0, 0, 0, 0]).await;
-    let other = crate::servers::Server::start_at((ip, WELL).into(), Speaks::Http2).await;
+    let other = crate::servers::Server::start_at((ip, HEALTHY).into(), Protocol::Http2).await;
     let cant_connect = |port: u16| {
         let at = SocketAddr::from((ip, port));
         format!(
             "Readiness probe failed: timeout: failed to connect service \"{at}\" within 1s: context deadline exceeded"
         )
     };
-    node.event_that_says(&pod, "old", &cant_connect(OLD)).await;
-    node.event_that_says(&pod, "silent", &cant_connect(SILENT)).await;
+    node.wait_for_unhealthy(&pod, "old", &cant_connect(HTTP1)).await;
+    node.wait_for_unhealthy(&pod, "silent", &cant_connect(SILENT)).await;
     let slow = "Readiness probe failed: timeout: health rpc did not complete within 1s";
-    node.event_that_says(&pod, "slow", slow).await;
-    let other_says = "Readiness probe failed: error: this server does not implement the grpc health protocol \
+    node.wait_for_unhealthy(&pod, "slow", slow).await;
+    let other_message = "Readiness probe failed: error: this server does not implement the grpc health protocol \
                       (grpc.health.v1.Health): unexpected HTTP status code received from server: 404 (Not Found); \
                       malformed header: missing HTTP content-type";
-    node.event_that_says(&pod, "other", other_says).await;
+    node.wait_for_unhealthy(&pod, "other", other_message).await;
     let seen = other.seen();
     assert!(seen.iter().all(|request| request.path == "/grpc.health.v1.Health/Check"), "{seen:?}");
-    assert!(seen.iter().all(|request| request.host == format!("{ip}:{WELL}")), "{seen:?}");
+    assert!(seen.iter().all(|request| request.host == format!("{ip}:{HEALTHY}")), "{seen:?}");
     let header = |name: &str, beginning: &str| {
-        let is_it = |(n, value): &(String, String)| n == name && value.starts_with(beginning);
-        seen.iter().all(|request| request.headers.iter().any(is_it))
+        let is_match = |(n, value): &(String, String)| n == name && value.starts_with(beginning);
+        seen.iter().all(|request| request.headers.iter().any(is_match))
     };
     assert!(header("user-agent", "kube-probe/") && header("te", "trailers"), "{seen:?}");
     assert!(header("content-type", "application/grpc") && header("grpc-timeout", "1"), "{seen:?}");
@@ -128,14 +128,14 @@ async fn connection_is_retried_within_the_timeout() {
     // Drop one connection attempt, which is not necessarily the first.
     drop(listener.accept().await.expect("an attempt"));
     drop(listener);
-    let (_server, _) = HealthService::start(at, Speaks::Http2).await;
+    let (_server, _) = HealthService::start(at, Protocol::Http2).await;
     node.ready(&pod, "app").await;
     assert!(!node.had_event(&pod, "app", "Unhealthy"));
     node.shutdown().await;
 }
 
 /// Starts a server that sends `greeting` on every connection and nothing else.
-async fn says(ip: Ipv4Addr, port: u16, greeting: &'static [u8]) {
+async fn serve_greeting(ip: Ipv4Addr, port: u16, greeting: &'static [u8]) {
     let listener = TcpListener::bind((ip, port)).await.expect("a free port");
     tokio::spawn(async move {
         let mut kept = Vec::new();

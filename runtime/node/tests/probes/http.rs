@@ -3,7 +3,7 @@
 use hyper::Version;
 
 use crate::node::Node;
-use crate::servers::{Server, Speaks};
+use crate::servers::{Server, Protocol};
 
 /// Returns a readiness probe with a period of one second.
 fn probe(action: &str) -> String {
@@ -16,7 +16,7 @@ const HTTPS: &str = ", scheme: HTTPS";
 // spec: PROBE-11
 #[tokio::test(flavor = "multi_thread")]
 async fn cleartext_http2_is_used_when_requested() {
-    let (new, old) = (Server::start(Speaks::Http2).await, Server::start(Speaks::Http1).await);
+    let (new, old) = (Server::start(Protocol::Http2).await, Server::start(Protocol::Http1).await);
     let own = ", protocol: HTTP2, httpHeaders: [{name: Host, value: me}, {name: X-A, value: '1'}, \
                {name: X-A, value: '2'}, {name: Accept, value: ''}, {name: Connection, value: close}]";
     let mut node = Node::start();
@@ -29,25 +29,25 @@ async fn cleartext_http2_is_used_when_requested() {
         ("not-asked-for", probe(&new.get("/200", ""))),
     ];
     let pod = node.apply("http2", &containers);
-    for well in ["well", "own", "hop"] {
-        node.ready(&pod, well).await;
-        assert!(!node.had_event(&pod, well, "Unhealthy") && !node.had_event(&pod, well, "ProbeWarning"));
+    for healthy in ["well", "own", "hop"] {
+        node.ready(&pod, healthy).await;
+        assert!(!node.had_event(&pod, healthy, "Unhealthy") && !node.had_event(&pod, healthy, "ProbeWarning"));
     }
     let ill = node.event(&pod, "ill", "Unhealthy").await;
     assert_eq!(ill, "Readiness probe failed: HTTP probe failed with statuscode: 503");
-    for unwell in ["old", "not-asked-for"] {
-        let message = node.event(&pod, unwell, "Unhealthy").await;
+    for unhealthy in ["old", "not-asked-for"] {
+        let message = node.event(&pod, unhealthy, "Unhealthy").await;
         assert!(message.starts_with("Readiness probe failed: Get \"http://127.0.0.1:"), "{message}");
     }
     let seen = new.seen();
     assert!(seen.iter().all(|request| request.version == Version::HTTP_2), "{seen:?}");
-    let of = |path: &str| seen.iter().find(|request| request.path == path).expect("asked for").clone();
-    let plain = of("/204");
+    let request_for = |path: &str| seen.iter().find(|request| request.path == path).expect("asked for").clone();
+    let plain = request_for("/204");
     assert_eq!(plain.host, new.address.to_string());
     let has = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     assert!(plain.headers.contains(&has("accept", "*/*")));
     assert!(plain.headers.iter().any(|(name, value)| name == "user-agent" && value.starts_with("kube-probe/")));
-    let own = of("/299");
+    let own = request_for("/299");
     assert_eq!(own.host, "me");
     assert!(own.headers.contains(&has("x-a", "1")) && own.headers.contains(&has("x-a", "2")));
     assert!(own.headers.iter().all(|(name, _)| name != "accept" && name != "host" && name != "connection"));
@@ -57,9 +57,9 @@ async fn cleartext_http2_is_used_when_requested() {
 // spec: PROBE-09
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_server_selects_the_http_version() {
-    let both = Server::start(Speaks::Tls(&["http/1.1", "h2"])).await;
-    let old = Server::start(Speaks::Tls(&["http/1.1"])).await;
-    let silent = Server::start(Speaks::Tls(&[])).await;
+    let both = Server::start(Protocol::Tls(&["http/1.1", "h2"])).await;
+    let old = Server::start(Protocol::Tls(&["http/1.1"])).await;
+    let silent = Server::start(Protocol::Tls(&[])).await;
     let mut node = Node::start();
     let hook = format!("lifecycle: {{postStart: {{{}}}}}", both.get("/500", HTTPS));
     let containers = [
@@ -75,7 +75,7 @@ async fn tls_server_selects_the_http_version() {
     for (server, version) in [(&both, Version::HTTP_11), (&old, Version::HTTP_11), (&silent, Version::HTTP_11)] {
         assert!(server.seen().iter().all(|request| request.version == version), "{:?}", server.seen());
     }
-    let new = Server::start(Speaks::Tls(&["h2", "http/1.1"])).await;
+    let new = Server::start(Protocol::Tls(&["h2", "http/1.1"])).await;
     let hook = format!("lifecycle: {{postStart: {{{}}}}}", new.get("/500", HTTPS));
     let pod = node.apply("tls-http2", &[("new", format!("{}, {hook}", probe(&new.get("/200", HTTPS))))]);
     node.ready(&pod, "new").await;
@@ -86,7 +86,7 @@ async fn tls_server_selects_the_http_version() {
 // spec: HOOK-03
 #[tokio::test(flavor = "multi_thread")]
 async fn hook_succeeds_regardless_of_response_status() {
-    let server = Server::start(Speaks::Http2).await;
+    let server = Server::start(Protocol::Http2).await;
     let mut node = Node::start();
     let hook = |path: &str| format!("lifecycle: {{postStart: {{{}}}}}", server.get(path, HTTP2));
     let paths = ["/404", "/500", "/to/302/http://elsewhere.example/"];
@@ -97,9 +97,9 @@ async fn hook_succeeds_regardless_of_response_status() {
         node.ready(&pod, name).await;
         assert!(!node.had_event(&pod, name, "FailedPostStartHook"));
     }
-    let mut asked: Vec<_> = server.seen().into_iter().map(|request| request.path).collect();
-    asked.sort();
-    assert_eq!(asked, ["/404", "/500", "/to/302/http://elsewhere.example/"]);
+    let mut paths_seen: Vec<_> = server.seen().into_iter().map(|request| request.path).collect();
+    paths_seen.sort();
+    assert_eq!(paths_seen, ["/404", "/500", "/to/302/http://elsewhere.example/"]);
     let agent = |(name, value): &(String, String)| name == "user-agent" && value.starts_with("kube-lifecycle/");
     assert!(server.seen().iter().all(|request| request.headers.iter().any(agent)));
     node.shutdown().await;
@@ -108,7 +108,7 @@ async fn hook_succeeds_regardless_of_response_status() {
 // spec: PROBE-10
 #[tokio::test(flavor = "multi_thread")]
 async fn redirects_are_followed_only_on_the_same_host() {
-    let (plain, secure) = (Server::start(Speaks::Http1).await, Server::start(Speaks::Tls(&["h2"])).await);
+    let (plain, secure) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Tls(&["h2"])).await);
     let mut node = Node::start();
     let there = format!("/to/307/https://{}/200", secure.address);
     let ill = format!("/to/308/https://{}/500", secure.address);
@@ -138,7 +138,7 @@ async fn redirects_are_followed_only_on_the_same_host() {
 // spec: PROBE-09
 #[tokio::test(flavor = "multi_thread")]
 async fn named_host_and_port_are_resolved() {
-    let server = Server::start(Speaks::Http1).await;
+    let server = Server::start(Protocol::Http1).await;
     let port = server.address.port();
     let ports = format!("ports: [{{name: web, containerPort: {port}}}]");
     let mut node = Node::start();

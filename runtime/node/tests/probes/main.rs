@@ -7,4 +7,4 @@ mod metrics;
 mod node;
 mod servers;
 mod tcp;
-mod turns;
+mod concurrency;

@@ -1,7 +1,7 @@
 //! Tests for the Prometheus metrics of pods and their probes.
 
 use crate::node::Node;
-use crate::servers::{Server, Speaks};
+use crate::servers::{Server, Protocol};
 
 /// Returns the value of a series in the text exposition format.
 fn value(text: &str, series: &str) -> Option<f64> {
@@ -25,7 +25,7 @@ async fn until(node: &Node, series: &str, least: f64) -> f64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_use_the_kubelet_names() {
-    let server = Server::start(Speaks::Http1).await;
+    let server = Server::start(Protocol::Http1).await;
     let mut node = Node::start();
     let probe = |kind: &str, path: &str| format!("{kind}: {{periodSeconds: 1, {}}}", server.get(path, ""));
     let containers = [
@@ -35,15 +35,15 @@ async fn metrics_use_the_kubelet_names() {
     ];
     let pod = node.apply("counted", &containers);
     node.ready(&pod, "well").await;
-    let of = |kind: &str, result: &str, container: &str| {
+    let probe_series = |kind: &str, result: &str, container: &str| {
         format!(
             "prober_probe_total{{probe_type=\"{kind}\",result=\"{result}\",container=\"{container}\",pod=\"counted\",\
              namespace=\"default\",pod_uid=\"counted\"}}"
         )
     };
-    until(&node, &of("Readiness", "successful", "well"), 2.0).await;
-    until(&node, &of("Readiness", "failed", "ill"), 2.0).await;
-    assert_eq!(until(&node, &of("Startup", "successful", "well"), 1.0).await, 1.0);
+    until(&node, &probe_series("Readiness", "successful", "well"), 2.0).await;
+    until(&node, &probe_series("Readiness", "failed", "ill"), 2.0).await;
+    assert_eq!(until(&node, &probe_series("Startup", "successful", "well"), 1.0).await, 1.0);
     let durations = "prober_probe_duration_seconds_count{probe_type=\"Startup\",container=\"well\",pod=\"counted\",\
                      namespace=\"default\"}";
     assert_eq!(until(&node, durations, 1.0).await, 1.0);
@@ -67,8 +67,8 @@ async fn metrics_use_the_kubelet_names() {
         let at = value(&text, at).unwrap_or_default();
         assert!(now - 3600.0 < at && at <= now + 1.0, "{at}");
     }
-    for of_process in ["process_resident_memory_bytes", "process_cpu_seconds_total", "process_open_fds"] {
-        assert!(value(&text, of_process).is_some_and(|value| value > 0.0), "{of_process}");
+    for process_metric in ["process_resident_memory_bytes", "process_cpu_seconds_total", "process_open_fds"] {
+        assert!(value(&text, process_metric).is_some_and(|value| value > 0.0), "{process_metric}");
     }
     assert!(text.ends_with("# EOF\n"));
     // Per-pod series are removed with the pod. Node-wide counters remain.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_core::io::PodUid;
 use husk_core::status::PodStatus;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{AgentConfig, Devices, Kubelet, MemoryReferences, NodeLimits, Notice};
+use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate};
 use tokio::sync::broadcast::Receiver;
 
 /// A guest that sleeps forever.
@@ -21,33 +21,33 @@ const GUEST: &str = r#"(module
     (loop (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 128) (i32.const 192))) (br 0))))"#;
 
 /// Timeout after which a test is considered stuck.
-const STUCK: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An agent with its own temporary directory.
 pub(crate) struct Node {
     node: Kubelet,
-    notices: Receiver<Notice>,
+    notices: Receiver<NodeUpdate>,
     /// Notices received so far.
-    seen: Vec<Notice>,
-    folder: tempfile::TempDir,
+    seen: Vec<NodeUpdate>,
+    dir: tempfile::TempDir,
 }
 
 impl Node {
     pub(crate) fn start() -> Self {
-        let folder = tempfile::tempdir().expect("temp dir");
-        std::fs::write(folder.path().join("sleeper.wat"), GUEST).expect("written");
-        let config = AgentConfig {
-            data_dir: folder.path().join("data"),
+        let dir = tempfile::tempdir().expect("temp dir");
+        std::fs::write(dir.path().join("sleeper.wat"), GUEST).expect("written");
+        let config = KubeletConfig {
+            data_dir: dir.path().join("data"),
             cache_dir: None,
             images: ImageTable::new([]),
             images_config: ImagesConfig::default(),
-            devices: Devices::default(),
+            devices: Peripherals::default(),
             references: Arc::new(MemoryReferences::default()),
             node_name: "test".into(),
             limits: NodeLimits::default(),
         };
         let node = Kubelet::start(config).expect("an agent");
-        Self { notices: node.watch(), node, seen: Vec::new(), folder }
+        Self { notices: node.watch(), node, seen: Vec::new(), dir }
     }
 
     /// Applies a pod whose containers have these names and additional fields.
@@ -63,13 +63,13 @@ impl Node {
         assert!(decoded.errors.is_empty() && decoded.warnings.is_empty(), "{:?}", (decoded.errors, decoded.warnings));
         let mut pod = husk_api::pod_of(&decoded.documents[0].object).expect("a pod");
         husk_api::default_pod(&mut pod);
-        self.node.apply(pod, self.folder.path().to_owned()).uid
+        self.node.apply(pod, self.dir.path().to_owned()).uid
     }
 
     /// Deletes a pod and waits until the agent has forgotten it.
     pub(crate) async fn delete(&mut self, pod: &PodUid) {
         self.node.delete(pod, Some(0));
-        self.find(|notice| matches!(notice, Notice::Forgotten { pod: gone, .. } if gone == pod).then_some(())).await;
+        self.find(|notice| matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(())).await;
     }
 
     pub(crate) async fn shutdown(self) {
@@ -92,9 +92,9 @@ impl Node {
     }
 
     /// Waits for an `Unhealthy` event whose message starts with `message`.
-    pub(crate) async fn event_that_says(&mut self, pod: &PodUid, container: &str, message: &str) {
-        let says = |said: String| said.starts_with(message).then_some(());
-        self.find(|notice| event(notice, pod, container, "Unhealthy").and_then(says)).await;
+    pub(crate) async fn wait_for_unhealthy(&mut self, pod: &PodUid, container: &str, message: &str) {
+        let has_prefix = |text: String| text.starts_with(message).then_some(());
+        self.find(|notice| event(notice, pod, container, "Unhealthy").and_then(has_prefix)).await;
     }
 
     /// Returns the agent's metrics as text.
@@ -115,20 +115,20 @@ impl Node {
     /// Returns whether the container has ever been reported ready.
     pub(crate) fn was_ready(&self, pod: &PodUid, container: &str) -> bool {
         self.seen.iter().any(
-            |notice| matches!(notice, Notice::Status { pod: of, status, .. } if of == pod && is_ready(status, container)),
+            |notice| matches!(notice, NodeUpdate::Status { pod: uid, status, .. } if uid == pod && is_ready(status, container)),
         )
     }
 
     async fn status<T>(&mut self, pod: &PodUid, wanted: impl Fn(&PodStatus) -> Option<T>) -> T {
         self.find(|notice| match notice {
-            Notice::Status { pod: of, status, .. } if of == pod => wanted(status),
+            NodeUpdate::Status { pod: uid, status, .. } if uid == pod => wanted(status),
             _ => None,
         })
         .await
     }
 
     /// Returns the first match among past and future notices.
-    async fn find<T>(&mut self, wanted: impl Fn(&Notice) -> Option<T>) -> T {
+    async fn find<T>(&mut self, wanted: impl Fn(&NodeUpdate) -> Option<T>) -> T {
         if let Some(found) = self.seen.iter().find_map(&wanted) {
             return found;
         }
@@ -142,7 +142,7 @@ impl Node {
                 }
             }
         };
-        let found = tokio::time::timeout(STUCK, wait).await;
+        let found = tokio::time::timeout(TIMEOUT, wait).await;
         found.unwrap_or_else(|_| panic!("timed out; received: {:?}", self.seen))
     }
 }
@@ -151,8 +151,8 @@ fn is_ready(status: &PodStatus, container: &str) -> bool {
     status.container_statuses.iter().any(|status| status.name == container && status.ready)
 }
 
-fn event(notice: &Notice, pod: &PodUid, container: &str, reason: &str) -> Option<String> {
-    let Notice::Event { event, .. } = notice else { return None };
-    let is_it = event.pod == *pod && event.container() == Some(container) && &*event.reason == reason;
-    is_it.then(|| event.message.clone())
+fn event(notice: &NodeUpdate, pod: &PodUid, container: &str, reason: &str) -> Option<String> {
+    let NodeUpdate::Event { event, .. } = notice else { return None };
+    let is_match = event.pod == *pod && event.container() == Some(container) && &*event.reason == reason;
+    is_match.then(|| event.message.clone())
 }

@@ -21,7 +21,7 @@ use tonic_health::server::HealthReporter;
 
 /// Protocol of a test server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speaks {
+pub(crate) enum Protocol {
     Http1,
     Http2,
     /// TLS with these ALPN protocols. Uses HTTP/2 if it was negotiated, and HTTP/1.1 otherwise.
@@ -30,7 +30,7 @@ pub(crate) enum Speaks {
 
 /// The relevant parts of a received request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct RecordedRequest {
     pub(crate) version: Version,
     /// The `Host` header or the `:authority`.
     pub(crate) host: String,
@@ -41,16 +41,16 @@ pub(crate) struct Seen {
 /// An HTTP server that responds with the status code in the path, or redirects for `/to/STATUS/URL-OR-PATH`.
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<RecordedRequest>>>,
     _task: JoinSet<()>,
 }
 
 impl Server {
-    pub(crate) async fn start(speaks: Speaks) -> Self {
-        Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), speaks).await
+    pub(crate) async fn start(protocol: Protocol) -> Self {
+        Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), protocol).await
     }
 
-    pub(crate) async fn start_at(at: SocketAddr, speaks: Speaks) -> Self {
+    pub(crate) async fn start_at(at: SocketAddr, protocol: Protocol) -> Self {
         let listener = TcpListener::bind(at).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -58,15 +58,15 @@ impl Server {
             let seen = seen.clone();
             service_fn(move |request: Request<Incoming>| {
                 let answer = answer(&request);
-                seen.lock().unwrap_or_else(PoisonError::into_inner).push(look(&request));
+                seen.lock().unwrap_or_else(PoisonError::into_inner).push(record_request(&request));
                 async move { Ok::<_, std::convert::Infallible>(answer) }
             })
         };
-        let task = serve(listener, speaks, service);
+        let task = serve(listener, protocol, service);
         Self { address, seen, _task: task }
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<RecordedRequest> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -83,23 +83,23 @@ pub(crate) struct HealthService {
 
 impl HealthService {
     /// Starts the server at the given address. The returned reporter sets the status of its services.
-    pub(crate) async fn start(at: SocketAddr, speaks: Speaks) -> (Self, HealthReporter) {
+    pub(crate) async fn start(at: SocketAddr, protocol: Protocol) -> (Self, HealthReporter) {
         let (reporter, server) = tonic_health::server::health_reporter();
         let listener = TcpListener::bind(at).await.expect("a free port");
-        (Self { _task: health(listener, speaks, server) }, reporter)
+        (Self { _task: health(listener, protocol, server) }, reporter)
     }
 }
 
-fn health(listener: TcpListener, speaks: Speaks, server: HealthServer<impl Health>) -> JoinSet<()> {
+fn health(listener: TcpListener, protocol: Protocol, server: HealthServer<impl Health>) -> JoinSet<()> {
     let service = service_fn(move |request: Request<Incoming>| {
         let mut server = server.clone();
         tower_service::Service::call(&mut server, request)
     });
-    serve(listener, speaks, service)
+    serve(listener, protocol, service)
 }
 
 /// Serves each connection in its own task. Dropping the returned set stops all of them.
-fn serve<S, B>(listener: TcpListener, speaks: Speaks, service: S) -> JoinSet<()>
+fn serve<S, B>(listener: TcpListener, protocol: Protocol, service: S) -> JoinSet<()>
 where
     S: hyper::service::Service<Request<Incoming>, Response = Response<B>> + Clone + Send + 'static,
     S::Future: Send + 'static,
@@ -112,13 +112,13 @@ where
     tasks.spawn(async move {
         let mut connections = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            connections.spawn(connection(stream, speaks, service.clone()));
+            connections.spawn(connection(stream, protocol, service.clone()));
         }
     });
     tasks
 }
 
-async fn connection<S, B>(stream: TcpStream, speaks: Speaks, service: S)
+async fn connection<S, B>(stream: TcpStream, protocol: Protocol, service: S)
 where
     S: hyper::service::Service<Request<Incoming>, Response = Response<B>> + Send + 'static,
     S::Future: Send + 'static,
@@ -127,10 +127,10 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    match speaks {
-        Speaks::Http1 => http1(stream, service).await,
-        Speaks::Http2 => http2(stream, service).await,
-        Speaks::Tls(protocols) => {
+    match protocol {
+        Protocol::Http1 => http1(stream, service).await,
+        Protocol::Http2 => http2(stream, service).await,
+        Protocol::Tls(protocols) => {
             let Ok(stream) = acceptor(protocols).accept(stream).await else { return };
             match stream.get_ref().1.alpn_protocol() {
                 Some(b"h2") => http2(stream, service).await,
@@ -187,10 +187,10 @@ fn answer(request: &Request<Incoming>) -> Response<Full<Bytes>> {
     answer
 }
 
-fn look(request: &Request<Incoming>) -> Seen {
+fn record_request(request: &Request<Incoming>) -> RecordedRequest {
     let text = |value: &hyper::header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let authority = request.uri().authority().map(ToString::to_string);
-    Seen {
+    RecordedRequest {
         version: request.version(),
         host: authority.or_else(|| request.headers().get("host").map(text)).unwrap_or_default(),
         path: request.uri().path().to_owned(),

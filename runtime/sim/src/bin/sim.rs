@@ -24,34 +24,34 @@ fn main() -> Result<ExitCode> {
     let seed = arguments.opt_value_from_str("--seed")?.unwrap_or(1);
     let threads = arguments.opt_value_from_str("--threads")?;
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out")?;
-    let left = arguments.finish();
-    if !left.is_empty() {
-        bail!("unexpected arguments {left:?}; see `cargo xtask sim --help`");
+    let unexpected = arguments.finish();
+    if !unexpected.is_empty() {
+        bail!("unexpected arguments {unexpected:?}; see `cargo xtask sim --help`");
     }
     let threads = threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     // Silence the default hook: a panic in the core is reported with its seed.
     std::panic::set_hook(Box::new(|_| {}));
 
-    let begun = Instant::now();
-    let told = Mutex::new(begun);
+    let started = Instant::now();
+    let last_progress = Mutex::new(started);
     let outcome = run(seed, steps, threads, |counts| {
-        let Ok(mut told) = told.lock() else { return };
-        if told.elapsed() >= PROGRESS {
-            *told = Instant::now();
-            eprintln!("{}", rate(counts, begun.elapsed()));
+        let Ok(mut last_progress) = last_progress.lock() else { return };
+        if last_progress.elapsed() >= PROGRESS {
+            *last_progress = Instant::now();
+            eprintln!("{}", rate(counts, started.elapsed()));
         }
     });
     let Outcome { counts, failed } = outcome;
     println!("{counts}");
-    println!("{}", rate(&counts, begun.elapsed()));
+    println!("{}", rate(&counts, started.elapsed()));
     let Some((seed, broken)) = failed else {
         println!("no invariant violations, starting at seed {seed}");
         return Ok(ExitCode::SUCCESS);
     };
     eprintln!("seed {seed}: {broken}");
     let report = Report::of(seed, broken);
-    let folder = out.unwrap_or_else(|| PathBuf::from("sim")).join(seed.to_string());
-    let (pods, scenario) = report.write(&folder).with_context(|| format!("can't write {}", folder.display()))?;
+    let dir = out.unwrap_or_else(|| PathBuf::from("sim")).join(seed.to_string());
+    let (pods, scenario) = report.write(&dir).with_context(|| format!("can't write {}", dir.display()))?;
     eprintln!("minimized: {}", report.broken);
     eprintln!("reproduce:  cargo xtask sim --seed {seed}");
     eprintln!("inspect:    husk simulate {} --scenario {}", pods.display(), scenario.display());

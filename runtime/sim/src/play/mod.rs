@@ -1,6 +1,6 @@
 //! Drives the core in virtual time, jumping from one wake-up to the next.
 
-mod heir;
+mod restored;
 mod records;
 
 use std::collections::HashSet;
@@ -11,16 +11,16 @@ use husk_core::io::{Hook, InstanceRef, PodUid};
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 
-use self::heir::Heir;
+use self::restored::RestoredNode;
 use self::records::InMemory;
 pub use self::records::Records;
-use crate::broken::{Broken, rule};
-use crate::referee::Referee;
+use crate::broken::{Violation, rule};
+use crate::invariants::InvariantChecker;
 use crate::scenario::{Cause, Scenario, Subject};
-use crate::world::{Due, Told, World};
+use crate::world::{Due, Effect, World};
 
 /// Step limit that detects endless loops. It is far more than any pod needs in a day of virtual time.
-const MOST_STEPS: u64 = 5_000_000;
+const MAX_STEPS: u64 = 5_000_000;
 /// Steps between full invariant checks: a base number plus a number per pod, because the cost of a check grows with the
 /// pods.
 const CHECK_ALL: (u64, u64) = (64, 8);
@@ -50,16 +50,16 @@ enum Stop {
     /// All pods have been removed.
     Gone,
     /// No inputs or timers are pending.
-    Rest,
+    Idle,
 }
 
 /// Simulates pods until they are all removed, nothing is pending, or `until` is reached.
 ///
 /// # Errors
 /// Fails if the core violates an invariant.
-pub fn play(subjects: &[Subject], scenario: &Scenario, until: Duration, watch: &mut impl Watch) -> Result<End, Broken> {
+pub fn play(subjects: &[Subject], scenario: &Scenario, until: Duration, watch: &mut impl Watch) -> Result<End, Violation> {
     // A scenario without `facts` only concerns the pods, so it ends when they are removed.
-    let stop = if scenario.facts.is_empty() { Stop::Gone } else { Stop::Rest };
+    let stop = if scenario.facts.is_empty() { Stop::Gone } else { Stop::Idle };
     play_until(subjects, scenario, until, stop, watch, InMemory::default())
 }
 
@@ -72,8 +72,8 @@ pub fn play_out(
     scenario: &Scenario,
     until: Duration,
     watch: &mut impl Watch,
-) -> Result<End, Broken> {
-    play_until(subjects, scenario, until, Stop::Rest, watch, InMemory::default())
+) -> Result<End, Violation> {
+    play_until(subjects, scenario, until, Stop::Idle, watch, InMemory::default())
 }
 
 /// Like `play_out`, with a custom store for pod records.
@@ -86,8 +86,8 @@ pub fn play_with(
     until: Duration,
     watch: &mut impl Watch,
     records: impl Records,
-) -> Result<End, Broken> {
-    play_until(subjects, scenario, until, Stop::Rest, watch, records)
+) -> Result<End, Violation> {
+    play_until(subjects, scenario, until, Stop::Idle, watch, records)
 }
 
 fn play_until(
@@ -97,7 +97,7 @@ fn play_until(
     stop: Stop,
     watch: &mut impl Watch,
     records: impl Records,
-) -> Result<End, Broken> {
+) -> Result<End, Violation> {
     let crash_loop = BackoffConfig::standard(scenario.max_container_restart_period.map(|cap| cap.0));
     let mut config = NodeConfig { crash_loop, ..NodeConfig::default() };
     if let Some(threshold) = scenario.terminated_pod_gc_threshold {
@@ -108,11 +108,11 @@ fn play_until(
         config,
         scenario,
         world: World::new(scenario, subjects),
-        referee: Referee::new(subjects),
-        heir: None,
+        checker: InvariantChecker::new(subjects),
+        restored: None,
         now: Instant::ZERO,
         steps: 0,
-        facts: 0,
+        inputs: 0,
         records,
         keeps_records: scenario.has_restarts(),
         subjects,
@@ -130,12 +130,12 @@ struct Play<'s, W, R> {
     scenario: &'s Scenario,
     subjects: &'s [Subject],
     world: World<'s>,
-    referee: Referee,
-    heir: Option<Heir>,
+    checker: InvariantChecker,
+    restored: Option<RestoredNode>,
     now: Instant,
     steps: u64,
     /// Number of inputs sent so far.
-    facts: u64,
+    inputs: u64,
     records: R,
     keeps_records: bool,
     gone: HashSet<PodUid>,
@@ -146,11 +146,11 @@ struct Play<'s, W, R> {
 }
 
 impl<W: Watch, R: Records> Play<'_, W, R> {
-    fn run(&mut self, until: Instant, stop: Stop) -> Result<End, Broken> {
-        if let Some(input) = self.world.beginning() {
-            self.tell(input)?;
+    fn run(&mut self, until: Instant, stop: Stop) -> Result<End, Violation> {
+        if let Some(input) = self.world.initial_node_input() {
+            self.send(input)?;
         }
-        while self.steps < MOST_STEPS {
+        while self.steps < MAX_STEPS {
             if stop == Stop::Gone && self.gone.len() == self.subjects.len() {
                 return Ok(End::Over(self.now));
             }
@@ -158,7 +158,7 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
                 (Some(due), Some(wake)) => due.min(wake),
                 (Some(at), None) | (None, Some(at)) => at,
                 (None, None) => {
-                    self.referee.check_end(self.now, &self.node)?;
+                    self.checker.check_end(self.now, &self.node)?;
                     return Ok(End::Over(self.now));
                 }
             };
@@ -166,84 +166,84 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
                 return Ok(End::Cut(until));
             }
             self.steps += 1;
-            self.look_early(next)?;
+            self.poll_early(next)?;
             self.now = self.now.max(next);
             self.step()?;
             if self.steps.is_multiple_of(self.check_every) {
-                self.referee.check_all(self.now, &self.node)?;
+                self.checker.check_all(self.now, &self.node)?;
             }
             self.hand_over()?;
         }
         let now = self.now;
-        Err(Broken { rule: "simulation terminates", at: now, seen: format!("still running after {MOST_STEPS} steps") })
+        Err(Violation { rule: "simulation terminates", at: now, seen: format!("still running after {MAX_STEPS} steps") })
     }
 
-    fn step(&mut self) -> Result<(), Broken> {
+    fn step(&mut self) -> Result<(), Violation> {
         let wake = self.node.next_wake().filter(|wake| *wake <= self.now);
         let due = if wake.is_some() && self.scenario.trials.timers_first { None } else { self.world.pop_due(self.now) };
         match due {
             None => {
                 let shut_down = self.node.is_shut_down();
                 self.node.advance(self.now);
-                if let Some(heir) = &mut self.heir {
-                    heir.tell(self.now, None);
+                if let Some(restored) = &mut self.restored {
+                    restored.handle(self.now, None);
                 }
                 let busy = self.drain()?;
                 let next = self.node.next_wake();
                 let later = next.is_none_or(|next| next > self.now);
                 rule!(later, self.now, "due timers are handled", "the next wake-up is {next:?}");
-                let had_to = busy || shut_down != self.node.is_shut_down();
-                rule!(had_to, self.now, "no spurious wake-ups", "woken at {wake:?}, nothing was due");
+                let was_needed = busy || shut_down != self.node.is_shut_down();
+                rule!(was_needed, self.now, "no spurious wake-ups", "woken at {wake:?}, nothing was due");
                 Ok(())
             }
-            Some(Due::Answer(input)) => {
-                let again = (self.scenario.trials.repeats(self.facts)).then(|| input.clone());
-                self.tell(input)?;
-                again.map_or(Ok(()), |input| self.tell_again(input))
+            Some(Due::Response(input)) => {
+                let again = (self.scenario.trials.repeats(self.inputs)).then(|| input.clone());
+                self.send(input)?;
+                again.map_or(Ok(()), |input| self.send_duplicate(input))
             }
-            Some(Due::Look) => self.referee.check_all(self.now, &self.node),
-            Some(Due::Apply(place)) => {
-                let input = self.world.apply(place);
-                self.tell(input)
+            Some(Due::CheckAll) => self.checker.check_all(self.now, &self.node),
+            Some(Due::Apply(index)) => {
+                let input = self.world.apply(index);
+                self.send(input)
             }
-            Some(Due::Delete { place, number }) => self.happen(self.world.delete(place, number)),
+            Some(Due::Delete { index, number }) => self.apply_effect(self.world.delete(index, number)),
             Some(Due::Fact(number)) => {
-                let told = self.world.fact(self.now, number);
-                self.happen(told)
+                let effect = self.world.fact(self.now, number);
+                self.apply_effect(effect)
             }
         }
     }
 
-    fn happen(&mut self, told: Told) -> Result<(), Broken> {
-        match told {
-            Told::Input(input) => self.tell(input),
-            Told::Restart(cause, takes) => self.restart(cause, takes),
-            Told::Sleep(takes) => {
-                self.now = self.now + takes;
-                self.referee.overslept(takes);
+    fn apply_effect(&mut self, effect: Effect) -> Result<(), Violation> {
+        match effect {
+            Effect::Input(input) => self.send(input),
+            Effect::Restart(cause, duration) => self.restart(cause, duration),
+            Effect::Sleep(duration) => {
+                self.now = self.now + duration;
+                self.checker.extend_deadlines(duration);
                 Ok(())
             }
-            Told::Nothing => Ok(()),
+            Effect::Nothing => Ok(()),
         }
     }
 
-    fn tell(&mut self, input: Input) -> Result<(), Broken> {
-        self.facts += 1;
+    fn send(&mut self, input: Input) -> Result<(), Violation> {
+        self.inputs += 1;
         self.watch.input(self.now, &input);
-        self.referee.input(&input);
-        if let Some(heir) = &mut self.heir {
-            heir.tell(self.now, Some(input.clone()));
+        self.checker.input(&input);
+        if let Some(restored) = &mut self.restored {
+            restored.handle(self.now, Some(input.clone()));
         }
         self.node.handle(self.now, input);
         self.drain().map(drop)
     }
 
     /// Sends a duplicate of an input and checks that it has no effect.
-    fn tell_again(&mut self, input: Input) -> Result<(), Broken> {
+    fn send_duplicate(&mut self, input: Input) -> Result<(), Violation> {
         let (about, wake) = (format!("{input:?}"), self.node.next_wake());
         self.node.handle(self.now, input);
-        let order = self.node.poll_action();
-        rule!(order.is_none(), self.now, "duplicate inputs are ignored", "{about} led to {order:?}");
+        let action = self.node.poll_action();
+        rule!(action.is_none(), self.now, "duplicate inputs are ignored", "{about} led to {action:?}");
         let again = self.node.next_wake();
         rule!(
             wake == again,
@@ -255,8 +255,8 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
     }
 
     /// Sends a no-op input just before the next wake-up, and checks that it has no effect.
-    fn look_early(&mut self, next: Instant) -> Result<(), Broken> {
-        if !self.scenario.trials.looks(self.steps) || self.subjects.is_empty() {
+    fn poll_early(&mut self, next: Instant) -> Result<(), Violation> {
+        if !self.scenario.trials.polls_early(self.steps) || self.subjects.is_empty() {
             return Ok(());
         }
         let just_before = Instant::from_nanos(next.as_nanos().saturating_sub(1)).max(self.now);
@@ -271,12 +271,12 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
             return Ok(());
         }
         self.node.handle(just_before, Input::HookDone { instance, hook: Hook::PreStop, result: Ok(()) });
-        let order = self.node.poll_action();
+        let action = self.node.poll_action();
         rule!(
-            order.is_none(),
+            action.is_none(),
             just_before,
             "nothing is due before the wake-up",
-            "{order:?} after an early poll of {pod}; next wake-up {wake:?}; status {:?}",
+            "{action:?} after an early poll of {pod}; next wake-up {wake:?}; status {:?}",
             self.node.status(&pod)
         );
         let again = self.node.next_wake();
@@ -285,18 +285,18 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
     }
 
     /// Drains and performs all actions. Returns `true` if there were any.
-    fn drain(&mut self) -> Result<bool, Broken> {
+    fn drain(&mut self) -> Result<bool, Violation> {
         let mut any = false;
         loop {
             let action = self.node.poll_action();
-            if let Some(heir) = &mut self.heir {
-                heir.check(self.now, action.as_ref(), &self.node)?;
+            if let Some(restored) = &mut self.restored {
+                restored.check(self.now, action.as_ref(), &self.node)?;
             }
             let Some(action) = action else { break };
             any = true;
             self.watch.action(self.now, &action);
-            self.referee.action(self.now, &action, &self.node, self.slack)?;
-            self.world.carry_out(self.now, &action);
+            self.checker.action(self.now, &action, &self.node, self.slack)?;
+            self.world.perform(self.now, &action);
             match action {
                 Action::Persist { pod, urgency } if self.keeps_records => {
                     if let Some(record) = self.node.record(&pod) {
@@ -310,57 +310,57 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
                 _ => {}
             }
         }
-        if let Some(heir) = &self.heir {
-            heir.check_wake(self.now, &self.node)?;
+        if let Some(restored) = &self.restored {
+            restored.check_wake(self.now, &self.node)?;
         }
-        self.referee.settled(self.now, &self.node)?;
+        self.checker.settled(self.now, &self.node)?;
         self.watch.settled(self.now, &self.node);
         Ok(any)
     }
 
     /// Restores a second node from the records, at the interval that the scenario specifies.
-    fn hand_over(&mut self) -> Result<(), Broken> {
+    fn hand_over(&mut self) -> Result<(), Violation> {
         let every = u64::from(self.scenario.trials.hand_over_every);
         if every == 0 || !self.steps.is_multiple_of(every) {
             return Ok(());
         }
-        self.heir = None;
+        self.restored = None;
         // Pressure and shutdown are reported to a node by its driver, and are not part of any record.
-        if self.referee.is_pressed() {
+        if self.checker.is_under_pressure() {
             return Ok(());
         }
         // The restored node receives the node's capacity, which makes it retry pending pods. Send the same input to the
         // original.
-        if let Some(input) = self.world.now() {
-            self.tell(input)?;
+        if let Some(input) = self.world.node_input() {
+            self.send(input)?;
         }
         let pods = self.subjects.iter().map(|subject| PodUid::from(subject.id.as_str())).collect::<Vec<_>>();
-        let circumstances = self.world.now().into_iter().chain(self.world.groups());
-        self.heir = Some(Heir::of(&self.node, self.now, &self.config, pods.iter(), circumstances)?);
+        let node_inputs = self.world.node_input().into_iter().chain(self.world.groups());
+        self.restored = Some(RestoredNode::restore(&self.node, self.now, &self.config, pods.iter(), node_inputs)?);
         Ok(())
     }
 
     /// Simulates an agent restart or a reboot, and restores the node from the persisted records.
-    fn restart(&mut self, cause: Cause, takes: Duration) -> Result<(), Broken> {
-        self.heir = None;
+    fn restart(&mut self, cause: Cause, duration: Duration) -> Result<(), Violation> {
+        self.restored = None;
         let after = Interruption::from(cause);
         let records = self.records.reopen(self.now, after)?;
         let back = match cause {
-            Cause::AgentRestart => self.now + takes,
+            Cause::AgentRestart => self.now + duration,
             // Without a battery-backed clock, time resumes from the newest record.
             Cause::Reboot => records.iter().map(PodRecord::saved_at).max().unwrap_or(self.now),
         };
-        self.world.lose_everything(self.now + takes - back);
+        self.world.drop_in_flight(self.now + duration - back);
         self.now = back;
-        self.referee.interrupted(after);
+        self.checker.interrupted(after);
         records.iter().for_each(|record| _ = self.gone.remove(record.uid()));
         self.node = Node::new(self.config.clone());
         for record in records {
-            self.tell(Input::Restored { record: Box::new(record), after })?;
+            self.send(Input::Restored { record: Box::new(record), after })?;
         }
-        let circumstances: Vec<_> = self.world.now().into_iter().chain(self.world.groups()).collect();
-        for input in circumstances {
-            self.tell(input)?;
+        let node_inputs: Vec<_> = self.world.node_input().into_iter().chain(self.world.groups()).collect();
+        for input in node_inputs {
+            self.send(input)?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use husk_core::Instant;
 use husk_core::io::{PodUid, Urgency};
 use husk_core::record::{Interruption, PodRecord};
 
-use crate::broken::{Broken, rule};
+use crate::broken::{Violation, rule};
 
 /// A store for pod records.
 pub trait Records {
@@ -18,7 +18,7 @@ pub trait Records {
     ///
     /// # Errors
     /// Fails if a record cannot be read.
-    fn reopen(&mut self, now: Instant, after: Interruption) -> Result<Vec<PodRecord>, Broken>;
+    fn reopen(&mut self, now: Instant, after: Interruption) -> Result<Vec<PodRecord>, Violation>;
 }
 
 /// An in-memory store that never loses a record.
@@ -34,7 +34,7 @@ impl Records for InMemory {
         self.0.remove(pod);
     }
 
-    fn reopen(&mut self, now: Instant, _after: Interruption) -> Result<Vec<PodRecord>, Broken> {
+    fn reopen(&mut self, now: Instant, _after: Interruption) -> Result<Vec<PodRecord>, Violation> {
         let mut records = Vec::new();
         for (pod, bytes) in &self.0 {
             match PodRecord::from_bytes(bytes) {

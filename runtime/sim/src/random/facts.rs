@@ -6,20 +6,20 @@ use husk_core::disruption::Disruption;
 use husk_core::duration::HumanDuration;
 use husk_core::eviction::Pressure;
 
-use super::dice::Dice;
+use super::rng::Rng;
 use super::pods::{CODES, CPU, MEMORY};
 use crate::scenario::{Amounts, Cause, Change, Fact, NodeScript, Scenario, Subject, TrapName, Trials, What};
 
 /// Seconds allowed for termination after the last pod is deleted.
-const AFTERWARDS: u64 = 100_000;
+const DRAIN_SECONDS: u64 = 100_000;
 
-impl Dice {
+impl Rng {
     /// Generates a scenario that lasts `seconds`, and then deletes all pods.
     pub(super) fn scenario(&mut self, subjects: &[Subject], seconds: u64) -> Scenario {
         let pods = subjects.iter().map(|subject| (subject.id.clone(), self.pod_script(subject, seconds))).collect();
         let bounded = self.one_in(2);
         let mut scenario = Scenario {
-            until: Some(HumanDuration::secs(seconds + AFTERWARDS)),
+            until: Some(HumanDuration::secs(seconds + DRAIN_SECONDS)),
             max_container_restart_period: self.maybe(4, &[1, 15, 60]).map(HumanDuration::secs),
             terminated_pod_gc_threshold: self.maybe(6, &[1, 3]),
             node: if bounded { self.node(subjects.len()) } else { NodeScript::default() },
@@ -73,12 +73,12 @@ impl Dice {
         }
         for subject in subjects {
             for _ in 0..*self.pick(&[0, 0, 1, 1, 2, 4]) {
-                let what = self.about_pod(subject);
+                let what = self.pod_event(subject);
                 facts.push(Fact { at: self.time(seconds), what });
             }
         }
         for _ in 0..*self.pick(&[0, 1, 2, 4, 8]) {
-            let what = self.about_node(subjects);
+            let what = self.node_event(subjects);
             facts.push(Fact { at: self.time(seconds), what });
         }
         if self.one_in(8) {
@@ -89,7 +89,7 @@ impl Dice {
         facts
     }
 
-    fn about_pod(&mut self, subject: &Subject) -> What {
+    fn pod_event(&mut self, subject: &Subject) -> What {
         let pod = subject.id.clone();
         let containers: Vec<_> = subject.spec.all_containers().map(|(_, c)| c.name.clone()).collect();
         let container = self.pick(&containers).clone();
@@ -116,13 +116,13 @@ impl Dice {
         match self.below(8) {
             0..2 => Change::Image { container, image: format!("image-{}", self.below(6)) },
             2..6 => {
-                let place = usize::try_from(self.below(4)).unwrap_or_default();
+                let index = usize::try_from(self.below(4)).unwrap_or_default();
                 let list = |cpu: usize, memory: usize| {
                     let amounts = [("cpu", CPU[cpu]), ("memory", MEMORY[memory])];
                     Amounts(amounts.map(|(name, amount)| (name.to_owned(), amount.to_owned())).into())
                 };
                 let limits = if self.one_in(2) { list(3, 3) } else { Amounts::default() };
-                Change::Resources { container, requests: list(place, place), limits }
+                Change::Resources { container, requests: list(index, index), limits }
             }
             6 => match self.one_in(2) {
                 true => Change::ActiveDeadline { seconds: *self.pick(&[1, 60, 600]) },
@@ -132,7 +132,7 @@ impl Dice {
         }
     }
 
-    fn about_node(&mut self, subjects: &[Subject]) -> What {
+    fn node_event(&mut self, subjects: &[Subject]) -> What {
         let resource = *self.pick(&[Pressure::Memory, Pressure::Memory, Pressure::Disk, Pressure::Pid]);
         match self.below(10) {
             0..3 => {

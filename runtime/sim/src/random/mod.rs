@@ -1,13 +1,13 @@
 //! Generates random test cases from a seed: varied pods, and a scenario for them.
 
-mod dice;
+mod rng;
 mod facts;
 mod pods;
 mod scripts;
 
 use husk_core::spec::{PodMeta, PodSpec};
 
-use self::dice::Dice;
+use self::rng::Rng;
 use crate::scenario::{Scenario, Subject};
 
 /// A set of pods and their scenario.
@@ -21,31 +21,31 @@ pub struct Case {
 
 /// Generates the case for a seed. The result is deterministic.
 pub fn case(seed: u64) -> Case {
-    let mut dice = Dice::new(seed);
-    let count = match dice.below(100) {
-        0..25 => 1 + dice.below(3),
-        25..85 => 4 + dice.below(9),
-        85..98 => 13 + dice.below(48),
-        _ => 61 + dice.below(240),
+    let mut rng = Rng::new(seed);
+    let count = match rng.below(100) {
+        0..25 => 1 + rng.below(3),
+        25..85 => 4 + rng.below(9),
+        85..98 => 13 + rng.below(48),
+        _ => 61 + rng.below(240),
     };
-    let seconds = *dice.pick(&[60, 300, 300, 900, 900, 3600, 20_000]);
+    let seconds = *rng.pick(&[60, 300, 300, 900, 900, 3600, 20_000]);
     let mut pods: Vec<(PodMeta, PodSpec)> = Vec::new();
     for n in 0..count {
         // Some pods reuse another pod's name, and must wait for it to be removed.
-        let name = match dice.one_in(12) && n > 0 {
-            true => dice.pick(&pods).0.name.clone(),
+        let name = match rng.one_in(12) && n > 0 {
+            true => rng.pick(&pods).0.name.clone(),
             false => format!("p{n}"),
         };
         let meta = PodMeta {
             namespace: "default".into(),
             name,
             generation: 1,
-            is_static: dice.one_in(20),
+            is_static: rng.one_in(20),
             ..PodMeta::default()
         };
-        pods.push((meta, dice.pod()));
+        pods.push((meta, rng.pod()));
     }
-    let subjects = Subject::cast(pods);
-    let scenario = dice.scenario(&subjects, seconds);
+    let subjects = Subject::from_pods(pods);
+    let scenario = rng.scenario(&subjects, seconds);
     Case { subjects, scenario }
 }

@@ -10,7 +10,7 @@ use husk_core::spec::{
     Resources, RestartAction, RestartPolicy, RestartRule, SYSTEM_CRITICAL_PRIORITY,
 };
 
-use super::dice::Dice;
+use super::rng::Rng;
 
 const POLICIES: [RestartPolicy; 4] =
     [RestartPolicy::Always, RestartPolicy::Always, RestartPolicy::OnFailure, RestartPolicy::Never];
@@ -22,7 +22,7 @@ pub(super) const MEMORY: [&str; 4] = ["8Mi", "16Mi", "32Mi", "64Mi"];
 /// Exit codes that have a special meaning.
 pub(super) const CODES: [i32; 8] = [0, 0, 1, 2, 42, 137, 143, 255];
 
-impl Dice {
+impl Rng {
     /// A pod.
     pub(super) fn pod(&mut self) -> PodSpec {
         let inits = *self.pick(&[0, 0, 0, 1, 1, 2, 3, 4]);
@@ -105,12 +105,12 @@ impl Dice {
                 amounts.into_iter().filter_map(|(name, amount)| Some((name.into(), Quantity::parse(amount).ok()?)));
             parsed.collect::<ResourceList>()
         };
-        let place = usize::try_from(self.below(4)).unwrap_or_default();
+        let index = usize::try_from(self.below(4)).unwrap_or_default();
         match self.below(5) {
             0 | 1 => Resources::default(),
-            2 => Resources { requests: list(place, place), limits: list(place, place) },
-            3 => Resources { requests: list(place, place), limits: list(3, 3) },
-            _ => Resources { requests: list(place, place), limits: ResourceList::new() },
+            2 => Resources { requests: list(index, index), limits: list(index, index) },
+            3 => Resources { requests: list(index, index), limits: list(3, 3) },
+            _ => Resources { requests: list(index, index), limits: ResourceList::new() },
         }
     }
 

@@ -4,7 +4,7 @@ use husk_core::duration::HumanDuration;
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{ContainerKind, ContainerSpec};
 
-use super::dice::Dice;
+use super::rng::Rng;
 use super::pods::CODES;
 use crate::scenario::{
     Clock, HookScript, Hooks, ImageScript, PodScript, ProbeScript, Probes, ResizeScript, Run, Script, SetUp,
@@ -14,7 +14,7 @@ use crate::scenario::{
 const TRAPS: [TrapName; 5] =
     [TrapName::Unreachable, TrapName::Arithmetic, TrapName::Fault, TrapName::OutOfMemory, TrapName::OutOfFuel];
 
-impl Dice {
+impl Rng {
     /// Generates the script for a pod that is created within the first `within` seconds.
     pub(super) fn pod_script(&mut self, subject: &Subject, within: u64) -> PodScript {
         let containers = subject.spec.all_containers().map(|(kind, spec)| (spec.name.clone(), self.script(kind, spec)));
@@ -27,7 +27,7 @@ impl Dice {
     }
 
     fn script(&mut self, kind: ContainerKind, spec: &ContainerSpec) -> Script {
-        let stays = kind != ContainerKind::Init || spec.is_sidecar();
+        let is_long_running = kind != ContainerKind::Init || spec.is_sidecar();
         let runs = 1 + self.below(4);
         Script {
             image: ImageScript {
@@ -43,7 +43,7 @@ impl Dice {
                     .into(),
                 message: "no entry".into(),
             },
-            runs: (0..runs).map(|_| self.run(stays)).collect(),
+            runs: (0..runs).map(|_| self.run(is_long_running)).collect(),
             on_stop: self.on_stop(),
             probes: Probes {
                 liveness: self.probe_script(),
@@ -55,14 +55,14 @@ impl Dice {
         }
     }
 
-    fn run(&mut self, stays: bool) -> Run {
-        if stays && self.one_in(3) {
+    fn run(&mut self, is_long_running: bool) -> Run {
+        if is_long_running && self.one_in(3) {
             return Run::default();
         }
         let mut run = Run { duration: Some(self.span()), message: String::new(), exit: None, trap: None };
         if self.one_in(6) {
             run.trap = Some(*self.pick(&TRAPS));
-        } else if stays || self.one_in(3) {
+        } else if is_long_running || self.one_in(3) {
             run.exit = Some(*self.pick(&CODES));
         }
         run

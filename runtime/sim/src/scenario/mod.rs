@@ -98,7 +98,7 @@ impl Trials {
         self.repeat_every != 0 && fact.is_multiple_of(self.repeat_every.into())
     }
 
-    pub(crate) fn looks(&self, step: u64) -> bool {
+    pub(crate) fn polls_early(&self, step: u64) -> bool {
         self.look_every != 0 && step.is_multiple_of(self.look_every.into())
     }
 }
@@ -117,7 +117,7 @@ pub struct Subject {
 impl Subject {
     /// Creates subjects from pods in creation order. Each UID is set to the pod's scenario name, so that runs are
     /// reproducible.
-    pub fn cast(pods: impl IntoIterator<Item = (PodMeta, PodSpec)>) -> Vec<Self> {
+    pub fn from_pods(pods: impl IntoIterator<Item = (PodMeta, PodSpec)>) -> Vec<Self> {
         let mut seen = BTreeMap::<String, u32>::new();
         let subject = |(mut meta, spec): (PodMeta, PodSpec)| {
             let count = seen.entry(meta.name.clone()).and_modify(|count| *count += 1).or_insert(1);
@@ -201,12 +201,12 @@ impl Scenario {
             found.with_context(|| format!("{id}: the manifest has no such pod (it has {})", known()))
         };
         for (name, script) in &self.containers {
-            let of_all: Vec<_> = pods.iter().map(|pod| &pod.spec).collect();
-            check_container(&of_all, name, script).with_context(|| format!("containers.{name}"))?;
+            let specs: Vec<_> = pods.iter().map(|pod| &pod.spec).collect();
+            check_container(&specs, name, script).with_context(|| format!("containers.{name}"))?;
         }
-        for (id, of_pod) in &self.pods {
+        for (id, pod_script) in &self.pods {
             let pod = subject(id).context("pods")?;
-            for (name, script) in &of_pod.containers {
+            for (name, script) in &pod_script.containers {
                 check_container(&[&pod.spec], name, script).with_context(|| format!("pods.{id}.containers.{name}"))?;
             }
         }
@@ -241,21 +241,21 @@ impl Scenario {
     }
 
     /// Returns the sandbox setup behaviour for a pod.
-    pub(crate) fn set_up<'s>(&'s self, of_pod: Option<&'s PodScript>) -> &'s SetUp {
-        of_pod.and_then(|of_pod| of_pod.set_up.as_ref()).unwrap_or(&self.set_up)
+    pub(crate) fn set_up<'s>(&'s self, pod_script: Option<&'s PodScript>) -> &'s SetUp {
+        pod_script.and_then(|pod_script| pod_script.set_up.as_ref()).unwrap_or(&self.set_up)
     }
 
     /// Returns the sandbox teardown behaviour for a pod.
-    pub(crate) fn tear_down<'s>(&'s self, of_pod: Option<&'s PodScript>) -> &'s TearDown {
-        of_pod.and_then(|of_pod| of_pod.tear_down.as_ref()).unwrap_or(&self.tear_down)
+    pub(crate) fn tear_down<'s>(&'s self, pod_script: Option<&'s PodScript>) -> &'s TearDown {
+        pod_script.and_then(|pod_script| pod_script.tear_down.as_ref()).unwrap_or(&self.tear_down)
     }
 
     /// Returns a container's script, with the default run filled in.
     pub fn script(&self, pod: &Subject, name: &str) -> Script {
-        let own = self.pods.get(&pod.id).and_then(|of_pod| of_pod.containers.get(name));
+        let own = self.pods.get(&pod.id).and_then(|pod_script| pod_script.containers.get(name));
         let mut script = own.or_else(|| self.containers.get(name)).cloned().unwrap_or_default();
         if script.runs.is_empty() {
-            script.runs.push(calm_run(&pod.spec, name));
+            script.runs.push(default_run(&pod.spec, name));
         }
         script
     }
@@ -293,7 +293,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Returns the run for a container whose script specifies none.
-fn calm_run(pod: &PodSpec, name: &str) -> Run {
+fn default_run(pod: &PodSpec, name: &str) -> Run {
     let ends_after = |secs| Run { duration: Some(HumanDuration::secs(secs)), ..Run::default() };
     match pod.container(name) {
         Some((ContainerKind::Init, container)) if !container.is_sidecar() => ends_after(2),
@@ -317,7 +317,7 @@ mod tests {
         let named = |name: &str| ContainerSpec { name: name.into(), ..ContainerSpec::default() };
         let spec =
             PodSpec { init_containers: vec![named("prepare")], containers: vec![named("app")], ..PodSpec::default() };
-        Subject::cast([(PodMeta { name: "web".into(), ..PodMeta::default() }, spec)])
+        Subject::from_pods([(PodMeta { name: "web".into(), ..PodMeta::default() }, spec)])
     }
 
     #[test]
@@ -373,10 +373,10 @@ pods:
 ";
         let pods = pods();
         let scenario = Scenario::parse(text, &pods).expect("valid");
-        let of_pod = scenario.pods.get("web");
-        assert_eq!(scenario.set_up(of_pod).takes, HumanDuration::secs(3));
+        let pod_script = scenario.pods.get("web");
+        assert_eq!(scenario.set_up(pod_script).takes, HumanDuration::secs(3));
         assert_eq!(
-            (scenario.tear_down(of_pod).takes, scenario.tear_down(None).takes),
+            (scenario.tear_down(pod_script).takes, scenario.tear_down(None).takes),
             (HumanDuration::secs(9), HumanDuration::secs(4))
         );
         assert_eq!(scenario.script(&pods[0], "prepare").run(0).duration, Some(HumanDuration::secs(5)));
@@ -387,7 +387,7 @@ pods:
 
     #[test]
     fn errors_name_their_location() {
-        for (text, said) in [
+        for (text, expected) in [
             ("containers: {appp: {}}", "containers.appp: the pod has no such container (it has prepare, app)"),
             ("containers: {app: {runs: [{exit: 1}]}}", "runs[0]: set `for`"),
             ("containers: {app: {runs: [{for: 1s, exit: 300}]}}", "runs[0].exit: 300"),
@@ -401,7 +401,7 @@ pods:
             ("until: soon", "soon"),
         ] {
             let error = format!("{:#}", Scenario::parse(text, &pods()).expect_err(text));
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

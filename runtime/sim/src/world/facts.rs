@@ -11,14 +11,14 @@ use husk_core::io::{InstanceRef, PodUid};
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::scheduling::Taint;
 use husk_core::spec::{ContainerSpec, PodSpec, Resources};
-use husk_core::status::{Condition, Word};
+use husk_core::status::{Condition, CowStr};
 use husk_core::{Input, Instant};
 
 use super::{Container, Due, Failed, Pod, World};
 use crate::scenario::{Amounts, Cause, Change, NodeScript, What, outcome};
 
 /// The effect of a scenario event.
-pub(crate) enum Told {
+pub(crate) enum Effect {
     /// An input for the core.
     Input(Input),
     /// The agent restarts after this duration.
@@ -30,21 +30,21 @@ pub(crate) enum Told {
 }
 
 impl World<'_> {
-    pub(super) fn plan_deletions(&mut self) {
+    pub(super) fn schedule_deletions(&mut self) {
         for (number, delete) in self.scenario.delete.iter().enumerate() {
-            for place in 0..self.pods.len() {
-                self.plan(Instant::ZERO + delete.at.0, Due::Delete { place, number });
+            for index in 0..self.pods.len() {
+                self.schedule(Instant::ZERO + delete.at.0, Due::Delete { index, number });
             }
         }
     }
 
     /// Returns the input for the node's initial state, if the scenario specifies one.
-    pub(crate) fn beginning(&self) -> Option<Input> {
+    pub(crate) fn initial_node_input(&self) -> Option<Input> {
         (*self.node != NodeScript::default()).then(|| self.node_changed())
     }
 
     /// Returns the input for the node's current state.
-    pub(crate) fn now(&self) -> Option<Input> {
+    pub(crate) fn node_input(&self) -> Option<Input> {
         Some(self.node_changed())
     }
 
@@ -58,28 +58,28 @@ impl World<'_> {
     }
 
     /// Creates a pod and returns the input for it.
-    pub(crate) fn apply(&mut self, place: usize) -> Input {
-        let pod = &mut self.pods[place];
+    pub(crate) fn apply(&mut self, index: usize) -> Input {
+        let pod = &mut self.pods[index];
         pod.applied = true;
         Input::Applied { meta: pod.subject.meta.clone(), spec: Box::new(pod.subject.spec.clone()) }
     }
 
     /// Applies an entry of the scenario's `delete` list to one pod.
-    pub(crate) fn delete(&self, place: usize, number: usize) -> Told {
-        let pod = &self.pods[place];
+    pub(crate) fn delete(&self, index: usize, number: usize) -> Effect {
+        let pod = &self.pods[index];
         if !pod.applied {
-            return Told::Nothing;
+            return Effect::Nothing;
         }
         let grace_seconds = self.scenario.delete[number].grace_period_seconds;
-        Told::Input(Input::DeleteRequested { pod: uid(&pod.subject.id), grace_seconds })
+        Effect::Input(Input::DeleteRequested { pod: uid(&pod.subject.id), grace_seconds })
     }
 
     /// Applies an entry of the scenario's `facts` list.
-    pub(crate) fn fact(&mut self, now: Instant, number: usize) -> Told {
+    pub(crate) fn fact(&mut self, now: Instant, number: usize) -> Effect {
         let scenario = self.scenario;
         let what = &scenario.facts[number].what;
         if what.pod().is_some_and(|id| self.pod(&uid(id)).is_none_or(|pod| !pod.applied)) {
-            return Told::Nothing;
+            return Effect::Nothing;
         }
         let input = match what {
             What::Delete { pod, grace_period_seconds } => {
@@ -94,9 +94,9 @@ impl World<'_> {
             }
             What::SetCondition { pod, condition, status } => {
                 let condition = Condition {
-                    kind: Word::Owned(condition.clone()),
+                    kind: CowStr::Owned(condition.clone()),
                     status: (*status).into(),
-                    reason: Word::Borrowed(""),
+                    reason: CowStr::Borrowed(""),
                     message: String::new(),
                     last_transition_time: None,
                     observed_generation: 0,
@@ -106,7 +106,7 @@ impl World<'_> {
             What::Update { pod, change } => return self.update(pod, change),
             What::Exit { pod, container, exit, trap } => {
                 self.exit(now, pod, container, outcome(*exit, *trap));
-                return Told::Nothing;
+                return Effect::Nothing;
             }
             What::Node(node) => {
                 self.node = node;
@@ -138,22 +138,22 @@ impl World<'_> {
                 self.groups.remove(&group_name(name));
                 Input::GroupRemoved { name: group_name(name) }
             }
-            What::Restart { after, takes } => return Told::Restart(*after, takes.0),
-            What::Sleep { takes } => return Told::Sleep(takes.0),
+            What::Restart { after, takes } => return Effect::Restart(*after, takes.0),
+            What::Sleep { takes } => return Effect::Sleep(takes.0),
         };
-        Told::Input(input)
+        Effect::Input(input)
     }
 
     fn exit(&mut self, now: Instant, pod: &str, container: &str, outcome: husk_core::io::Outcome) {
-        let Some(place) = self.by_uid.get(&uid(pod)).copied() else { return };
-        let live = self.pods[place].containers.iter().find(|c| c.name == container).and_then(|c| c.live.as_ref());
+        let Some(index) = self.by_uid.get(&uid(pod)).copied() else { return };
+        let live = self.pods[index].containers.iter().find(|c| c.name == container).and_then(|c| c.live.as_ref());
         let Some(attempt) = live.filter(|live| live.since.is_some()).map(|live| live.attempt) else { return };
         self.end(now, &InstanceRef { pod: uid(pod), container: container.into(), attempt }, outcome);
     }
 
-    fn update(&mut self, id: &str, change: &Change) -> Told {
+    fn update(&mut self, id: &str, change: &Change) -> Effect {
         let scenario = self.scenario;
-        let Some(Pod { subject, containers, gone: false, .. }) = self.pod(&uid(id)) else { return Told::Nothing };
+        let Some(Pod { subject, containers, gone: false, .. }) = self.pod(&uid(id)) else { return Effect::Nothing };
         let before = subject.spec.clone();
         match change {
             Change::Image { container, image } => {
@@ -188,10 +188,10 @@ impl World<'_> {
             }
         }
         if subject.spec == before {
-            return Told::Nothing;
+            return Effect::Nothing;
         }
         subject.meta.generation += 1;
-        Told::Input(Input::Applied { meta: subject.meta.clone(), spec: Box::new(subject.spec.clone()) })
+        Effect::Input(Input::Applied { meta: subject.meta.clone(), spec: Box::new(subject.spec.clone()) })
     }
 }
 

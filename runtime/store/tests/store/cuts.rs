@@ -13,7 +13,7 @@ use crate::support::{Fault, Machine, secs};
 
 /// An operation on the store or a fault.
 #[derive(Clone, Debug)]
-enum Act {
+enum Op {
     Put(u8, u16),
     Delete(u8),
     Record(u8, u16),
@@ -32,29 +32,29 @@ enum Act {
     Close,
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Op> {
     let name = 0..12_u8;
     let size = prop_oneof![4 => 0..300_u16, 1 => 0..20_000_u16];
     prop_oneof![
-        6 => (name.clone(), size.clone()).prop_map(|(name, size)| Act::Put(name, size)),
-        2 => name.clone().prop_map(Act::Delete),
-        3 => (name.clone(), size.clone()).prop_map(|(name, size)| Act::Record(name, size)),
-        3 => (name.clone(), size).prop_map(|(name, size)| Act::Persist(name, size)),
-        1 => name.clone().prop_map(Act::Forget),
-        1 => (name.clone(), any::<Option<u8>>()).prop_map(|(name, value)| Act::Fact(name, value)),
-        6 => Just(Act::Commit),
-        2 => Just(Act::Flush),
-        1 => name.prop_map(Act::Status),
-        1 => prop_oneof![Just(Fault::Full), Just(Fault::Sync), Just(Fault::ReadOnly)].prop_map(Act::Fail),
-        2 => Just(Act::Mend),
-        4 => (prop_oneof![0..20_u64, 0..120_u64], any::<u64>()).prop_map(|(after, seed)| Act::Cut(after, seed)),
-        1 => Just(Act::Close),
+        6 => (name.clone(), size.clone()).prop_map(|(name, size)| Op::Put(name, size)),
+        2 => name.clone().prop_map(Op::Delete),
+        3 => (name.clone(), size.clone()).prop_map(|(name, size)| Op::Record(name, size)),
+        3 => (name.clone(), size).prop_map(|(name, size)| Op::Persist(name, size)),
+        1 => name.clone().prop_map(Op::Forget),
+        1 => (name.clone(), any::<Option<u8>>()).prop_map(|(name, value)| Op::Fact(name, value)),
+        6 => Just(Op::Commit),
+        2 => Just(Op::Flush),
+        1 => name.prop_map(Op::Status),
+        1 => prop_oneof![Just(Fault::Full), Just(Fault::Sync), Just(Fault::ReadOnly)].prop_map(Op::Fail),
+        2 => Just(Op::Mend),
+        4 => (prop_oneof![0..20_u64, 0..120_u64], any::<u64>()).prop_map(|(after, seed)| Op::Cut(after, seed)),
+        1 => Just(Op::Close),
     ]
 }
 
 /// Model of the store's contents.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct World {
+struct Model {
     objects: BTreeMap<ObjectKey, Bytes>,
     records: BTreeMap<String, Bytes>,
     facts: BTreeMap<String, Bytes>,
@@ -71,13 +71,13 @@ impl std::fmt::Debug for Bytes {
 }
 
 /// A store together with its model.
-struct Life {
+struct Harness {
     machine: Machine,
     opened: Option<Opened>,
     /// Expected in-memory contents, which are also on disk after the next write.
-    memory: World,
+    memory: Model,
     /// The possible contents of the disk.
-    disk: Vec<World>,
+    disk: Vec<Model>,
     /// The batch to commit, and the equivalent edits of the model.
     batch: Batch,
     edits: Vec<Edit>,
@@ -112,7 +112,7 @@ fn set<K: Ord>(map: &mut BTreeMap<K, Bytes>, key: K, value: Option<Vec<u8>>) {
     };
 }
 
-impl World {
+impl Model {
     fn edit(&mut self, edit: Edit) {
         match edit {
             Edit::Object(key, value) => set(&mut self.objects, key, value),
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    fn of(opened: &Opened) -> Self {
+    fn from_opened(opened: &Opened) -> Self {
         let records = opened.unreadable.iter();
         let records = records.map(|record| (record.uid.clone(), Bytes(record.bytes.clone()))).collect();
         let facts = opened.store.facts("f").into_iter();
@@ -136,13 +136,13 @@ impl World {
     }
 }
 
-impl Life {
+impl Harness {
     fn new() -> Self {
-        let mut life = Self {
+        let mut harness = Self {
             machine: Machine::default(),
             opened: None,
-            memory: World::default(),
-            disk: vec![World::default()],
+            memory: Model::default(),
+            disk: vec![Model::default()],
             batch: Batch::new(),
             edits: Vec::new(),
             version: 0,
@@ -151,8 +151,8 @@ impl Life {
             serial: 0,
             seed: 0,
         };
-        life.open();
-        life
+        harness.open();
+        harness
     }
 
     fn store(&self) -> &Store {
@@ -180,8 +180,8 @@ impl Life {
     }
 
     /// Returns the contents of a store, and asserts that they are among the possible ones.
-    fn there(&self, opened: &Opened) -> World {
-        let there = World::of(opened);
+    fn there(&self, opened: &Opened) -> Model {
+        let there = Model::from_opened(opened);
         assert!(self.disk.contains(&there), "{there:?}\nis none of\n{:?}", self.disk);
         there
     }
@@ -201,7 +201,7 @@ impl Life {
     }
 
     /// Updates the model after an attempted transaction with the persisted records and these edits.
-    fn tried(&mut self, edits: Vec<Edit>, succeeded: bool) {
+    fn record_attempt(&mut self, edits: Vec<Edit>, succeeded: bool) {
         let mut after = self.memory.clone();
         edits.into_iter().for_each(|edit| after.edit(edit));
         if succeeded {
@@ -214,63 +214,63 @@ impl Life {
         self.disk.dedup();
     }
 
-    fn act(&mut self, act: Act) {
+    fn act(&mut self, act: Op) {
         match act {
-            Act::Put(name, size) => {
+            Op::Put(name, size) => {
                 let body = self.bytes(size);
                 self.gather(Edit::Object(key(name), Some(body.clone())), |b| b.put(key(name), "u", body, Expect::Any));
             }
-            Act::Delete(name) => self.gather(Edit::Object(key(name), None), |b| b.delete(key(name), Expect::Any)),
-            Act::Record(name, size) => {
+            Op::Delete(name) => self.gather(Edit::Object(key(name), None), |b| b.delete(key(name), Expect::Any)),
+            Op::Record(name, size) => {
                 let (uid, bytes) = (format!("uid-{name}"), self.bytes(size));
                 self.gather(Edit::Record(uid.clone(), Some(bytes.clone())), |b| b.record(&uid, bytes));
             }
-            Act::Persist(name, size) => {
+            Op::Persist(name, size) => {
                 let (uid, bytes) = (format!("uid-{name}"), self.bytes(size));
                 self.store().persist(self.now, &uid, bytes.clone(), Urgency::Soon);
                 self.memory.edit(Edit::Record(uid, Some(bytes)));
             }
-            Act::Forget(name) => {
+            Op::Forget(name) => {
                 let uid = format!("uid-{name}");
                 self.store().forget(self.now, &uid);
                 self.memory.edit(Edit::Record(uid, None));
             }
-            Act::Fact(name, value) => {
+            Op::Fact(name, value) => {
                 let (name, value) = (format!("f{name}"), value.map(|value| vec![value]));
                 self.gather(Edit::Fact(name.clone(), value.clone()), |b| match value {
                     Some(value) => b.fact(&name, value),
                     None => b.drop_fact(&name),
                 });
             }
-            Act::Commit => {
+            Op::Commit => {
                 let (batch, edits) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.edits));
                 let before = self.store().written().transactions;
                 let result = self.store().commit(self.now, batch);
                 // A batch that changes nothing writes nothing, not even the pending records.
                 if result.is_err() || self.store().written().transactions > before {
-                    self.tried(edits, result.is_ok());
+                    self.record_attempt(edits, result.is_ok());
                 }
             }
-            Act::Flush => {
+            Op::Flush => {
                 let result = self.store().flush(self.now);
-                self.tried(Vec::new(), result.is_ok());
+                self.record_attempt(Vec::new(), result.is_ok());
             }
-            Act::Status(name) => {
+            Op::Status(name) => {
                 let _ = self.store().post(Batch::new().status(key(name), vec![name], Expect::Any));
             }
-            Act::Fail(fault) => self.machine.fail(fault),
-            Act::Mend => self.machine.fail(None),
-            Act::Cut(after, seed) => return self.cut_in(after, seed),
-            Act::Close => {
+            Op::Fail(fault) => self.machine.fail(fault),
+            Op::Mend => self.machine.fail(None),
+            Op::Cut(after, seed) => return self.cut_in(after, seed),
+            Op::Close => {
                 let opened = self.opened.take().expect("it is open");
                 let closed = opened.store.close(self.now).is_ok();
-                self.tried(Vec::new(), closed);
+                self.record_attempt(Vec::new(), closed);
                 self.machine.boot(0);
                 self.boots += 1;
                 self.open();
             }
         }
-        let same = World::objects_of(self.store());
+        let same = Model::objects_of(self.store());
         assert_eq!(same, self.memory.objects, "the in-memory state is unaffected");
         self.version = self.version.max(self.store().version());
         if self.machine.is_off() {
@@ -299,9 +299,9 @@ impl Life {
             seed = seed / 3 + 1;
             self.machine.cut_after(seed % 40);
             if let Ok(opened) = self.try_open() {
-                let there = self.there(&opened);
+                let contents = self.there(&opened);
                 self.version = self.version.max(opened.store.version());
-                self.disk = vec![there];
+                self.disk = vec![contents];
             }
         }
     }
@@ -315,9 +315,9 @@ fn power_cuts_lose_no_acknowledged_write() {
     let config = Config { cases: 500, max_shrink_iters: 2000, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]));
     let result = runner.run(&vec(act(), 1..80), |acts| {
-        let mut life = Life::new();
-        acts.into_iter().for_each(|act| life.act(act));
-        life.reboot(7);
+        let mut harness = Harness::new();
+        acts.into_iter().for_each(|act| harness.act(act));
+        harness.reboot(7);
         Ok(())
     });
     result.unwrap_or_else(|error| panic!("{error}"));

@@ -89,7 +89,7 @@ fn foreign_or_newer_database_is_quarantined() {
 
     let meta = redb::TableDefinition::<&str, &[u8]>::new("husk.meta");
     std::fs::write(&path, &bytes).expect("written");
-    for (version, says) in [
+    for (version, expected) in [
         (&[2][..], "it has format version 2, this agent supports 1: it is from a newer agent"),
         (&[1, 2][..], "it has no format version"),
     ] {
@@ -98,7 +98,7 @@ fn foreign_or_newer_database_is_quarantined() {
         transaction.open_table(meta).expect("opened").insert("store.format", version).expect("inserted");
         transaction.commit().expect("committed");
         drop(database);
-        assert_eq!(set_aside(std::fs::read(&path).expect("read")), says);
+        assert_eq!(set_aside(std::fs::read(&path).expect("read")), expected);
     }
 }
 

@@ -5,7 +5,7 @@ use husk_store::{Batch, CommitError, Expect, OpenError, Options, Store, Urgency}
 
 use crate::support::{Fault, Machine, PODS, body, boot, open, options, pod, put};
 
-fn refused(result: Result<husk_store::Committed, CommitError>) -> husk_store::DiskError {
+fn disk_error(result: Result<husk_store::Committed, CommitError>) -> husk_store::DiskError {
     match result {
         Err(CommitError::Disk(error)) => error,
         other => panic!("{other:?}"),
@@ -14,7 +14,7 @@ fn refused(result: Result<husk_store::Committed, CommitError>) -> husk_store::Di
 
 #[test]
 fn failed_commit_changes_nothing_and_can_be_retried() {
-    for (fault, says) in [
+    for (fault, expected) in [
         (Fault::Full, "free space on this disk"),
         (Fault::ReadOnly, "mount it writable"),
         (Fault::Sync, "check the disk"),
@@ -30,8 +30,8 @@ fn failed_commit_changes_nothing_and_can_be_retried() {
             if fault == Fault::Read {
                 break;
             }
-            let error = refused(store.commit(Instant::ZERO, second())).to_string();
-            assert!(error.contains("store: can't write the agent's state") && error.contains(says), "{error}");
+            let error = disk_error(store.commit(Instant::ZERO, second())).to_string();
+            assert!(error.contains("store: can't write the agent's state") && error.contains(expected), "{error}");
             assert_eq!((body(&store, "web").as_deref(), store.version()), (Some("1"), version));
             assert_eq!(store.list(PODS).objects.len(), 1);
         }
@@ -53,7 +53,7 @@ fn essential_batch_succeeds_on_a_full_disk_and_is_written_later() {
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent)).expect("created");
     let deletion = || Batch::new().delete(pod("web"), Expect::Present).essential();
     machine.fail(Fault::ReadOnly);
-    let _ = refused(store.commit(Instant::ZERO, deletion()));
+    let _ = disk_error(store.commit(Instant::ZERO, deletion()));
     machine.fail(Fault::Full);
     store.commit(Instant::ZERO, deletion()).expect("deleted");
     assert_eq!(body(&store, "web"), None);
@@ -75,7 +75,7 @@ fn page_cache_is_not_trusted_after_failed_sync() {
             store.commit(Instant::ZERO, put(&format!("web-{i}"), &"x".repeat(700), Expect::Absent)).expect("created");
         }
         machine.fail(Fault::Sync);
-        let _ = refused(store.commit(Instant::ZERO, put("lost", "1", Expect::Absent)));
+        let _ = disk_error(store.commit(Instant::ZERO, put("lost", "1", Expect::Absent)));
         machine.fail(None);
         store.commit(Instant::ZERO, put("late", "1", Expect::Absent)).expect("committed");
         machine.boot(seed);
@@ -96,7 +96,7 @@ fn store_opens_on_full_disk_and_writes_later() {
     let (store, now) = (opened.store, opened.now);
     assert!(opened.degraded.is_some_and(|error| error.is_full()));
     assert_eq!((body(&store, "web").as_deref(), opened.unreadable.len()), (Some("1"), 1));
-    let _ = refused(store.commit(now, put("web", "2", Expect::Present)));
+    let _ = disk_error(store.commit(now, put("web", "2", Expect::Present)));
     store.persist(now, "u", vec![0, 1], Urgency::Soon);
     let due = store.next_wake().expect("it is tried again");
     assert!(due > now);
@@ -124,7 +124,7 @@ fn rebuild_after_failure_is_one_transaction() {
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent).record("u", vec![0])).expect("created");
     machine.fail(Fault::Sync);
-    let _ = refused(store.commit(Instant::ZERO, put("web", "2", Expect::Present)));
+    let _ = disk_error(store.commit(Instant::ZERO, put("web", "2", Expect::Present)));
     machine.fail(None);
     let before = store.written().transactions;
     let batch = Batch::new().delete(pod("web"), Expect::Present).put(pod("new"), "n", b"1".to_vec(), Expect::Absent);
@@ -142,7 +142,7 @@ fn versions_issued_on_full_disk_are_never_reused() {
     let store = open(&machine).store;
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent)).expect("created");
     drop(store);
-    let mut given = std::collections::BTreeSet::new();
+    let mut issued = std::collections::BTreeSet::new();
     let mut start = |id: &str, uptime: u64, fault: Option<Fault>| {
         machine.fail(fault);
         let opened = Store::open_on(machine.medium(), Options::new(boot(id, uptime))).expect("it opens");
@@ -150,7 +150,7 @@ fn versions_issued_on_full_disk_are_never_reused() {
         for i in 0..100 {
             let status = format!("{id} {uptime} {i}").into_bytes();
             opened.store.post(Batch::new().status(pod("web"), status, Expect::Present)).expect("posted");
-            assert!(given.insert(opened.store.version()), "{id} {uptime}: {} twice", opened.store.version());
+            assert!(issued.insert(opened.store.version()), "{id} {uptime}: {} twice", opened.store.version());
         }
         opened.store
     };
@@ -169,7 +169,7 @@ fn versions_issued_on_full_disk_are_never_reused() {
 
 #[test]
 fn unwritable_disk_is_reported_on_open() {
-    for (fault, says) in
+    for (fault, expected) in
         [(Fault::ReadOnly, "mount it writable or use another --data-dir"), (Fault::Sync, "check the disk")]
     {
         for before in [false, true] {
@@ -179,7 +179,7 @@ fn unwritable_disk_is_reported_on_open() {
             }
             machine.fail(fault);
             let error = Store::open_on(machine.medium(), options()).expect_err("refused");
-            assert!(matches!(error, OpenError::Io { .. }) && error.to_string().contains(says), "{error}");
+            assert!(matches!(error, OpenError::Io { .. }) && error.to_string().contains(expected), "{error}");
             machine.fail(None);
             open(&machine);
         }

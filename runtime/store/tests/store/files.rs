@@ -70,13 +70,13 @@ fn newest_three_quarantined_files_are_kept() {
 fn unusable_directory_error_has_path_and_remedy() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("file"), "").expect("written");
-    for (path, says) in [
+    for (path, expected) in [
         (dir.path().join("nowhere/state.redb"), "create the directory or use another --data-dir"),
         (dir.path().join("file/state.redb"), "use another --data-dir"),
         ("/proc/state.redb".into(), "use another --data-dir"),
     ] {
         let error = Store::open(&path, options()).expect_err("refused").to_string();
-        assert!(error.contains(&path.display().to_string()) && error.contains(says), "{error}");
+        assert!(error.contains(&path.display().to_string()) && error.contains(expected), "{error}");
     }
 }
 
@@ -123,12 +123,12 @@ fn killed_agents_lose_nothing() {
             .expect("started");
         let mut lines = BufReader::new(victim.stdout.take().expect("a pipe")).lines();
         // Kill the child after a random number of acknowledgements, sometimes while it is still opening.
-        let mut said: Vec<_> = lines.by_ref().take(random.below(12)).map_while(Result::ok).collect();
+        let mut output: Vec<_> = lines.by_ref().take(random.below(12)).map_while(Result::ok).collect();
         std::thread::sleep(Duration::from_micros(random.below(8000) as u64));
         victim.kill().expect("killed");
         victim.wait().expect("gone");
-        said.extend(lines.map_while(Result::ok));
-        let acknowledged = said.iter().filter_map(|line| line.strip_prefix("acknowledged ")?.parse().ok());
+        output.extend(lines.map_while(Result::ok));
+        let acknowledged = output.iter().filter_map(|line| line.strip_prefix("acknowledged ")?.parse().ok());
         let acknowledged: u64 = acknowledged.max().unwrap_or(last);
 
         let opened = Store::open(&path, options()).expect("open");

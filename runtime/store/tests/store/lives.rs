@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use husk_store::{Options, Store};
 
-use crate::support::device::{Clients, Device, PowerCut};
+use crate::support::node::{Clients, SimulatedNode, PowerCut};
 use crate::support::sim::Random;
 use crate::support::{Machine, boot, options, secs};
 
 /// A series of boots, each from the state that the last power cut left.
-struct Life {
+struct Simulation {
     machine: Machine,
     random: Random,
     clients: Clients,
@@ -18,7 +18,7 @@ struct Life {
     uptime: Duration,
 }
 
-impl Life {
+impl Simulation {
     fn new(seed: u64) -> Self {
         Self {
             machine: Machine::default(),
@@ -35,19 +35,19 @@ impl Life {
         if self.random.below(4) == 0 {
             self.machine.cut_after(self.random.below(40) as u64);
         }
-        let mut lived = Duration::ZERO;
-        let went = self.run(calm, &mut lived);
-        assert!(went.is_err() && self.machine.is_off());
+        let mut elapsed = Duration::ZERO;
+        let result = self.run(calm, &mut elapsed);
+        assert!(result.is_err() && self.machine.is_off());
         self.machine.boot(self.random.next());
         // Unsynced data may be lost even after a mere agent restart, which is stricter than reality.
         if self.random.below(3) == 0 {
-            self.uptime += lived;
+            self.uptime += elapsed;
         } else {
             (self.boots, self.uptime) = (self.boots + 1, secs(3));
         }
     }
 
-    fn run(&mut self, calm: Duration, lived: &mut Duration) -> Result<(), PowerCut> {
+    fn run(&mut self, calm: Duration, elapsed: &mut Duration) -> Result<(), PowerCut> {
         let boot = boot(&format!("boot-{}", self.boots), self.uptime.as_secs());
         let opened = match Store::open_on(self.machine.medium(), Options { boot, ..options() }) {
             Ok(opened) => opened,
@@ -55,13 +55,13 @@ impl Life {
             Err(error) => panic!("the store always opens: {error}"),
         };
         let began = opened.now;
-        let mut device = Device::begin(opened, self.random.next(), &mut self.clients)?;
+        let mut device = SimulatedNode::begin(opened, self.random.next(), &mut self.clients)?;
         let mut is_cut = false;
         loop {
-            let result = device.ask().and_then(|()| device.run_for(secs(self.random.below(40) as u64)));
-            *lived = device.now.saturating_since(began);
+            let result = device.random_request().and_then(|()| device.run_for(secs(self.random.below(40) as u64)));
+            *elapsed = device.now.saturating_since(began);
             result?;
-            if *lived >= calm && !is_cut {
+            if *elapsed >= calm && !is_cut {
                 is_cut = true;
                 self.machine.cut_after(self.random.below(60) as u64);
             }
@@ -69,10 +69,10 @@ impl Life {
     }
 
     /// Runs without further power cuts, and asserts that all deleted pods terminate.
-    fn ends_well(mut self) {
+    fn finish(mut self) {
         let boot = boot("the last boot", 3);
         let opened = Store::open_on(self.machine.medium(), Options { boot, ..options() }).expect("it opens");
-        let mut device = Device::begin(opened, self.random.next(), &mut self.clients).expect("there is power");
+        let mut device = SimulatedNode::begin(opened, self.random.next(), &mut self.clients).expect("there is power");
         device.run_for(secs(600)).expect("there is power");
         let stuck: Vec<_> = self.clients.objects.values().filter(|object| object.leaving.is_some()).collect();
         assert!(stuck.is_empty(), "deleted and still there: {stuck:?}");
@@ -92,20 +92,20 @@ fn lives() -> u64 {
 #[test]
 fn power_cuts_never_revert_observed_state() {
     for seed in 0..lives() {
-        let mut life = Life::new(seed);
+        let mut simulation = Simulation::new(seed);
         for _ in 0..20 {
-            life.until_a_cut(secs(seed % 7 * 20));
+            simulation.until_a_cut(secs(seed % 7 * 20));
         }
-        life.ends_well();
+        simulation.finish();
     }
 }
 
 // spec: NODE-04
 #[test]
 fn state_survives_a_day_of_half_hourly_cuts() {
-    let mut life = Life::new(999);
+    let mut simulation = Simulation::new(999);
     for _ in 0..48 {
-        life.until_a_cut(secs(1800));
+        simulation.until_a_cut(secs(1800));
     }
-    life.ends_well();
+    simulation.finish();
 }

@@ -180,11 +180,11 @@ fn zero_limit_does_not_advance_the_watch() {
     let machine = Machine::default();
     let store = open(&machine).store;
     let start = store.version();
-    let asked = |limit| store.changes(PODS, start, limit).map(|changes| (changes.version, changes.changes.len()));
-    assert_eq!(asked(0), Ok((start, 0)));
+    let poll = |limit| store.changes(PODS, start, limit).map(|changes| (changes.version, changes.changes.len()));
+    assert_eq!(poll(0), Ok((start, 0)));
     store.commit(Instant::ZERO, put("web", "1", Expect::Absent)).expect("created");
     store.commit(Instant::ZERO, put("web", "2", Expect::Present)).expect("changed");
-    assert_eq!([asked(0), asked(1), asked(2)], [Ok((start, 0)), Ok((start + 1, 1)), Ok((start + 2, 2))]);
+    assert_eq!([poll(0), poll(1), poll(2)], [Ok((start, 0)), Ok((start + 1, 1)), Ok((start + 2, 2))]);
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn invalid_writes_are_rejected_with_a_reason() {
     let key = |name: &str| Batch::new().put(ObjectKey::new("pods", "a", name), "u", vec![], Expect::Any);
     let large = Batch::new().put(pod("web"), "u", vec![0; (3 << 20) + 1], Expect::Any);
     let own = Batch::new().fact("store.boot", vec![]);
-    for (batch, says) in [
+    for (batch, expected) in [
         (key("a\0b"), "no NUL"),
         (key(""), "1 to 512 bytes"),
         (key(&"x".repeat(513)), "1 to 512 bytes"),
@@ -284,7 +284,7 @@ fn invalid_writes_are_rejected_with_a_reason() {
         (own, "store.boot: metadata names that begin with `store.`"),
     ] {
         let error = store.commit(Instant::ZERO, batch).expect_err("refused").to_string();
-        assert!(error.contains(says), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_core::Instant;
 use husk_core::io::{PodUid, Urgency};
 use husk_core::record::{Interruption, PodRecord};
-use husk_sim::Broken;
+use husk_sim::Violation;
 use husk_sim::counts::Counts;
 use husk_sim::play::{End, Records, play_with};
 use husk_sim::random::case;
@@ -38,18 +38,18 @@ impl Disk {
             expected: BTreeMap::new(),
             reopened: 0,
         };
-        let seen = disk.open(Instant::ZERO);
-        assert_eq!((seen.interruption, seen.now), (None, Instant::ZERO));
+        let restored = disk.open(Instant::ZERO);
+        assert_eq!((restored.interruption, restored.now), (None, Instant::ZERO));
         disk
     }
 
-    fn open(&mut self, now: Instant) -> Seen {
+    fn open(&mut self, now: Instant) -> Restored {
         let boot = Boot { id: format!("boot-{}", self.boots), uptime: now.saturating_since(self.booted) };
         let opened = Store::open_on(self.machine.medium(), Options { boot, ..options() }).expect("it opens");
         let Opened { store, now, interruption, records, unreadable, set_aside, .. } = opened;
         assert_eq!((set_aside, unreadable.as_slice()), (None, &[][..]));
         self.store = Some(store);
-        Seen { now, interruption, records }
+        Restored { now, interruption, records }
     }
 
     /// Returns the store after writing the records that are due.
@@ -60,7 +60,7 @@ impl Disk {
     }
 }
 
-struct Seen {
+struct Restored {
     now: Instant,
     interruption: Option<Interruption>,
     records: Vec<PodRecord>,
@@ -77,7 +77,7 @@ impl Records for &mut Disk {
         self.expected.remove(pod);
     }
 
-    fn reopen(&mut self, now: Instant, after: Interruption) -> Result<Vec<PodRecord>, Broken> {
+    fn reopen(&mut self, now: Instant, after: Interruption) -> Result<Vec<PodRecord>, Violation> {
         let store = self.store.take().expect("open");
         if after == Interruption::AgentRestart {
             store.close(now).expect("no disk error");
@@ -90,18 +90,18 @@ impl Records for &mut Disk {
             self.booted = now;
         }
         self.reopened += 1;
-        let seen = self.open(now);
-        assert_eq!(seen.interruption, Some(after));
+        let restored = self.open(now);
+        assert_eq!(restored.interruption, Some(after));
         // Time continues exactly across an agent restart, and from the last written time after a reboot.
-        let last = seen.records.iter().map(PodRecord::saved_at).max().unwrap_or_default();
+        let last = restored.records.iter().map(PodRecord::saved_at).max().unwrap_or_default();
         match after {
-            Interruption::AgentRestart => assert_eq!(seen.now, now),
-            _ => self.booted = seen.now.max(last),
+            Interruption::AgentRestart => assert_eq!(restored.now, now),
+            _ => self.booted = restored.now.max(last),
         }
-        assert!(seen.now >= last, "{:?} before {last:?}", seen.now);
-        let found: BTreeMap<_, _> = seen.records.iter().map(|r| (r.uid().clone(), r.to_bytes())).collect();
+        assert!(restored.now >= last, "{:?} before {last:?}", restored.now);
+        let found: BTreeMap<_, _> = restored.records.iter().map(|r| (r.uid().clone(), r.to_bytes())).collect();
         assert!(found == self.expected, "the restored records differ from the persisted ones");
-        Ok(seen.records)
+        Ok(restored.records)
     }
 }
 

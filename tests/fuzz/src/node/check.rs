@@ -13,7 +13,7 @@ use super::world::World;
 
 /// State of one pod, tracked from the core's actions alone.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct TrackedPod {
     pub(super) spec: PodSpec,
     pub(super) labels: Labels,
     pub(super) generation: i64,
@@ -25,7 +25,7 @@ pub(super) struct Seen {
     status: PodStatus,
 }
 
-impl Seen {
+impl TrackedPod {
     pub(super) fn is_alive(&self, at: &InstanceRef) -> bool {
         self.alive.get(&*at.container).is_some_and(|(attempt, _)| *attempt == at.attempt)
     }
@@ -44,12 +44,12 @@ impl Seen {
         running.map(instance).collect()
     }
 
-    pub(super) fn start_answered(&mut self, at: &InstanceRef, well: bool) {
+    pub(super) fn start_completed(&mut self, at: &InstanceRef, succeeded: bool) {
         if !self.is_alive(at) {
             return;
         }
         let name = at.container.to_string();
-        if well {
+        if succeeded {
             if name.starts_with('i') && self.spec.container(&name).is_some_and(|(_, container)| container.is_sidecar())
             {
                 self.prepared.insert(name.clone());
@@ -72,12 +72,12 @@ impl Seen {
         ran
     }
 
-    pub(super) fn interrupted(&mut self, after: Interruption, on_record: bool) {
+    pub(super) fn interrupted(&mut self, after: Interruption, persisted: bool) {
         self.alive.clear();
         if after == Interruption::Reboot {
             self.prepared.clear();
         }
-        if on_record {
+        if persisted {
             // A restored pod emits `Gone` again.
             self.gone = false;
         }
@@ -85,25 +85,25 @@ impl Seen {
 }
 
 impl World {
-    pub(super) fn check(&mut self, order: &Action, now: Instant, wild: bool) {
-        match order {
+    pub(super) fn check(&mut self, action: &Action, now: Instant, unvalidated: bool) {
+        match action {
             Action::Start { instance } => {
-                let Some(seen) = self.pods.get_mut(&instance.pod) else { panic!("{order:?} for an unknown pod") };
+                let Some(tracked) = self.pods.get_mut(&instance.pod) else { panic!("{action:?} for an unknown pod") };
                 let name = instance.container.to_string();
-                assert!(!seen.gone, "{name} started after its pod was removed");
-                let before = seen.alive.insert(name.clone(), (instance.attempt, false));
+                assert!(!tracked.gone, "{name} started after its pod was removed");
+                let before = tracked.alive.insert(name.clone(), (instance.attempt, false));
                 assert_eq!(before, None, "a second instance of {name}");
-                if name.starts_with('a') && !wild {
-                    let missing = seen.spec.init_containers.iter().find(|init| !seen.prepared.contains(&init.name));
+                if name.starts_with('a') && !unvalidated {
+                    let missing = tracked.spec.init_containers.iter().find(|init| !tracked.prepared.contains(&init.name));
                     assert!(missing.is_none(), "{name} started before {missing:?} completed");
                 }
             }
             Action::StatusChanged { pod } => {
                 let Some(status) = self.node.status(pod).cloned() else { return };
-                let Some(seen) = self.pods.get_mut(pod) else { panic!("{order:?} for an unknown pod") };
-                check_status(seen, &status, wild);
+                let Some(tracked) = self.pods.get_mut(pod) else { panic!("{action:?} for an unknown pod") };
+                check_status(tracked, &status, unvalidated);
                 assert!(status.start_time.is_none_or(|at| at <= now), "start time is in the future");
-                seen.status = status;
+                tracked.status = status;
             }
             Action::Persist { pod, .. } => {
                 let Some(record) = self.node.record(pod) else { panic!("no record to persist for {pod}") };
@@ -113,20 +113,20 @@ impl World {
                 self.stored.remove(pod);
             }
             Action::Gone { pod } => {
-                let Some(seen) = self.pods.get_mut(pod) else { panic!("{order:?} for an unknown pod") };
-                assert!(!seen.gone, "`Gone` emitted twice");
-                seen.gone = true;
+                let Some(tracked) = self.pods.get_mut(pod) else { panic!("{action:?} for an unknown pod") };
+                assert!(!tracked.gone, "`Gone` emitted twice");
+                tracked.gone = true;
             }
             _ => {}
         }
     }
 
     /// Checks that all pods were removed in time after their deletion, and that nothing leaked.
-    pub(super) fn check_the_end(&self, in_time: bool, now: Instant) {
-        let left: Vec<_> = self.pods.iter().filter(|(_, seen)| !seen.gone).collect();
+    pub(super) fn check_final_state(&self, in_time: bool, now: Instant) {
+        let left: Vec<_> = self.pods.iter().filter(|(_, tracked)| !tracked.gone).collect();
         assert!(left.is_empty(), "pods not removed: {left:?}");
         assert_eq!(self.node.pods().count(), 0);
-        let alive: Vec<_> = self.pods.values().flat_map(|seen| seen.alive.keys()).collect();
+        let alive: Vec<_> = self.pods.values().flat_map(|tracked| tracked.alive.keys()).collect();
         assert!(alive.is_empty(), "instances still alive: {alive:?}");
         assert!(self.stored.is_empty(), "records not deleted: {:?}", self.stored.keys());
         assert!(self.node.used().is_empty(), "{:?} was not released", self.node.used());
@@ -134,21 +134,21 @@ impl World {
     }
 }
 
-fn check_status(seen: &Seen, status: &PodStatus, wild: bool) {
-    let old = &seen.status;
+fn check_status(tracked: &TrackedPod, status: &PodStatus, unvalidated: bool) {
+    let old = &tracked.status;
     if old.phase.is_terminal() {
         assert_eq!(old.phase, status.phase, "pod left a terminal phase");
     }
-    if status.phase.is_terminal() && !wild {
-        let running: Vec<_> = seen.alive.iter().filter(|(_, (_, runs))| *runs).collect();
+    if status.phase.is_terminal() && !unvalidated {
+        let running: Vec<_> = tracked.alive.iter().filter(|(_, (_, runs))| *runs).collect();
         assert!(running.is_empty(), "{:?} was reported while {running:?} were running", status.phase);
     }
-    for is in containers(status) {
-        if is.ready && is.name.starts_with('a') {
-            assert!(matches!(is.state, ContainerState::Running { .. }), "ready and not running: {is:?}");
+    for current in containers(status) {
+        if current.ready && current.name.starts_with('a') {
+            assert!(matches!(current.state, ContainerState::Running { .. }), "ready and not running: {current:?}");
         }
-        let Some(was) = containers(old).find(|was| was.name == is.name) else { continue };
-        assert!(wild || was.restart_count <= is.restart_count, "restart count decreased: {was:?} {is:?}");
+        let Some(previous) = containers(old).find(|previous| previous.name == current.name) else { continue };
+        assert!(unvalidated || previous.restart_count <= current.restart_count, "restart count decreased: {previous:?} {current:?}");
     }
 }
 

@@ -13,50 +13,50 @@ use husk_core::quantity::Quantity;
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::scheduling::Taint;
 use husk_core::spec::{PodMeta, PodSpec, ResourceList};
-use husk_core::status::{Condition, ConditionStatus, Word};
+use husk_core::status::{Condition, ConditionStatus, CowStr};
 use husk_core::time::Instant;
 
-use super::check::Seen;
-use crate::answer::answer;
+use super::check::TrackedPod;
+use crate::answer::respond;
 use crate::life::{NodeShape, Operation};
-use crate::shape::MOST_GRACE_SECONDS;
+use crate::shape::MAX_GRACE_SECONDS;
 
 const PODS: u8 = 4;
 /// Number of actions at one instant above which the node is assumed to loop forever.
-const MOST_ORDERS: usize = 20_000;
+const MAX_ACTIONS: usize = 20_000;
 /// Maximum number of wake-ups while waiting for all pods to be removed.
-const MOST_WAKES: usize = 5_000;
+const MAX_WAKES: usize = 5_000;
 
 pub(super) struct World {
     pub(super) node: Node,
     /// A second node, restored from the first one's records, that must behave identically.
-    heir: Option<Node>,
+    restored: Option<Node>,
     config: NodeConfig,
-    wild: bool,
+    unvalidated: bool,
     now: Instant,
     /// Node-level inputs so far, replayed to restored nodes.
-    about_node: Vec<Input>,
-    shuts_down: bool,
-    open: Vec<Action>,
-    pub(super) pods: BTreeMap<PodUid, Seen>,
+    node_inputs: Vec<Input>,
+    shutting_down: bool,
+    pending: Vec<Action>,
+    pub(super) pods: BTreeMap<PodUid, TrackedPod>,
     /// Pod records as of their last `Persist` action.
     pub(super) stored: BTreeMap<PodUid, Vec<u8>>,
     names: [u32; PODS as usize],
 }
 
 impl World {
-    pub(super) fn new(wild: bool, collects: bool) -> Self {
-        let terminated_pod_gc_threshold = if collects { 2 } else { 12_500 };
+    pub(super) fn new(unvalidated: bool, low_gc_threshold: bool) -> Self {
+        let terminated_pod_gc_threshold = if low_gc_threshold { 2 } else { 12_500 };
         let config = NodeConfig { terminated_pod_gc_threshold, ..NodeConfig::default() };
         Self {
             node: Node::new(config.clone()),
-            heir: None,
+            restored: None,
             config,
-            wild,
+            unvalidated,
             now: Instant::from_secs(1),
-            about_node: Vec::new(),
-            shuts_down: false,
-            open: Vec::new(),
+            node_inputs: Vec::new(),
+            shutting_down: false,
+            pending: Vec::new(),
             pods: BTreeMap::new(),
             stored: BTreeMap::new(),
             names: [0; PODS as usize],
@@ -65,35 +65,35 @@ impl World {
 
     pub(super) fn perform(&mut self, operation: Operation) {
         match operation {
-            Operation::Apply { pod, again, shape } => {
+            Operation::Apply { pod, recreate: again, shape } => {
                 let (pod, spec, labels) = (pod % PODS, shape.spec(), shape.labels());
                 let known = self.pods.get(&self.uid(pod));
-                if known.is_some_and(|seen| seen.gone || again) {
+                if known.is_some_and(|tracked| tracked.gone || again) {
                     self.names[usize::from(pod)] += 1;
-                } else if known.is_some() && !self.wild {
+                } else if known.is_some() && !self.unvalidated {
                     return;
                 }
                 self.apply(pod, labels, spec);
             }
             Operation::Update { pod, change } => {
                 let uid = self.uid(pod % PODS);
-                if let Some(seen) = self.pods.get(&uid).filter(|seen| !seen.gone) {
-                    let (mut spec, labels) = (seen.spec.clone(), seen.labels.clone());
-                    change.make(&mut spec);
+                if let Some(tracked) = self.pods.get(&uid).filter(|tracked| !tracked.gone) {
+                    let (mut spec, labels) = (tracked.spec.clone(), tracked.labels.clone());
+                    change.apply(&mut spec);
                     self.apply(pod % PODS, labels, spec);
                 }
             }
-            Operation::Answer { order, well } => {
-                if !self.open.is_empty() {
-                    let order = self.open.remove(usize::from(order) % self.open.len());
-                    self.answer(order, well);
+            Operation::Answer { action, succeeds } => {
+                if !self.pending.is_empty() {
+                    let action = self.pending.remove(usize::from(action) % self.pending.len());
+                    self.complete(action, succeeds);
                 }
             }
-            Operation::AnswerAll => self.answer_all(|_| true),
-            Operation::Stale { order, attempt } => {
-                if !self.open.is_empty() {
-                    let order = self.open[usize::from(order) % self.open.len()].clone();
-                    self.answer_stale(order, u32::from(attempt) + 1000);
+            Operation::AnswerAll => self.complete_all(|_| true),
+            Operation::Stale { action, attempt } => {
+                if !self.pending.is_empty() {
+                    let action = self.pending[usize::from(action) % self.pending.len()].clone();
+                    self.complete_stale(action, u32::from(attempt) + 1000);
                 }
             }
             Operation::Exit { instance, code } => self.exit_one(instance, Outcome::Code(code.into())),
@@ -106,7 +106,7 @@ impl World {
             }
             Operation::Jump { seconds } => self.advance(self.now + Duration::from_secs(seconds.into())),
             Operation::Delete { pod, grace } => self.delete(self.uid(pod % PODS), grace),
-            Operation::Evict { pod, why, grace } => {
+            Operation::Evict { pod, cause: why, grace } => {
                 let causes = [
                     Disruption::EvictionByEvictionApi,
                     Disruption::PreemptionByScheduler,
@@ -125,7 +125,7 @@ impl World {
                 let condition = Condition {
                     kind: if gate { "example.com/gate".into() } else { "example.com/other".into() },
                     status: if holds { ConditionStatus::True } else { ConditionStatus::False },
-                    reason: Word::Borrowed("Drawn"),
+                    reason: CowStr::Borrowed("Drawn"),
                     message: String::new(),
                     last_transition_time: None,
                     observed_generation: 0,
@@ -133,11 +133,11 @@ impl World {
                 self.input(Input::ConditionSet { pod: self.uid(pod % PODS), condition });
             }
             Operation::NodeChanged(shape) => self.input(Input::NodeChanged { state: Box::new(state(shape)) }),
-            Operation::Pressure { resource, lasts, grace, known } => self.pressure(resource, lasts, grace, known),
+            Operation::Pressure { resource, persists, grace, known } => self.pressure(resource, persists, grace, known),
             Operation::Shutdown { grace, critical } => {
-                self.shuts_down = true;
-                self.heir = None;
-                let seconds = |drawn: u8| Duration::from_secs((drawn % MOST_GRACE_SECONDS).into());
+                self.shutting_down = true;
+                self.restored = None;
+                let seconds = |byte: u8| Duration::from_secs((byte % MAX_GRACE_SECONDS).into());
                 self.input(Input::Shutdown { grace: seconds(grace), critical: seconds(critical) });
             }
             Operation::Group { gang, composite, parent } => {
@@ -159,17 +159,17 @@ impl World {
 
     fn apply(&mut self, pod: u8, labels: BTreeMap<String, String>, spec: PodSpec) {
         let uid = self.uid(pod);
-        let seen = self.pods.entry(uid.clone()).or_default();
-        seen.generation += i64::from(seen.spec != spec);
+        let tracked = self.pods.entry(uid.clone()).or_default();
+        tracked.generation += i64::from(tracked.spec != spec);
         let meta = PodMeta {
             namespace: "d".into(),
             name: format!("p{pod}"),
             uid: uid.to_string(),
-            generation: seen.generation,
+            generation: tracked.generation,
             is_static: pod == PODS - 1,
             labels: labels.clone(),
         };
-        (seen.spec, seen.labels) = (spec.clone(), labels);
+        (tracked.spec, tracked.labels) = (spec.clone(), labels);
         self.input(Input::Applied { meta, spec: Box::new(spec) });
     }
 
@@ -177,7 +177,7 @@ impl World {
         self.input(Input::DeleteRequested { pod, grace_seconds: grace.map(bounded) });
     }
 
-    fn pressure(&mut self, resource: u8, lasts: bool, grace: u8, known: u8) {
+    fn pressure(&mut self, resource: u8, persists: bool, grace: u8, known: u8) {
         let resources = [Pressure::Memory, Pressure::Disk, Pressure::Pid];
         let usage = self.node.pods().enumerate().filter(|(n, _)| known >> (n % 8) & 1 == 1).map(|(n, pod)| PodUsage {
             pod: pod.clone(),
@@ -192,37 +192,37 @@ impl World {
             usage: usage.collect(),
         };
         let resource = resources[usize::from(resource) % resources.len()];
-        self.input(Input::Pressure { resource, shortage: lasts.then(|| Box::new(shortage)) });
+        self.input(Input::Pressure { resource, shortage: persists.then(|| Box::new(shortage)) });
     }
 
-    fn answer(&mut self, order: Action, well: bool) {
-        match order {
+    fn complete(&mut self, action: Action, succeeds: bool) {
+        match action {
             Action::Start { ref instance } => {
-                if let Some(seen) = self.pods.get_mut(&instance.pod) {
-                    seen.start_answered(instance, well);
+                if let Some(tracked) = self.pods.get_mut(&instance.pod) {
+                    tracked.start_completed(instance, succeeds);
                 }
             }
-            Action::Signal { instance, .. } if well => return self.exit(instance, Outcome::Signal(15)),
+            Action::Signal { instance, .. } if succeeds => return self.exit(instance, Outcome::Signal(15)),
             Action::Kill { instance } => return self.killed(instance),
             _ => {}
         }
-        if let Some(input) = answer(order, well) {
+        if let Some(input) = respond(action, succeeds) {
             self.input(input);
         }
     }
 
-    fn answer_all(&mut self, which: impl Fn(&Action) -> bool) {
-        for _ in 0..MOST_ORDERS {
-            let Some(next) = self.open.iter().position(&which) else { return };
-            let order = self.open.remove(next);
-            self.answer(order, true);
+    fn complete_all(&mut self, which: impl Fn(&Action) -> bool) {
+        for _ in 0..MAX_ACTIONS {
+            let Some(next) = self.pending.iter().position(&which) else { return };
+            let action = self.pending.remove(next);
+            self.complete(action, true);
         }
         panic!("endless stream of actions");
     }
 
     /// Checks that an input for a stale instance or attempt causes no actions.
-    fn answer_stale(&mut self, mut order: Action, by: u32) {
-        match &mut order {
+    fn complete_stale(&mut self, mut action: Action, by: u32) {
+        match &mut action {
             Action::SetUp { attempt, .. } | Action::Teardown { attempt, .. } => *attempt += by,
             Action::RunProbe { run, .. } => *run += by,
             Action::UpdateResources { revision, .. } => *revision += by,
@@ -234,32 +234,32 @@ impl World {
             | Action::CancelHook { instance, .. } => instance.attempt += by,
             _ => {}
         }
-        if let Some(input) = answer(order, by.is_multiple_of(2)) {
-            let orders = self.step(Some(input.clone()));
-            assert!(orders.is_empty(), "the stale {input:?} led to {orders:?}");
+        if let Some(input) = respond(action, by.is_multiple_of(2)) {
+            let actions = self.step(Some(input.clone()));
+            assert!(actions.is_empty(), "the stale {input:?} led to {actions:?}");
         }
     }
 
     /// Completes a `Kill` action. If the instance's `Start` is still pending, that start fails.
     fn killed(&mut self, at: InstanceRef) {
-        let Some(seen) = self.pods.get(&at.pod) else { return };
-        if seen.runs(&at) {
+        let Some(tracked) = self.pods.get(&at.pod) else { return };
+        if tracked.runs(&at) {
             self.exit(at, Outcome::Signal(9));
-        } else if seen.is_alive(&at) {
-            self.open.retain(|open| !matches!(open, Action::Start { instance } if *instance == at));
-            self.answer(Action::Start { instance: at }, false);
+        } else if tracked.is_alive(&at) {
+            self.pending.retain(|pending| !matches!(pending, Action::Start { instance } if *instance == at));
+            self.complete(Action::Start { instance: at }, false);
         }
     }
 
     fn exit_one(&mut self, which: u8, outcome: Outcome) {
-        let running: Vec<InstanceRef> = self.pods.iter().flat_map(|(uid, seen)| seen.running(uid)).collect();
+        let running: Vec<InstanceRef> = self.pods.iter().flat_map(|(uid, tracked)| tracked.running(uid)).collect();
         if !running.is_empty() {
             self.exit(running[usize::from(which) % running.len()].clone(), outcome);
         }
     }
 
     fn exit(&mut self, at: InstanceRef, outcome: Outcome) {
-        if self.pods.get_mut(&at.pod).is_some_and(|seen| seen.ended(&at, outcome)) {
+        if self.pods.get_mut(&at.pod).is_some_and(|tracked| tracked.ended(&at, outcome)) {
             self.input(Input::Exited { instance: at, outcome, message: String::new() });
         }
     }
@@ -271,8 +271,8 @@ impl World {
             Some(wake) if wake <= until => self.advance(wake),
             _ => {
                 self.now = until;
-                let orders = self.step(None);
-                assert!(orders.is_empty(), "{orders:?} were due before the next wake-up");
+                let actions = self.step(None);
+                assert!(actions.is_empty(), "{actions:?} were due before the next wake-up");
             }
         }
     }
@@ -284,82 +284,82 @@ impl World {
 
     pub(super) fn input(&mut self, input: Input) {
         if input.pod().is_none() {
-            self.about_node.push(input.clone());
+            self.node_inputs.push(input.clone());
         }
         self.step(Some(input));
     }
 
     /// Steps the node and the restored node, if any, and returns the resulting actions.
     fn step(&mut self, input: Option<Input>) -> Vec<Action> {
-        for node in std::iter::once(&mut self.node).chain(&mut self.heir) {
+        for node in std::iter::once(&mut self.node).chain(&mut self.restored) {
             match input.clone() {
                 Some(input) => node.handle(self.now, input),
                 None => node.advance(self.now),
             }
         }
-        let mut orders = Vec::new();
+        let mut actions = Vec::new();
         loop {
-            let order = self.node.poll_action();
-            if let Some(heir) = &mut self.heir {
-                assert_eq!(heir.poll_action(), order, "restored node returned a different action");
+            let action = self.node.poll_action();
+            if let Some(restored) = &mut self.restored {
+                assert_eq!(restored.poll_action(), action, "restored node returned a different action");
             }
-            let Some(order) = order else { break };
-            self.check(&order, self.now, self.wild);
-            orders.push(order);
-            assert!(orders.len() < MOST_ORDERS, "endless stream of actions");
+            let Some(action) = action else { break };
+            self.check(&action, self.now, self.unvalidated);
+            actions.push(action);
+            assert!(actions.len() < MAX_ACTIONS, "endless stream of actions");
         }
-        if let Some(heir) = &self.heir {
-            assert_eq!(heir.next_wake(), self.node.next_wake(), "restored node has a different wake-up");
-            assert_eq!(heir.used(), self.node.used(), "restored node has different allocations");
+        if let Some(restored) = &self.restored {
+            assert_eq!(restored.next_wake(), self.node.next_wake(), "restored node has a different wake-up");
+            assert_eq!(restored.used(), self.node.used(), "restored node has different allocations");
             for uid in self.pods.keys() {
-                assert_eq!(heir.status(uid), self.node.status(uid), "restored node reports a different status");
+                assert_eq!(restored.status(uid), self.node.status(uid), "restored node reports a different status");
             }
         }
         let wake = self.node.next_wake();
         assert!(wake.is_none_or(|wake| wake > self.now), "at {:?} the next wake-up is {wake:?}", self.now);
-        let answered = |order: &Action| answer(order.clone(), true).is_some();
-        self.open.extend(orders.iter().filter(|order| answered(order)).cloned());
-        orders
+        let answered = |action: &Action| respond(action.clone(), true).is_some();
+        self.pending.extend(actions.iter().filter(|action| answered(action)).cloned());
+        actions
     }
 
     fn hand_over(&mut self) {
         // A node that is shutting down never hands over.
-        if self.shuts_down {
+        if self.shutting_down {
             return;
         }
-        let mut heir = Node::new(self.config.clone());
-        for input in &self.about_node {
-            heir.handle(self.now, input.clone());
+        let mut restored = Node::new(self.config.clone());
+        for input in &self.node_inputs {
+            restored.handle(self.now, input.clone());
         }
         let records = self.pods.keys().filter_map(|uid| Some(self.node.record(uid)?.to_bytes()));
-        restore(&mut heir, self.now, records, Interruption::Handover);
-        assert_eq!(heir.poll_action(), None, "a handover caused an action");
-        if self.heir.is_some() {
-            self.node = heir;
+        restore(&mut restored, self.now, records, Interruption::Handover);
+        assert_eq!(restored.poll_action(), None, "a handover caused an action");
+        if self.restored.is_some() {
+            self.node = restored;
         } else {
-            self.heir = Some(heir);
+            self.restored = Some(restored);
         }
     }
 
     fn interrupt(&mut self, after: Interruption) {
-        self.open.clear();
-        self.heir = None;
-        self.shuts_down = false;
-        self.about_node.retain(|input| !matches!(input, Input::Shutdown { .. }));
-        for (uid, seen) in &mut self.pods {
-            seen.interrupted(after, self.stored.contains_key(uid));
+        self.pending.clear();
+        self.restored = None;
+        self.shutting_down = false;
+        self.node_inputs.retain(|input| !matches!(input, Input::Shutdown { .. }));
+        for (uid, tracked) in &mut self.pods {
+            tracked.interrupted(after, self.stored.contains_key(uid));
         }
         self.node = Node::new(self.config.clone());
         restore(&mut self.node, self.now, self.stored.clone().into_values(), after);
         self.step(None);
-        for input in self.about_node.clone() {
+        for input in self.node_inputs.clone() {
             self.step(Some(input));
         }
         // A pod that was not persisted when the agent stopped is applied again from its API object.
         let lost: Vec<PodUid> = self
             .pods
             .iter()
-            .filter(|(uid, seen)| !seen.gone && !self.stored.contains_key(uid))
+            .filter(|(uid, tracked)| !tracked.gone && !self.stored.contains_key(uid))
             .map(|(uid, _)| uid.clone())
             .collect();
         for uid in lost {
@@ -370,17 +370,17 @@ impl World {
     /// Deletes all pods and simulates the worst permitted case: guests ignore their stop signal and hooks hang. All
     /// other actions complete at once.
     pub(super) fn finish(&mut self) {
-        let uids: Vec<_> = self.pods.iter().filter(|(_, seen)| !seen.gone).map(|(uid, _)| uid.clone()).collect();
+        let uids: Vec<_> = self.pods.iter().filter(|(_, tracked)| !tracked.gone).map(|(uid, _)| uid.clone()).collect();
         for uid in uids {
             self.delete(uid, None);
         }
         let containers = 12;
-        let limit = self.now + Duration::from_secs(u64::from(MOST_GRACE_SECONDS) + 2 * containers + 2);
-        for _ in 0..MOST_WAKES {
-            self.answer_all(|order| !matches!(order, Action::Signal { .. } | Action::RunHook { .. }));
+        let limit = self.now + Duration::from_secs(u64::from(MAX_GRACE_SECONDS) + 2 * containers + 2);
+        for _ in 0..MAX_WAKES {
+            self.complete_all(|action| !matches!(action, Action::Signal { .. } | Action::RunHook { .. }));
             match self.node.next_wake() {
                 Some(wake) => self.advance(wake),
-                None => return self.check_the_end(self.wild || self.now <= limit, self.now),
+                None => return self.check_final_state(self.unvalidated || self.now <= limit, self.now),
             }
         }
         panic!("the node never becomes idle");
@@ -388,8 +388,8 @@ impl World {
 }
 
 /// Maps a byte to a grace period between 0 and the maximum.
-fn bounded(drawn: u8) -> i64 {
-    i64::from(drawn % (MOST_GRACE_SECONDS + 1))
+fn bounded(byte: u8) -> i64 {
+    i64::from(byte % (MAX_GRACE_SECONDS + 1))
 }
 
 fn state(shape: NodeShape) -> NodeState {

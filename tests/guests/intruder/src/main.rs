@@ -38,10 +38,10 @@ fn attempt(words: &[&str]) -> io::Result<()> {
         }
         ["hoard-sockets"] => (0..TOO_MANY).try_for_each(|_| UdpSocket::bind("0.0.0.0:0").map(std::mem::forget)),
         ["unasked"] => wasip2::cli::stdout::get_stdout().write(b"without check-write").map_err(io::Error::other),
-        ["too-much"] => too_much(),
-        ["hoard-calls"] => hoard_calls(),
-        ["deaf"] => deaf(20),
-        ["hoard-buffers"] => deaf(500),
+        ["too-much"] => oversized_write(),
+        ["hoard-calls"] => hoard_connections(),
+        ["deaf"] => fill_unread_connections(20),
+        ["hoard-buffers"] => fill_unread_connections(500),
         ["hoard-listings"] => listings(std::mem::forget),
         ["list"] => listings(drop),
         ["flood"] => flood(),
@@ -57,7 +57,7 @@ fn attempt(words: &[&str]) -> io::Result<()> {
 }
 
 /// Opens as many connections as possible to a listener that never accepts.
-fn hoard_calls() -> io::Result<()> {
+fn hoard_connections() -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     println!("calling");
     let hoard: io::Result<Vec<_>> = (0..TOO_MANY).map(|_| TcpStream::connect(listener.local_addr()?)).collect();
@@ -65,7 +65,7 @@ fn hoard_calls() -> io::Result<()> {
 }
 
 /// Writes to peers that never read, until the buffers are full.
-fn deaf(connections: usize) -> io::Result<()> {
+fn fill_unread_connections(connections: usize) -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:0")?;
     listener.set_nonblocking(true)?;
     let mut pairs = Vec::new();
@@ -92,7 +92,7 @@ fn deaf(connections: usize) -> io::Result<()> {
 }
 
 /// Writes more to a file stream than the stream permits.
-fn too_much() -> io::Result<()> {
+fn oversized_write() -> io::Result<()> {
     use wasip2::filesystem::types::{DescriptorFlags, OpenFlags, PathFlags};
     let folders = wasip2::filesystem::preopens::get_directories();
     let (root, _) = folders.iter().find(|(_, path)| path == "/").ok_or(io::ErrorKind::NotFound)?;

@@ -12,8 +12,8 @@ fn assert_native_code_runs(bundle: &str, metering: &str) {
         [bundle, "release.pub.pem", "config.yaml", "data"].map(|name| world.path(name).display().to_string());
     let settings = format!("trustedKeys: [{key:?}], requireSignedBundles: true, metering: {metering}");
     world.configure(&format!("{NO_RECLAIM}husk: {{{settings}}}\n"));
-    world.husk_says(&["bundle", "verify", &bundle, "--config", &config, "--data-dir", &data]);
-    world.husk_says(&["bundle", "import", &bundle, "--config", &config, "--data-dir", &data]);
+    world.husk_stdout(&["bundle", "verify", &bundle, "--config", &config, "--data-dir", &data]);
+    world.husk_stdout(&["bundle", "import", &bundle, "--config", &config, "--data-dir", &data]);
 
     world.start();
     world.running("bundled-edge-7");

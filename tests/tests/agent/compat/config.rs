@@ -26,7 +26,7 @@ fn every_released_field_is_accepted() {
     let mut agent = crate::husk::command();
     agent.arg("agent").arg("--config").arg(world.path("config.yaml"));
     world.launch_as(agent);
-    world.answers();
+    world.wait_until_serving();
 
     wait_for_log(&mut world, "bundled-gateway-1", "module", "hello from C, bundled\n");
     // The bundle's code was not compiled, because it matches `metering: Epochs`. Checked before the static pod compiles anything.

@@ -33,7 +33,7 @@ fn open(fixture: &str, boot: Boot) -> (World, Vec<Value>) {
     fs::write(world.path("boot"), boot_id).expect("the boot ID is written");
     fs::write(world.path("wall"), offset.to_string()).expect("the clock offset is written");
     world.environment = vec![
-        ("LD_PRELOAD", crate::clocks::clock()),
+        ("LD_PRELOAD", crate::clocks::clock_library()),
         ("HUSK_TEST_BOOT", world.path("boot")),
         ("HUSK_TEST_WALL", world.path("wall")),
     ];
@@ -130,7 +130,7 @@ fn assert_pods_run(world: &mut World) {
     world.running("bundled-edge-7");
     wait_for_log(world, "bundled-edge-7", "module", "hello from C, bundled\n");
 
-    let list = |kind| world.husk_says(&[kind, "ls", "--data-dir", &world.data.to_string_lossy()]);
+    let list = |kind| world.husk_stdout(&[kind, "ls", "--data-dir", &world.data.to_string_lossy()]);
     let images = list("image");
     for name in ["assets", "greeter", "bundled-module", "bundled-component"] {
         assert!(images.contains(name), "{name} is missing from\n{images}");
@@ -140,7 +140,7 @@ fn assert_pods_run(world: &mut World) {
 
 /// Runs a shell script in the `web` pod and returns its output.
 fn exec(world: &World, script: &str) -> String {
-    world.husk_says(&["exec", "web", "-c", "app", "--", "sh", "-c", script])
+    world.husk_stdout(&["exec", "web", "-c", "app", "--", "sh", "-c", script])
 }
 
 fn assert_migration_is_not_rerun(world: &mut World) {

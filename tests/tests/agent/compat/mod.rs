@@ -19,7 +19,7 @@ const NO_RECLAIM: &str = "imageGCHighThresholdPercent: 100\nevictionHard: {memor
 /// Waits until the log of a container contains `text`.
 fn wait_for_log(world: &mut World, pod: &str, container: &str, text: &str) {
     world.until(&format!("{text:?} in the log of {pod}"), |world| {
-        world.written_by(pod, container).filter(|log| log.contains(text))
+        world.container_log(pod, container).filter(|log| log.contains(text))
     });
 }
 

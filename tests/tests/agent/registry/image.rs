@@ -50,14 +50,14 @@ impl Artifact {
 
 impl Image {
     /// Builds a CNCF Wasm artifact whose module sleeps forever. Each string gives a distinct digest.
-    pub(crate) fn sleeper(word: &str) -> Self {
-        Self::module(wat::parse_str(sleeper(word)).expect("a module"))
+    pub(crate) fn sleeper(marker: &str) -> Self {
+        Self::module(wat::parse_str(sleeper(marker)).expect("a module"))
     }
 
     /// Wraps a module in a CNCF Wasm artifact.
     pub(crate) fn module(module: Vec<u8>) -> Self {
         let config = json!({"architecture": "wasm", "os": "wasip1", "layerDigests": [digest(&module)]});
-        Self::of(
+        Self::new(
             "application/vnd.oci.image.manifest.v1+json",
             ("application/vnd.wasm.config.v0+json", config.to_string().into_bytes()),
             ("application/wasm", module),
@@ -65,8 +65,8 @@ impl Image {
     }
 
     /// Builds a sleeping module that is padded with a custom section of `bytes` bytes.
-    pub(crate) fn big(word: &str, bytes: u32) -> Self {
-        let mut module = wat::parse_str(sleeper(word)).expect("a module");
+    pub(crate) fn big(marker: &str, bytes: u32) -> Self {
+        let mut module = wat::parse_str(sleeper(marker)).expect("a module");
         let content: Vec<u8> = std::iter::once(1).chain(*b"x").chain((0..bytes).map(noise)).collect();
         module.push(0);
         let mut size = u32::try_from(content.len()).expect("it fits");
@@ -82,14 +82,14 @@ impl Image {
     /// Builds a Docker image with one gzipped file system layer.
     pub(crate) fn docker(layer: Vec<u8>) -> Self {
         let config = json!({"architecture": "amd64", "os": "linux", "config": {}, "rootfs": {"type": "layers"}});
-        Self::of(
+        Self::new(
             "application/vnd.docker.distribution.manifest.v2+json",
             ("application/vnd.docker.container.image.v1+json", config.to_string().into_bytes()),
             ("application/vnd.docker.image.rootfs.diff.tar.gzip", layer),
         )
     }
 
-    fn of(media_type: &'static str, config: (&str, Vec<u8>), layer: (&str, Vec<u8>)) -> Self {
+    fn new(media_type: &'static str, config: (&str, Vec<u8>), layer: (&str, Vec<u8>)) -> Self {
         let descriptor = |(media_type, bytes): &(&str, Vec<u8>)| json!({"mediaType": media_type, "digest": digest(bytes), "size": bytes.len()});
         let manifest = json!({
             "schemaVersion": 2,

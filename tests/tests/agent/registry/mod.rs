@@ -1,12 +1,12 @@
 //! Local registries for tests: a real one, and a mock that injects faults.
 
-mod careless;
+mod faulty;
 mod image;
 mod process;
 mod tokens;
 mod web;
 
-pub(crate) use self::careless::{Careless, Fault};
+pub(crate) use self::faulty::{FaultyRegistry, Fault};
 pub(crate) use self::image::{Artifact, Image, digest};
-pub(crate) use self::process::{PASSWORD, Registry, Setting, USER};
-pub(crate) use self::tokens::{Tokens, pem};
+pub(crate) use self::process::{PASSWORD, Registry, Settings, USER};
+pub(crate) use self::tokens::{TokenServer, pem};

@@ -18,12 +18,12 @@ const HTPASSWD: &str = "fisher:$2b$04$RLueLke.2ghVS7JmKvcVUOe9qI6q7A/sK2RVG8gTOc
 /// User and password as an `Authorization` header value.
 pub(super) const BASIC: &str = "Basic ZmlzaGVyOnN3b3JkZmlzaA==";
 
-const LOOKS: u32 = 2000;
-const PAUSE: Duration = Duration::from_millis(10);
+const MAX_POLLS: u32 = 2000;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Authentication and TLS settings of a registry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Setting {
+pub(crate) struct Settings {
     /// Whether basic authentication is required.
     pub(crate) has_password: bool,
     /// Certificate and key for TLS.
@@ -35,9 +35,9 @@ pub(crate) struct Setting {
 /// A registry process. Pushed images survive its restarts.
 pub(crate) struct Registry {
     program: PathBuf,
-    folder: TempDir,
+    dir: TempDir,
     process: Option<Child>,
-    setting: Setting,
+    setting: Settings,
     /// Address, such as `127.0.0.1:40123`.
     pub(crate) host: String,
 }
@@ -45,14 +45,14 @@ pub(crate) struct Registry {
 impl Registry {
     /// Starts a registry without authentication. Returns `None` if the program is not installed.
     pub(crate) fn start() -> Option<Self> {
-        Self::start_with(Setting::default())
+        Self::start_with(Settings::default())
     }
 
-    pub(crate) fn start_with(setting: Setting) -> Option<Self> {
+    pub(crate) fn start_with(setting: Settings) -> Option<Self> {
         let program = husk_prerequisites::registry()?;
-        let folder = tempfile::tempdir().expect("a directory");
-        fs::write(folder.path().join("htpasswd"), HTPASSWD).expect("written");
-        let mut registry = Self { program, folder, process: None, setting, host: "127.0.0.1:0".into() };
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("htpasswd"), HTPASSWD).expect("written");
+        let mut registry = Self { program, dir, process: None, setting, host: "127.0.0.1:0".into() };
         registry.launch();
         Some(registry)
     }
@@ -66,40 +66,40 @@ impl Registry {
     }
 
     /// Restarts the registry on the same address with the given settings.
-    pub(crate) fn restart(&mut self, setting: Setting) {
+    pub(crate) fn restart(&mut self, setting: Settings) {
         self.stop();
         self.setting = setting;
         self.launch();
     }
 
     fn launch(&mut self) {
-        let log = self.folder.path().join("log");
+        let log = self.dir.path().join("log");
         let before = fs::read_to_string(&log).unwrap_or_default().len();
-        let config = self.folder.path().join("config.yml");
+        let config = self.dir.path().join("config.yml");
         fs::write(&config, self.configuration()).expect("written");
         let mut command = Command::new(&self.program);
         let output = File::options().create(true).append(true).open(&log).expect("a log");
         command.arg("serve").arg(&config).env_clear().stdin(Stdio::null());
         command.stdout(output.try_clone().expect("a log")).stderr(output);
         self.process = Some(command.spawn().expect("docker-registry starts"));
-        for _ in 0..LOOKS {
-            let said = fs::read_to_string(&log).unwrap_or_default();
+        for _ in 0..MAX_POLLS {
+            let text = fs::read_to_string(&log).unwrap_or_default();
             // The line is `level=info msg="listening on 127.0.0.1:40123"`, with `, tls` after the address if TLS is
             // enabled.
-            let said = said.get(before..).unwrap_or_default().split("listening on ").nth(1);
-            let place = said.and_then(|rest| rest.split(['"', ',']).next());
-            if let Some(place) = place.filter(|place| TcpStream::connect(place).is_ok()) {
-                self.host = place.to_owned();
+            let text = text.get(before..).unwrap_or_default().split("listening on ").nth(1);
+            let location = text.and_then(|rest| rest.split(['"', ',']).next());
+            if let Some(location) = location.filter(|location| TcpStream::connect(location).is_ok()) {
+                self.host = location.to_owned();
                 return;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         panic!("the registry did not start:\n{}", self.log());
     }
 
     fn configuration(&self) -> String {
-        let Self { folder, setting, host, .. } = self;
-        let at = |name: &str| folder.path().join(name).display().to_string();
+        let Self { dir, setting, host, .. } = self;
+        let at = |name: &str| dir.path().join(name).display().to_string();
         let tls = setting.tls.iter().map(|[certificate, key]| {
             format!("  tls: {{certificate: '{}', key: '{}'}}\n", certificate.display(), key.display())
         });
@@ -122,7 +122,7 @@ impl Registry {
 
     /// Returns the registry's log, which has one line per request.
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
     /// Returns the number of requests that start with this text, such as `GET /v2/app/manifests/1`.
@@ -142,24 +142,24 @@ impl Registry {
     }
 
     fn push_blob(&self, repository: &str, blob: &[u8]) {
-        let begun = self.ask("POST", &format!("/v2/{repository}/blobs/uploads/"), "", b"");
-        let place = begun.header("location").unwrap_or_else(|| panic!("{begun:?}")).to_owned();
-        let path = place.split_once("://").map_or(&*place, |(_, rest)| &rest[rest.find('/').expect("a path")..]);
-        let done = self.ask("PUT", &format!("{path}&digest={}", digest(blob)), "application/octet-stream", blob);
+        let started = self.send("POST", &format!("/v2/{repository}/blobs/uploads/"), "", b"");
+        let location = started.header("location").unwrap_or_else(|| panic!("{started:?}")).to_owned();
+        let path = location.split_once("://").map_or(&*location, |(_, rest)| &rest[rest.find('/').expect("a path")..]);
+        let done = self.send("PUT", &format!("{path}&digest={}", digest(blob)), "application/octet-stream", blob);
         assert_eq!(done.code, 201, "{done:?}");
     }
 
     /// Pushes a manifest or an index. Everything it references must have been pushed.
     pub(crate) fn push_document(&self, repository: &str, tag: &str, document: &Artifact) {
         let path = format!("/v2/{repository}/manifests/{tag}");
-        let done = self.ask("PUT", &path, document.media_type, &document.text);
+        let done = self.send("PUT", &path, document.media_type, &document.text);
         assert_eq!(done.code, 201, "{done:?}\n{}", self.log());
     }
 
     /// Corrupts a blob directly in the registry's storage.
-    pub(crate) fn damage(&self, blob: &str) {
+    pub(crate) fn corrupt(&self, blob: &str) {
         let hex = blob.strip_prefix("sha256:").expect("a digest");
-        let blobs = self.folder.path().join("storage/docker/registry/v2/blobs/sha256");
+        let blobs = self.dir.path().join("storage/docker/registry/v2/blobs/sha256");
         let file = blobs.join(&hex[..2]).join(hex).join("data");
         let mut bytes = fs::read(&file).expect("it was pushed");
         let last = bytes.last_mut().expect("it is not empty");
@@ -167,10 +167,10 @@ impl Registry {
         fs::write(&file, bytes).expect("written");
     }
 
-    fn ask(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> web::Answer {
+    fn send(&self, method: &str, path: &str, media_type: &str, body: &[u8]) -> web::Response {
         let fields = [("Authorization", BASIC), ("Content-Type", media_type)];
         let fields = if self.setting.has_password { &fields[..] } else { &fields[1..] };
-        web::ask(&self.host, method, path, fields, body).expect("a response")
+        web::request(&self.host, method, path, fields, body).expect("a response")
     }
 }
 

@@ -13,44 +13,44 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
-use super::process::{BASIC, Setting};
+use super::process::{BASIC, Settings};
 
 /// A running token server.
-pub(crate) struct Tokens {
+pub(crate) struct TokenServer {
     realm: String,
     certificate: Vec<u8>,
-    asked: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
-impl Tokens {
+impl TokenServer {
     pub(crate) fn start() -> Self {
-        let own = rcgen::generate_simple_self_signed(["tokens".to_owned()]).expect("a certificate");
-        let certificate = own.cert.der().to_vec();
+        let generated = rcgen::generate_simple_self_signed(["tokens".to_owned()]).expect("a certificate");
+        let certificate = generated.cert.der().to_vec();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let realm = format!("http://{}/token", listener.local_addr().expect("bound"));
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let (seen, shown) = (asked.clone(), certificate.clone());
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let (seen, chain) = (requests.clone(), certificate.clone());
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if let Some(path) = answer(stream, &own.signing_key, &shown) {
+                if let Some(path) = serve(stream, &generated.signing_key, &chain) {
                     seen.lock().unwrap_or_else(PoisonError::into_inner).push(path);
                 }
             }
         });
-        Self { realm, certificate, asked }
+        Self { realm, certificate, requests }
     }
 
     /// Returns the settings of a registry that accepts this server's tokens, and writes the certificate into the
     /// directory.
-    pub(crate) fn setting(&self, folder: &Path) -> Setting {
-        let file = folder.join("tokens.pem");
+    pub(crate) fn setting(&self, directory: &Path) -> Settings {
+        let file = directory.join("tokens.pem");
         std::fs::write(&file, pem("CERTIFICATE", &self.certificate)).expect("written");
-        Setting { token: Some((self.realm.clone(), file)), ..Setting::default() }
+        Settings { token: Some((self.realm.clone(), file)), ..Settings::default() }
     }
 
     /// Returns the paths of all requests so far.
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn pem(kind: &str, der: &[u8]) -> String {
     format!("-----BEGIN {kind}-----\n{}\n-----END {kind}-----\n", STANDARD.encode(der))
 }
 
-fn answer(mut stream: TcpStream, key: &KeyPair, certificate: &[u8]) -> Option<String> {
+fn serve(mut stream: TcpStream, key: &KeyPair, certificate: &[u8]) -> Option<String> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
         stream.read_exact(&mut byte).ok()?;
@@ -66,9 +66,9 @@ fn answer(mut stream: TcpStream, key: &KeyPair, certificate: &[u8]) -> Option<St
     }
     let head = String::from_utf8_lossy(&head).into_owned();
     let path = head.split(' ').nth(1)?.to_owned();
-    let knows =
+    let is_authorized =
         head.lines().any(|line| line.to_ascii_lowercase().starts_with("authorization: ") && line.ends_with(BASIC));
-    let (status, body) = match knows {
+    let (status, body) = match is_authorized {
         true => ("200 OK", json!({"token": token(&path, key, certificate)})),
         false => ("401 Unauthorized", json!({"details": "who are you?"})),
     };
@@ -99,11 +99,11 @@ fn token(path: &str, key: &KeyPair, certificate: &[u8]) -> String {
     let [head, claims] = [head, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
     let signed = format!("{head}.{claims}");
     let signature = key.sign(signed.as_bytes()).expect("signed");
-    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(numbers(&signature)))
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(raw_signature(&signature)))
 }
 
 /// Converts a DER-encoded ECDSA signature to its two integers, each as 32 bytes.
-fn numbers(signature: &[u8]) -> Vec<u8> {
+fn raw_signature(signature: &[u8]) -> Vec<u8> {
     let mut rest = &signature[2..];
     let mut both = Vec::new();
     for _ in 0..2 {

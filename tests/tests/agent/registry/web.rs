@@ -6,12 +6,12 @@ use std::time::Duration;
 
 /// An HTTP response.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) code: u16,
     head: String,
 }
 
-impl Answer {
+impl Response {
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         let mut fields = self.head.lines().filter_map(|line| line.split_once(": "));
         fields.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
@@ -19,13 +19,13 @@ impl Answer {
 }
 
 /// Sends one request.
-pub(super) fn ask(
+pub(super) fn request(
     host: &str,
     method: &str,
     path: &str,
     fields: &[(&str, &str)],
     body: &[u8],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<Response> {
     let mut stream = TcpStream::connect(host)?;
     stream.set_read_timeout(Some(Duration::from_secs(60)))?;
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
@@ -39,5 +39,5 @@ pub(super) fn ask(
     let text = String::from_utf8_lossy(&bytes);
     let head = text.split("\r\n\r\n").next().unwrap_or_default().to_owned();
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-    Ok(Answer { code: code.unwrap_or_default(), head })
+    Ok(Response { code: code.unwrap_or_default(), head })
 }

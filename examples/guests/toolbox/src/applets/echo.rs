@@ -58,7 +58,7 @@ pub(super) fn printf(context: &mut Context<'_>) -> Status {
             let (converted, problem) = directive.apply(args.next().map(String::as_str));
             text.extend(converted);
             if let Some(problem) = problem {
-                context.complain(problem);
+                context.print_error(problem);
                 status = 1;
             }
         }
@@ -266,9 +266,9 @@ fn unescape(text: &[u8], as_echo: bool) -> (Vec<u8>, bool) {
     (plain, false)
 }
 
-fn digits(text: &[u8], at: &mut usize, base: u32, most: usize) -> u8 {
+fn digits(text: &[u8], at: &mut usize, base: u32, max_digits: usize) -> u8 {
     let mut value = 0u32;
-    for _ in 0..most {
+    for _ in 0..max_digits {
         let Some(digit) = text.get(*at).and_then(|byte| char::from(*byte).to_digit(base)) else { break };
         value = value * base + digit;
         *at += 1;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::{Context, Failure, Status, plain};
+use super::{Context, Failure, Status, strerror};
 use crate::cmdline::{self, Parsed};
 
 /// `touch [-c] FILE…`.
@@ -103,7 +103,7 @@ fn each(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Parsed<'_
     let mut status = 0;
     for name in &options.operands {
         if let Err(error) = act(options, &context.shell.path(name)) {
-            context.complain(format_args!("{name}: {}", plain(&error)));
+            context.print_error(format_args!("{name}: {}", strerror(&error)));
             status = 1;
         }
     }
@@ -125,7 +125,7 @@ fn each_pair(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Path
             _ => PathBuf::from(&target_path),
         };
         if let Err(error) = act(&from, &to) {
-            context.complain(format_args!("{source}: {}", plain(&error)));
+            context.print_error(format_args!("{source}: {}", strerror(&error)));
             status = 1;
         }
     }

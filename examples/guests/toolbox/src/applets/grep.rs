@@ -4,7 +4,7 @@ use std::io::Write;
 
 use regex_lite::Regex;
 
-use super::{Context, Failure, Status, pattern, plain};
+use super::{Context, Failure, Status, pattern, strerror};
 use crate::cmdline;
 
 /// `grep [-EFivnclqowxhHs] [-m COUNT] [-e PATTERN…] [PATTERN] [FILE…]`. Streams its output.
@@ -37,9 +37,9 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         })
         .collect::<Result<Vec<Regex>, String>>()
         .map_err(usage)?;
-    let most = match options.value("m").map(str::parse) {
+    let max_count = match options.value("m").map(str::parse) {
         None => usize::MAX,
-        Some(Ok(most)) => most,
+        Some(Ok(max_count)) => max_count,
         Some(Err(_)) => return Err(usage("-m: needs a number".to_owned())),
     };
     let shows_names = (operands.len() > 1 || options.has("H")) && !options.has("h");
@@ -51,14 +51,14 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             Err(error) => {
                 has_error = true;
                 if !options.has("s") {
-                    context.complain(format_args!("{name}: {}", plain(&error)));
+                    context.print_error(format_args!("{name}: {}", strerror(&error)));
                 }
                 continue;
             }
         };
         let prefix = if shows_names { format!("{name}:") } else { String::new() };
         let (mut number, mut count) = (0, 0);
-        while count < most {
+        while count < max_count {
             let bytes = file.read_line()?;
             if bytes.is_empty() {
                 break;

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 
-use super::{Context, Status, plain};
+use super::{Context, Status, strerror};
 use crate::cmdline;
 
 /// `head [-n LINES | -c BYTES | -LINES] [FILE…]`.
@@ -18,7 +18,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         let mut file = match context.open(name) {
             Ok(file) => file,
             Err(error) => {
-                context.complain(format_args!("{name}: {}", plain(&error)));
+                context.print_error(format_args!("{name}: {}", strerror(&error)));
                 status = 1;
                 continue;
             }

@@ -4,7 +4,7 @@ use std::fs::Metadata;
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::{Context, Status, date, plain};
+use super::{Context, Status, date, strerror};
 use crate::cmdline::{self, Parsed};
 
 /// A line of the listing.
@@ -25,7 +25,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             Ok(found) if found.is_dir() && !options.has("d") => dirs.push((*name).to_owned()),
             Ok(_) => files.push(Entry { name: (*name).to_owned(), meta }),
             Err(error) => {
-                context.complain(format_args!("{name}: {}", plain(error)));
+                context.print_error(format_args!("{name}: {}", strerror(error)));
                 status = 1;
             }
         }
@@ -45,7 +45,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         let entries = match entries(&path, &options) {
             Ok(entries) => entries,
             Err(error) => {
-                context.complain(format_args!("{dir}: {}", plain(&error)));
+                context.print_error(format_args!("{dir}: {}", strerror(&error)));
                 status = 1;
                 continue;
             }

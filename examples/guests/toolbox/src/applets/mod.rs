@@ -42,7 +42,7 @@ impl<'a> Context<'a> {
     }
 
     /// Prints an error message prefixed with the applet's name.
-    fn complain(&self, message: impl std::fmt::Display) {
+    fn print_error(&self, message: impl std::fmt::Display) {
         // Flush first to keep the order for a reader of both stdout and stderr.
         let _ = self.output.clone().flush();
         let _ = writeln!(self.shell.fds.stream(2), "{}: {message}", self.args[0]);
@@ -82,7 +82,7 @@ impl<'a> Context<'a> {
             match self.read(name) {
                 Ok(bytes) => each(self, name, bytes)?,
                 Err(error) => {
-                    self.complain(format_args!("{name}: {}", plain(&error)));
+                    self.print_error(format_args!("{name}: {}", strerror(&error)));
                     status = 1;
                 }
             }
@@ -106,7 +106,7 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::Closed,
-            _ => Failure::Message(1, plain(&error)),
+            _ => Failure::Message(1, strerror(&error)),
         }
     }
 }
@@ -117,7 +117,7 @@ impl From<String> for Failure {
     }
 }
 
-pub(crate) use crate::shell::plain;
+pub(crate) use crate::shell::strerror;
 
 /// The result of an applet: an exit status or a failure.
 pub(crate) type Status = Result<i32, Failure>;
@@ -196,7 +196,7 @@ pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
         Err(Failure::Interrupted(status)) => status,
         Err(Failure::Closed) => CLOSED,
         Err(Failure::Message(status, message)) => {
-            context.complain(message);
+            context.print_error(message);
             status
         }
     }

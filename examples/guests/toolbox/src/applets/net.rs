@@ -17,7 +17,7 @@ pub(super) fn nslookup(context: &mut Context<'_>) -> Status {
             addresses.dedup();
             addresses
         }
-        Err(error) => return Err(Failure::from(format!("can't resolve '{name}': {}", super::plain(&error)))),
+        Err(error) => return Err(Failure::from(format!("can't resolve '{name}': {}", super::strerror(&error)))),
     };
     if addresses.is_empty() {
         return Err(Failure::from(format!("can't resolve '{name}': Name does not resolve")));

@@ -88,7 +88,7 @@ fn edit(commands: &mut [Command], text: &str, is_quiet: bool) -> String {
         let mut after = String::new();
         let mut quits = false;
         for command in &mut *commands {
-            if !command.is_due(index + 1, is_last, &line) {
+            if !command.applies_to(index + 1, is_last, &line) {
                 continue;
             }
             match &command.action {
@@ -133,7 +133,7 @@ fn edit(commands: &mut [Command], text: &str, is_quiet: bool) -> String {
 }
 
 impl Command {
-    fn is_due(&mut self, number: usize, is_last: bool, line: &str) -> bool {
+    fn applies_to(&mut self, number: usize, is_last: bool, line: &str) -> bool {
         let is_at = |address: &Address| match address {
             Address::Line(wanted) => *wanted == number,
             Address::Last => is_last,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::head::with_option_letter;
-use super::{Context, Failure, Status, plain};
+use super::{Context, Failure, Status, strerror};
 use crate::cmdline;
 
 /// Default interval at which a followed file is polled.
@@ -48,13 +48,13 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     for name in &names {
         let bytes = context.read(name);
         if let Err(error) = &bytes {
-            context.complain(format_args!("{name}: {}", plain(error)));
+            context.print_error(format_args!("{name}: {}", strerror(error)));
             status = 1;
         }
         let position = bytes.as_ref().ok().map(|bytes| bytes.len() as u64);
         if let Ok(bytes) = &bytes {
             heading(context, name, has_headings, &mut shown)?;
-            context.output.write_all(&bytes[begin(bytes, start)..])?;
+            context.output.write_all(&bytes[start_offset(bytes, start)..])?;
             context.output.flush()?;
         }
         // With -F, wait for a file that does not exist yet.
@@ -67,10 +67,10 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         let pause = if names == ["/dev/null"] { None } else { Some(period) };
         context.shell.pause(pause).map_err(Failure::Interrupted)?;
         for file in &mut followed {
-            let news = file.news(options.has("F"))?;
-            if !news.is_empty() {
+            let appended = file.appended(options.has("F"))?;
+            if !appended.is_empty() {
                 heading(context, file.name, has_headings, &mut shown)?;
-                context.output.write_all(&news)?;
+                context.output.write_all(&appended)?;
                 context.output.flush()?;
             }
         }
@@ -80,7 +80,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
 
 impl Followed<'_> {
     /// Returns the bytes appended since the last poll. A truncated file is read from the start.
-    fn news(&mut self, by_name: bool) -> io::Result<Vec<u8>> {
+    fn appended(&mut self, by_name: bool) -> io::Result<Vec<u8>> {
         let mut file = match File::open(&self.path) {
             Ok(file) => file,
             Err(_) if by_name => {
@@ -97,10 +97,10 @@ impl Followed<'_> {
             return Ok(Vec::new());
         }
         file.seek(SeekFrom::Start(position))?;
-        let mut news = Vec::new();
-        file.read_to_end(&mut news)?;
-        self.position = Some(position + news.len() as u64);
-        Ok(news)
+        let mut appended = Vec::new();
+        file.read_to_end(&mut appended)?;
+        self.position = Some(position + appended.len() as u64);
+        Ok(appended)
     }
 }
 
@@ -130,7 +130,7 @@ fn start(lines: Option<&str>, bytes: Option<&str>) -> Result<Start, String> {
     text.trim_start_matches(['+', '-']).parse().map(kind).map_err(|_| format!("invalid number '{text}'"))
 }
 
-fn begin(bytes: &[u8], start: Start) -> usize {
+fn start_offset(bytes: &[u8], start: Start) -> usize {
     let line_starts =
         || std::iter::once(0).chain(bytes.iter().enumerate().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at + 1));
     match start {

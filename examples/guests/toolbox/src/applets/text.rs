@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
 use std::rc::Rc;
 
-use super::{Context, Failure, Status, plain};
+use super::{Context, Failure, Status, strerror};
 use crate::cmdline;
 use crate::stream::Stream;
 
@@ -19,7 +19,7 @@ pub(super) fn cat(context: &mut Context<'_>) -> Status {
             false => copy(&mut file, &mut context.output),
         });
         if let Err(error) = copied {
-            context.complain(format_args!("{name}: {}", plain(&error)));
+            context.print_error(format_args!("{name}: {}", strerror(&error)));
             status = 1;
         }
     }
@@ -64,7 +64,7 @@ pub(super) fn tee(context: &mut Context<'_>) -> Status {
         match opened {
             Ok(file) => outputs.push(Stream::Output(Rc::new(file))),
             Err(error) => {
-                context.complain(format_args!("{name}: {}", plain(&error)));
+                context.print_error(format_args!("{name}: {}", strerror(&error)));
                 status = 1;
             }
         }

@@ -79,10 +79,10 @@ fn save(context: &mut Context<'_>, response: Response, target: &str) -> Status {
 
 fn request(url: &Url, headers: &[String], data: Option<&str>, timeout: Option<Duration>) -> Result<Response, String> {
     let Url { host, port, path } = url;
-    let failed = |error: std::io::Error| format!("can't connect to {host}:{port}: {}", super::plain(&error));
+    let failed = |error: std::io::Error| format!("can't connect to {host}:{port}: {}", super::strerror(&error));
     let addresses = (host.as_str(), *port)
         .to_socket_addrs()
-        .map_err(|error| format!("bad address '{host}': {}", super::plain(&error)))?;
+        .map_err(|error| format!("bad address '{host}': {}", super::strerror(&error)))?;
     let mut connected = Err(format!("bad address '{host}'"));
     for address in addresses {
         connected = match timeout {

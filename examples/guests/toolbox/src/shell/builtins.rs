@@ -62,7 +62,7 @@ pub(super) fn find(name: &str) -> Option<&'static Builtin> {
 
 /// Prints an error message prefixed with the builtin's name and returns status 1.
 pub(super) fn failed(shell: &Shell, args: &[String], message: &str) -> i32 {
-    shell.complain(&format!("{}: {message}", args[0]));
+    shell.print_error(&format!("{}: {message}", args[0]));
     1
 }
 
@@ -70,7 +70,7 @@ fn source(shell: &mut Shell, args: &[String]) -> Outcome {
     let Some(file) = args.get(1) else { return Ok(failed(shell, args, "needs a file")) };
     let text = match std::fs::read_to_string(shell.path(file)) {
         Ok(text) => text,
-        Err(error) => return Err(shell.fatal(&format!("can't open {file}: {}", super::redirect::plain(&error)))),
+        Err(error) => return Err(shell.fatal(&format!("can't open {file}: {}", super::redirect::strerror(&error)))),
     };
     shell.returnable += 1;
     let outcome = shell.run_text(&text);
@@ -172,7 +172,7 @@ fn kill(shell: &mut Shell, args: &[String]) -> Outcome {
         };
     }
     if ids.is_empty() {
-        shell.complain("kill: usage: kill [-s SIGNAL | -SIGNAL] ID…");
+        shell.print_error("kill: usage: kill [-s SIGNAL | -SIGNAL] ID…");
         return Ok(2);
     }
     let mut status = 0;
@@ -224,20 +224,20 @@ fn command(shell: &mut Shell, args: &[String]) -> Outcome {
     }
 }
 
-fn describe(shell: &mut Shell, names: &[String], at_length: bool) -> Outcome {
+fn describe(shell: &mut Shell, names: &[String], verbose: bool) -> Outcome {
     let mut status = 0;
     for name in names {
         let line = match shell.find(name) {
-            Found::Function(_) if at_length => format!("{name} is a function"),
-            Found::Builtin(_) if at_length => format!("{name} is a shell builtin"),
+            Found::Function(_) if verbose => format!("{name} is a function"),
+            Found::Builtin(_) if verbose => format!("{name} is a shell builtin"),
             Found::Program if !shell.has_program(name) => {
                 status = 127;
-                if at_length {
-                    shell.complain(&format!("{name}: not found"));
+                if verbose {
+                    shell.print_error(&format!("{name}: not found"));
                 }
                 continue;
             }
-            Found::Program if at_length => format!("{name} is a program"),
+            Found::Program if verbose => format!("{name} is a program"),
             _ => name.clone(),
         };
         let _ = writeln!(shell.fds.stream(1), "{line}");

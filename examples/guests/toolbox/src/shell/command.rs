@@ -99,13 +99,13 @@ impl Shell {
     /// Runs a script file in this shell.
     pub(super) fn run_script_file(&mut self, args: &[String]) -> Outcome {
         let Some(path) = self.script_file(&args[0]) else {
-            self.complain(&format!("{}: not found", args[0]));
+            self.print_error(&format!("{}: not found", args[0]));
             return Ok(127);
         };
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) => {
-                self.complain(&format!(
+                self.print_error(&format!(
                     "{}: {}",
                     args[0],
                     if path.is_dir() { "Permission denied".to_owned() } else { error.to_string() }
@@ -114,14 +114,14 @@ impl Shell {
             }
         };
         if bytes.starts_with(b"\0asm") {
-            self.complain(&format!(
+            self.print_error(&format!(
                 "{}: a Wasm instance can't start another module: give it a container of its own",
                 args[0]
             ));
             return Ok(126);
         }
         let Ok(text) = String::from_utf8(bytes) else {
-            self.complain(&format!("{}: not executable: not a script", args[0]));
+            self.print_error(&format!("{}: not executable: not a script", args[0]));
             return Ok(126);
         };
         self.name.clone_from(&args[0]);
@@ -136,7 +136,7 @@ impl Shell {
             // An applet can't change the shell's state, so it needs no subshell.
             Found::Program if applets::find(program_name(&words[0])).is_some() => self.run_program(words),
             Found::Program => self.in_subshell(|subshell| {
-                subshell.forget_what_is_not_exported();
+                subshell.clear_unexported_state();
                 subshell.run_program(words)
             }),
         }
@@ -177,13 +177,13 @@ impl Shell {
         if parts.words.len() < 2 {
             return Ok(0);
         }
-        self.forget_what_is_not_exported();
+        self.clear_unexported_state();
         self.traps.reset_for_exec();
         let status = self.run_program(&parts.words[1..])?;
         Err(Flow::Exit(status))
     }
 
-    fn forget_what_is_not_exported(&mut self) {
+    fn clear_unexported_state(&mut self) {
         self.vars.retain_exported();
         self.functions.clear();
         self.options = super::Options::default();

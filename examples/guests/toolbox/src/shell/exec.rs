@@ -29,11 +29,11 @@ impl Shell {
     fn run_and_or(&mut self, list: &AndOrList) -> Outcome {
         let mut status = self.run_pipeline(&list.first, list.additional.is_empty())?;
         for (index, next) in list.additional.iter().enumerate() {
-            let (pipeline, is_due) = match next {
+            let (pipeline, should_run) = match next {
                 AndOr::And(pipeline) => (pipeline, status == 0),
                 AndOr::Or(pipeline) => (pipeline, status != 0),
             };
-            if is_due {
+            if should_run {
                 status = self.run_pipeline(pipeline, index + 1 == list.additional.len())?;
             }
         }
@@ -121,11 +121,11 @@ impl Shell {
             return self.run_list(&command.then);
         }
         for branch in command.elses.iter().flatten() {
-            let is_due = match &branch.condition {
+            let should_run = match &branch.condition {
                 Some(condition) => self.holds(condition)?,
                 None => true,
             };
-            if is_due {
+            if should_run {
                 return self.run_list(&branch.body);
             }
         }
@@ -135,16 +135,16 @@ impl Shell {
     fn run_while(
         &mut self,
         WhileOrUntilClauseCommand(condition, body, _): &WhileOrUntilClauseCommand,
-        goes_on_if: bool,
+        continue_if: bool,
     ) -> Outcome {
         let mut status = 0;
         self.in_loop(|shell| {
             // The condition is part of the loop: it may `break`.
-            let goes_on = shell.holds(condition)? == goes_on_if;
-            if goes_on {
+            let continues = shell.holds(condition)? == continue_if;
+            if continues {
                 status = shell.run_list(&body.list)?;
             }
-            Ok(goes_on)
+            Ok(continues)
         })?;
         Ok(status)
     }

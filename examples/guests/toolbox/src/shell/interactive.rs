@@ -6,7 +6,7 @@ use super::{Flow, Outcome, Shell, parse};
 use crate::stream::Stream;
 
 /// Returns whether the shell's input is a terminal, as opposed to a file or a pipeline stage.
-pub(super) fn is_meant(shell: &Shell) -> bool {
+pub(super) fn stdin_is_terminal(shell: &Shell) -> bool {
     matches!(shell.fds.stream(0), Stream::Stdin) && std::io::stdin().is_terminal()
 }
 
@@ -25,10 +25,10 @@ pub(super) fn run(shell: &mut Shell) -> Outcome {
         // Consume the signals that arrived at the prompt, so that they do not interrupt the next command.
         shell.deliver_signals()?;
         text.push_str(&String::from_utf8_lossy(&line));
-        let is_over = line.is_empty();
+        let is_eof = line.is_empty();
         let outcome = match parse(&text) {
-            Err(mistake) if mistake.is_incomplete && !is_over => continue,
-            Err(mistake) => Err(shell.fatal(&mistake.message)),
+            Err(syntax_error) if syntax_error.is_incomplete && !is_eof => continue,
+            Err(syntax_error) => Err(shell.fatal(&syntax_error.message)),
             Ok(program) => shell.run_program_text(&program),
         };
         text.clear();
@@ -38,14 +38,14 @@ pub(super) fn run(shell: &mut Shell) -> Outcome {
             Err(other) => return Err(other),
         };
         shell.status = status;
-        if is_over {
+        if is_eof {
             return Ok(status);
         }
     }
 }
 
-fn prompt(shell: &mut Shell, (variable, usual): (&str, &str)) {
-    let text = shell.vars.value(variable).unwrap_or(usual).to_owned();
+fn prompt(shell: &mut Shell, (variable, default): (&str, &str)) {
+    let text = shell.vars.value(variable).unwrap_or(default).to_owned();
     shell.flush();
     // Ignore write errors: nothing is reading the prompt.
     let _ = write!(shell.fds.stream(2), "{text}");

@@ -43,7 +43,7 @@ impl Shell {
 
     /// Runs `wait`: blocks until the jobs finish or a trapped signal arrives.
     pub(super) fn wait_for_jobs(&mut self, ids: &[String]) -> i32 {
-        let is_meant = |job: &Job| ids.is_empty() || ids.iter().any(|id| *id == job.id.to_string());
+        let is_selected = |job: &Job| ids.is_empty() || ids.iter().any(|id| *id == job.id.to_string());
         if !ids.iter().all(|id| self.jobs.iter().any(|job| *id == job.id.to_string())) {
             return 127;
         }
@@ -51,7 +51,7 @@ impl Shell {
         let waits: Vec<Option<Duration>> = self
             .jobs
             .iter()
-            .filter(|job| is_meant(job))
+            .filter(|job| is_selected(job))
             .map(|job| job.end.map(|end| end.saturating_duration_since(now)))
             .collect();
         if !waits.is_empty() {
@@ -60,7 +60,7 @@ impl Shell {
                 return code;
             }
         }
-        self.jobs.retain(|job| !is_meant(job));
+        self.jobs.retain(|job| !is_selected(job));
         0
     }
 

@@ -18,7 +18,7 @@ struct Live {
     shell: RefCell<Shell>,
     command: Command,
     /// The incomplete last line.
-    begun: RefCell<Vec<u8>>,
+    partial_line: RefCell<Vec<u8>>,
     status: Cell<i32>,
     /// Whether the stage has terminated by leaving its loop or exiting the shell.
     has_ended: Cell<bool>,
@@ -26,11 +26,11 @@ struct Live {
 
 impl LineSink for Live {
     fn take(&self, bytes: &[u8]) -> io::Result<()> {
-        let mut begun = self.begun.borrow_mut();
-        begun.extend(bytes);
-        let Some(end) = begun.iter().rposition(|byte| *byte == b'\n') else { return Ok(()) };
-        let lines = begun.drain(..=end).collect();
-        drop(begun);
+        let mut partial_line = self.partial_line.borrow_mut();
+        partial_line.extend(bytes);
+        let Some(end) = partial_line.iter().rposition(|byte| *byte == b'\n') else { return Ok(()) };
+        let lines = partial_line.drain(..=end).collect();
+        drop(partial_line);
         self.run(lines);
         if self.has_ended.get() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
@@ -62,7 +62,7 @@ impl Live {
 
     /// Processes any incomplete last line after the first stage has ended, and returns the exit status.
     fn finish(&self) -> i32 {
-        let rest = self.begun.take();
+        let rest = self.partial_line.take();
         if !rest.is_empty() {
             self.run(rest);
         }
@@ -72,7 +72,7 @@ impl Live {
 
 /// Returns whether a pipeline should run in streaming mode.
 pub(super) fn is_live(stages: &[Command]) -> bool {
-    stages.split_first().is_some_and(|(first, rest)| goes_on(first) && !rest.is_empty() && rest.iter().all(takes_lines))
+    stages.split_first().is_some_and(|(first, rest)| may_run_forever(first) && !rest.is_empty() && rest.iter().all(is_line_filter))
 }
 
 impl Shell {
@@ -85,7 +85,7 @@ impl Shell {
             let live = Rc::new(Live {
                 shell: RefCell::new(shell),
                 command: command.clone(),
-                begun: RefCell::default(),
+                partial_line: RefCell::default(),
                 status: Cell::new(0),
                 has_ended: Cell::new(false),
             });
@@ -103,7 +103,7 @@ impl Shell {
 }
 
 /// Returns whether a stage may run forever.
-fn goes_on(stage: &Command) -> bool {
+fn may_run_forever(stage: &Command) -> bool {
     match stage {
         Command::Simple(command) => {
             let words = words(command);
@@ -115,7 +115,7 @@ fn goes_on(stage: &Command) -> bool {
 }
 
 /// Returns whether a stage processes each line independently.
-fn takes_lines(stage: &Command) -> bool {
+fn is_line_filter(stage: &Command) -> bool {
     let command = match stage {
         Command::Simple(command) if command.prefix.is_none() => command,
         Command::Compound(CompoundCommand::WhileClause(command), _) => return reads_first(&command.0),

@@ -29,7 +29,7 @@ use crate::applets;
 use crate::stream::{Descriptors, Stream};
 use jobs::Job;
 use options::Options;
-pub(crate) use redirect::plain;
+pub(crate) use redirect::strerror;
 use trap::Traps;
 pub(crate) use variables::Variables;
 
@@ -165,7 +165,7 @@ impl Shell {
     pub(crate) fn run_text(&mut self, text: &str) -> Outcome {
         match parse(text) {
             Ok(program) => self.run_program_text(&program),
-            Err(mistake) => Err(self.fatal(&mistake.message)),
+            Err(error) => Err(self.fatal(&error.message)),
         }
     }
 
@@ -183,7 +183,7 @@ impl Shell {
     }
 
     /// Writes a message to standard error.
-    pub(crate) fn complain(&self, message: &str) {
+    pub(crate) fn print_error(&self, message: &str) {
         self.flush();
         // A failed write to stderr cannot be reported anywhere.
         let _ = writeln!(self.fds.stream(2), "{}: {message}", self.name);
@@ -191,7 +191,7 @@ impl Shell {
 
     /// Reports an error that exits a non-interactive shell, as POSIX specifies for syntax and expansion errors.
     pub(crate) fn fatal(&self, message: &str) -> Flow {
-        self.complain(message);
+        self.print_error(message);
         if self.is_interactive { Flow::Abandon(2) } else { Flow::Exit(2) }
     }
 
@@ -201,13 +201,13 @@ impl Shell {
 }
 
 /// A syntax error in a script.
-struct Mistake {
+struct SyntaxError {
     message: String,
     /// Whether more input could make the script valid.
     is_incomplete: bool,
 }
 
-fn parse(text: &str) -> Result<ast::Program, Mistake> {
+fn parse(text: &str) -> Result<ast::Program, SyntaxError> {
     brush_parser::Parser::new(text.as_bytes(), &parser_options()).parse_program().map_err(|error| {
         let is_incomplete = match &error {
             ParseError::ParsingAtEndOfInput => true,
@@ -216,7 +216,7 @@ fn parse(text: &str) -> Result<ast::Program, Mistake> {
         };
         let message = error.to_string();
         let prefix = if message.starts_with("syntax error") { "" } else { "syntax error: " };
-        Mistake { message: format!("{prefix}{message}"), is_incomplete }
+        SyntaxError { message: format!("{prefix}{message}"), is_incomplete }
     })
 }
 
@@ -236,10 +236,10 @@ fn current_dir() -> PathBuf {
 
 /// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.
 pub(crate) fn program_name(path: &str) -> &str {
-    let is_usual_place = |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
+    let is_standard_dir = |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
     let name = match path.rsplit_once('/') {
         None => path,
-        Some((dir, name)) if is_usual_place(dir) => name,
+        Some((dir, name)) if is_standard_dir(dir) => name,
         Some(_) => return path,
     };
     if matches!(name, "ash" | "dash" | "bash") { "sh" } else { name }

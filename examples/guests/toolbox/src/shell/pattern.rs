@@ -52,7 +52,7 @@ pub(crate) fn longest_suffix(pattern: &[char], text: &[char]) -> Option<Range<us
 
 /// Returns the sorted paths that match. The result is empty if the pattern has no wildcards or nothing matches.
 pub(crate) fn files(cwd: &Path, pattern: &str) -> Vec<String> {
-    if !has_special_letters(pattern) {
+    if !has_wildcards(pattern) {
         return Vec::new();
     }
     let (mut found, rest) = match pattern.strip_prefix('/') {
@@ -73,7 +73,7 @@ fn entries(cwd: &Path, base: &str, part: &str, is_last: bool) -> Vec<String> {
     let join = |name: &str| {
         if base.is_empty() || base.ends_with('/') { format!("{base}{name}") } else { format!("{base}/{name}") }
     };
-    if !has_special_letters(part) {
+    if !has_wildcards(part) {
         let path = join(&unescaped(part));
         return if cwd.join(&path).symlink_metadata().is_ok() { vec![path] } else { Vec::new() };
     }
@@ -93,7 +93,7 @@ fn entries(cwd: &Path, base: &str, part: &str, is_last: bool) -> Vec<String> {
     found
 }
 
-fn has_special_letters(pattern: &str) -> bool {
+fn has_wildcards(pattern: &str) -> bool {
     let mut letters = pattern.chars();
     while let Some(letter) = letters.next() {
         match letter {

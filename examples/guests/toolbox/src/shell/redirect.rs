@@ -27,7 +27,7 @@ impl Shell {
         let outcome = match self.redirect(redirects) {
             Ok(Ok(())) => body(self),
             Ok(Err(message)) => {
-                self.complain(&message);
+                self.print_error(&message);
                 Ok(1)
             }
             Err(flow) => Err(flow),
@@ -117,7 +117,7 @@ impl Shell {
             Kind::Append => OpenOptions::new().append(true).create(true).open(&full),
             Kind::ReadAndWrite => OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&full),
         };
-        let file = opened.map_err(|error| format!("can't open {path}: {}", plain(&error)))?;
+        let file = opened.map_err(|error| format!("can't open {path}: {}", strerror(&error)))?;
         Ok(match kind {
             Kind::Read | Kind::DuplicateInput | Kind::ReadAndWrite => {
                 Stream::Input(Rc::new(RefCell::new(BufReader::new(file))))
@@ -128,7 +128,7 @@ impl Shell {
 }
 
 /// Returns an error's message without Rust's `(os error 44)` suffix.
-pub(crate) fn plain(error: &std::io::Error) -> String {
+pub(crate) fn strerror(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "No such file or directory".to_owned(),
         std::io::ErrorKind::PermissionDenied => "Permission denied".to_owned(),

@@ -30,7 +30,7 @@ pub(crate) fn run(shell: &mut Shell, args: &[String]) -> Outcome {
             let args: Vec<String> = std::iter::once(path).chain(operands).collect();
             shell.run_script_file(&args)
         }
-        None if interactive::is_meant(shell) => interactive::run(shell),
+        None if interactive::stdin_is_terminal(shell) => interactive::run(shell),
         None => match shell.read_all(0) {
             Ok(text) => shell.run_text(&text),
             Err(error) => Err(shell.fatal(&format!("input: {error}"))),

@@ -197,7 +197,7 @@ pub(super) fn getopts(shell: &mut Shell, args: &[String]) -> Outcome {
         found = "?".to_owned();
         value = is_silent.then(|| letter.to_string());
         if !is_silent {
-            shell.complain(&format!("illegal option -{letter}"));
+            shell.print_error(&format!("illegal option -{letter}"));
         }
     } else if takes_value {
         (next_index, next_offset) = (index + 1, 1);
@@ -207,7 +207,7 @@ pub(super) fn getopts(shell: &mut Shell, args: &[String]) -> Outcome {
             found = if is_silent { ":" } else { "?" }.to_owned();
             value = is_silent.then(|| letter.to_string());
             if !is_silent {
-                shell.complain(&format!("no argument for -{letter}"));
+                shell.print_error(&format!("no argument for -{letter}"));
             }
         }
     }

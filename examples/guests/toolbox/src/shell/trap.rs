@@ -48,16 +48,16 @@ pub(super) struct Traps {
     actions: BTreeMap<Condition, String>,
     /// Pending signals, shared with all subshells because they run in the same process.
     pending: Rc<RefCell<VecDeque<Signal>>>,
-    is_running_one: bool,
+    is_in_trap: bool,
     /// The interruption state, also shared with all subshells.
-    cut: Rc<Cell<Cut>>,
+    interruption: Rc<Cell<Interruption>>,
     /// Whether a signal terminated the shell, in which case the `EXIT` trap does not run.
     is_killed: bool,
 }
 
 /// Tracks the one wait, current or next, that a stop signal interrupts.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Cut {
+enum Interruption {
     #[default]
     Nothing,
     /// The current wait was interrupted, and the trap has not run yet.
@@ -83,7 +83,7 @@ impl Traps {
     /// Resets the traps for a subshell. Ignored signals stay ignored.
     pub(super) fn reset_for_subshell(&mut self) {
         self.actions.retain(|_, action| action.is_empty());
-        self.is_running_one = false;
+        self.is_in_trap = false;
     }
 
     pub(super) fn reset_for_exec(&mut self) {
@@ -115,7 +115,7 @@ impl Traps {
         pending
             .iter()
             .copied()
-            .find(|signal| !self.is_running_one || !self.actions.contains_key(&Condition::Signal(*signal)))
+            .find(|signal| !self.is_in_trap || !self.actions.contains_key(&Condition::Signal(*signal)))
     }
 }
 
@@ -129,9 +129,9 @@ impl Shell {
                 Some(action) => {
                     self.traps.pending.borrow_mut().retain(|pending| *pending != signal);
                     self.run_trap(&action)?;
-                    let was_cut = self.traps.cut.take() == Cut::Done;
-                    if !was_cut && signal.is_stop() {
-                        self.traps.cut.set(Cut::Next(signal));
+                    let was_interrupted = self.traps.interruption.take() == Interruption::Done;
+                    if !was_interrupted && signal.is_stop() {
+                        self.traps.interruption.set(Interruption::Next(signal));
                     }
                 }
                 None => {
@@ -149,17 +149,17 @@ impl Shell {
     /// exit code as the error.
     pub(crate) fn pause(&mut self, duration: Option<Duration>) -> Result<(), i32> {
         self.flush();
-        if let Cut::Next(signal) = self.traps.cut.get()
-            && !self.traps.is_running_one
+        if let Interruption::Next(signal) = self.traps.interruption.get()
+            && !self.traps.is_in_trap
         {
-            self.traps.cut.set(Cut::Nothing);
+            self.traps.interruption.set(Interruption::Nothing);
             return Err(signal.exit_code());
         }
         let end = duration.and_then(|duration| Instant::now().checked_add(duration));
         loop {
             self.traps.collect();
             if let Some(signal) = self.traps.interrupting() {
-                self.traps.cut.set(Cut::Done);
+                self.traps.interruption.set(Interruption::Done);
                 return Err(signal.exit_code());
             }
             let left = end.map(|end| end.saturating_duration_since(Instant::now()));
@@ -185,9 +185,9 @@ impl Shell {
     /// Runs a trap's action, preserving `$?`.
     fn run_trap(&mut self, action: &str) -> Result<(), Flow> {
         let status = self.status;
-        let was_running = std::mem::replace(&mut self.traps.is_running_one, true);
+        let was_running = std::mem::replace(&mut self.traps.is_in_trap, true);
         let outcome: Outcome = self.run_text(action);
-        self.traps.is_running_one = was_running;
+        self.traps.is_in_trap = was_running;
         outcome?;
         self.status = status;
         Ok(())

@@ -37,13 +37,13 @@ pub(crate) fn toolbox(dir: &Path, args: &[&str], input: &str) -> Run {
 
 /// Runs each script and checks its output and exit code. All mismatches are reported together.
 pub(crate) fn check(cases: &[(&str, &str, i32)]) {
-    let mut wrong = String::new();
+    let mut failures = String::new();
     for (script, stdout, code) in cases {
         let dir = tempfile::tempdir().expect("temporary directories can be made");
         let run = toolbox(dir.path(), &["sh", "-c", script], "");
         if run.stdout != *stdout || run.code != Some(*code) {
-            wrong.push_str(&format!("\n--- {script}\nexpected {stdout:?} and {code}, got {run:?}\n"));
+            failures.push_str(&format!("\n--- {script}\nexpected {stdout:?} and {code}, got {run:?}\n"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong}");
+    assert!(failures.is_empty(), "{failures}");
 }

@@ -13,16 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_images::bundle::{BundleError, ForNode, Outline, TakenBundle, Trust, ledger};
+use husk_images::bundle::{BundleError, ForNode, BundleHeader, TakenBundle, Trust, ledger};
 use husk_images::{Digest, is_layout};
 use tokio::sync::Notify;
 
-use crate::sources::hints::Hints;
+use crate::sources::dir_watcher::DirWatcher;
 
 /// Maximum number of inbox entries that are scanned.
-const MOST_FILES: usize = 1000;
+const MAX_ENTRIES: usize = 1000;
 /// Maximum number of files and maximum depth that are checked for changes in a bundle directory.
-const MOST_INSIDE: usize = 10_000;
+const MAX_FILES_PER_BUNDLE: usize = 10_000;
 const MAX_DEPTH: usize = 4;
 
 /// Configuration of the bundle inbox.
@@ -50,25 +50,25 @@ impl BundlesConfig {
 
 /// Outcome of processing an inbox entry.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum InboxEvent {
     /// The bundle was imported.
-    Taken(PathBuf, Box<TakenBundle>),
+    Imported(PathBuf, Box<TakenBundle>),
     /// The bundle was rejected and nothing was changed.
-    Refused(BundleError),
+    Rejected(BundleError),
     /// A trusted key file is invalid.
-    NoKey(BundleError),
+    InvalidKey(BundleError),
 }
 
 /// Handle that triggers a rescan of the inbox.
-pub(crate) struct Reminder {
+pub(crate) struct RescanHandle {
     look: Arc<Notify>,
-    again: Arc<AtomicBool>,
+    retry_all: Arc<AtomicBool>,
 }
 
-impl Reminder {
+impl RescanHandle {
     /// Triggers a scan now. Rejected bundles are retried, because the trusted keys may have changed.
     pub(crate) fn look(&self) {
-        self.again.store(true, Ordering::Relaxed);
+        self.retry_all.store(true, Ordering::Relaxed);
         self.look.notify_one();
     }
 }
@@ -79,18 +79,18 @@ pub(crate) struct Inbox {
     data_dir: PathBuf,
     node: ForNode,
     look: Arc<Notify>,
-    hints: Hints,
+    watcher: DirWatcher,
     /// Set when entries that were already processed must be processed again.
-    again: Arc<AtomicBool>,
-    has_looked: bool,
+    retry_all: Arc<AtomicBool>,
+    has_scanned: bool,
     /// State of each entry, by path.
-    seen: BTreeMap<PathBuf, Seen>,
+    seen: BTreeMap<PathBuf, EntryState>,
     /// Key errors that have already been reported.
-    keys_told: Vec<String>,
+    reported_key_errors: Vec<String>,
 }
 
-struct Seen {
-    stamp: Stamp,
+struct EntryState {
+    stamp: Fingerprint,
     since: Instant,
     /// Whether this version of the entry has been processed.
     is_done: bool,
@@ -100,114 +100,114 @@ struct Seen {
 
 /// Fingerprint that distinguishes versions of a file or directory without reading its contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Stamp {
+struct Fingerprint {
     files: usize,
     bytes: u64,
     newest: (i64, i64),
-    number: (u64, u64),
+    inode: (u64, u64),
 }
 
 impl Inbox {
     pub(crate) fn new(config: BundlesConfig, data_dir: PathBuf, node: ForNode) -> Self {
         let look = Arc::new(Notify::new());
-        let hints = Hints::new(config.folder.clone(), look.clone());
-        let (again, seen, keys_told) = (Arc::default(), BTreeMap::new(), Vec::new());
-        Self { config, data_dir, node, look, hints, again, has_looked: false, seen, keys_told }
+        let watcher = DirWatcher::new(config.folder.clone(), look.clone());
+        let (retry_all, seen, reported_key_errors) = (Arc::default(), BTreeMap::new(), Vec::new());
+        Self { config, data_dir, node, look, watcher, retry_all, has_scanned: false, seen, reported_key_errors }
     }
 
     /// Returns a handle that triggers a rescan.
-    pub(crate) fn reminder(&self) -> Reminder {
-        Reminder { look: self.look.clone(), again: self.again.clone() }
+    pub(crate) fn rescan_handle(&self) -> RescanHandle {
+        RescanHandle { look: self.look.clone(), retry_all: self.retry_all.clone() }
     }
 
     /// Scans the directory for as long as the agent runs, and passes the outcomes to the callback, which is all that
     /// can hold it up.
-    pub(crate) async fn keep<T: Future<Output = ()>>(mut self, mut tell: impl FnMut(Vec<News>) -> T) {
+    pub(crate) async fn run<T: Future<Output = ()>>(mut self, mut report: impl FnMut(Vec<InboxEvent>) -> T) {
         loop {
-            self.hints.renew();
-            let looked = husk_engine::task::spawn_blocking(move || {
-                let (news, has_settled) = self.look_into(Instant::now(), SystemTime::now());
-                (self, news, has_settled)
+            self.watcher.renew();
+            let scanned = husk_engine::task::spawn_blocking(move || {
+                let (events, has_settled) = self.scan(Instant::now(), SystemTime::now());
+                (self, events, has_settled)
             });
-            let (kept, news, has_settled) = match looked.await {
-                Ok(looked) => looked,
+            let (inbox, events, has_settled) = match scanned.await {
+                Ok(scanned) => scanned,
                 Err(panic) => std::panic::resume_unwind(panic.into_panic()),
             };
-            self = kept;
-            if !news.is_empty() {
-                tell(news).await;
+            self = inbox;
+            if !events.is_empty() {
+                report(events).await;
             }
-            let (wait, look) = match has_settled {
+            let (wait, wake) = match has_settled {
                 true => (self.config.check, self.look.clone()),
                 // Ignore notifications, which arrive continuously while a file is being written.
                 false => (self.config.settle, Arc::new(Notify::new())),
             };
-            let _ = tokio::time::timeout(wait, look.notified()).await;
+            let _ = tokio::time::timeout(wait, wake.notified()).await;
         }
     }
 
     /// Imports the new entries that have stopped changing. The flag is `false` if an entry is still changing.
-    fn look_into(&mut self, now: Instant, clock: SystemTime) -> (Vec<News>, bool) {
+    fn scan(&mut self, now: Instant, clock: SystemTime) -> (Vec<InboxEvent>, bool) {
         let Ok(mut found) = list(&self.config.folder) else {
             // The USB drive may be unplugged. Keep the state, because it may come back unchanged.
             return (Vec::new(), true);
         };
-        if self.again.swap(false, Ordering::Relaxed) {
+        if self.retry_all.swap(false, Ordering::Relaxed) {
             self.seen.values_mut().for_each(|seen| (seen.is_done, seen.refused) = (false, None));
         }
         let before = self.seen.len();
         self.seen.retain(|path, _| found.iter().any(|(known, _)| known == path));
-        if self.seen.len() < before || !self.has_looked {
+        if self.seen.len() < before || !self.has_scanned {
             self.forget_all_but(&found);
         }
-        self.has_looked = true;
+        self.has_scanned = true;
         // Import the newest last, so that it wins among several versions of a bundle.
         found.sort_by(|(a, first), (b, second)| (first.newest, a).cmp(&(second.newest, b)));
         let (mut ready, mut has_settled) = (Vec::new(), true);
         for (path, stamp) in found {
-            let seen = self.seen.entry(path.clone()).or_insert_with(|| Seen {
+            let seen = self.seen.entry(path.clone()).or_insert_with(|| EntryState {
                 stamp: stamp.clone(),
                 since: now,
                 is_done: false,
                 refused: None,
             });
             if seen.stamp != stamp {
-                *seen = Seen { stamp, since: now, is_done: false, refused: None };
+                *seen = EntryState { stamp, since: now, is_done: false, refused: None };
             }
             let is_old = age(&seen.stamp, clock).is_some_and(|age| age >= self.config.settle);
-            let rests = is_old || now.saturating_duration_since(seen.since) >= self.config.settle;
-            has_settled &= rests;
-            if rests && !seen.is_done {
+            let is_stable = is_old || now.saturating_duration_since(seen.since) >= self.config.settle;
+            has_settled &= is_stable;
+            if is_stable && !seen.is_done {
                 seen.is_done = true;
                 ready.push(path);
             }
         }
-        let news = if ready.is_empty() { Vec::new() } else { self.take_all(ready) };
-        (news, has_settled)
+        let events = if ready.is_empty() { Vec::new() } else { self.import_all(ready) };
+        (events, has_settled)
     }
 
-    fn take_all(&mut self, paths: Vec<PathBuf>) -> Vec<News> {
+    fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
         let (trust, problems) = Trust::read(&self.config.keys);
         let trust = trust.signed_only(self.config.signed_only);
-        let told = std::mem::replace(&mut self.keys_told, problems.iter().map(BundleError::to_string).collect());
-        let new = problems.into_iter().filter(|problem| !told.contains(&problem.to_string()));
-        let mut news: Vec<News> = new.map(News::NoKey).collect();
+        let reported = std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());
+        let new = problems.into_iter().filter(|problem| !reported.contains(&problem.to_string()));
+        let mut events: Vec<InboxEvent> = new.map(InboxEvent::InvalidKey).collect();
         for path in paths {
-            match self.take(&path, &trust) {
-                Ok(Some(taken)) => news.push(News::Taken(path, Box::new(taken))),
+            match self.import(&path, &trust) {
+                Ok(Some(imported)) => events.push(InboxEvent::Imported(path, Box::new(imported))),
                 Ok(None) => {}
                 // The same directory may also be used for plain images.
                 Err(BundleError::NoBundle { .. }) => tracing::debug!("{}: not a bundle", path.display()),
-                Err(error) => news.push(News::Refused(error)),
+                Err(error) => events.push(InboxEvent::Rejected(error)),
             }
         }
-        news
+        events
     }
 
     /// Imports a bundle, unless it was already imported from this file or is already installed. A bundle that has
     /// become trusted since is imported again.
-    fn take(&mut self, path: &Path, trust: &Trust) -> Result<Option<TakenBundle>, BundleError> {
-        let outline = Outline::open(path)?;
+    fn import(&mut self, path: &Path, trust: &Trust) -> Result<Option<TakenBundle>, BundleError> {
+        let outline = BundleHeader::open(path)?;
         // Versions that were rejected earlier must not replace this one when they become acceptable.
         let superseded: Vec<(&Path, Digest)> = (self.seen.iter())
             .filter_map(|(other, seen)| {
@@ -215,15 +215,15 @@ impl Inbox {
                 Some((other.as_path(), *digest))
             })
             .collect();
-        let taken = ledger::import_once(path, &outline, &self.data_dir, trust, &self.node, &superseded);
+        let imported = ledger::import_once(path, &outline, &self.data_dir, trust, &self.node, &superseded);
         if let Some(seen) = self.seen.get_mut(path) {
-            seen.refused = taken.is_err().then_some((outline.name, outline.digest));
+            seen.refused = imported.is_err().then_some((outline.name, outline.digest));
         }
-        taken
+        imported
     }
 
     /// Forgets the entries that have left the inbox, so that a file that is added again is imported again.
-    fn forget_all_but(&self, found: &[(PathBuf, Stamp)]) {
+    fn forget_all_but(&self, found: &[(PathBuf, Fingerprint)]) {
         if let Err(error) = ledger::retain(&self.data_dir, found.iter().map(|(path, _)| path.as_path())) {
             tracing::warn!("failed to update the import records of {}: {error}", self.config.folder.display());
         }
@@ -231,33 +231,33 @@ impl Inbox {
 }
 
 /// Lists the bundle candidates: tar files and layout directories, or the directory itself if it is a layout.
-fn list(folder: &Path) -> io::Result<Vec<(PathBuf, Stamp)>> {
-    if is_layout(folder) {
-        return Ok(stamp(folder).map(|stamp| (folder.to_path_buf(), stamp)).into_iter().collect());
+fn list(dir: &Path) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
+    if is_layout(dir) {
+        return Ok(stamp(dir).map(|stamp| (dir.to_path_buf(), stamp)).into_iter().collect());
     }
-    let entries = fs::read_dir(folder)?.take(MOST_FILES).collect::<io::Result<Vec<_>>>()?;
-    let could_be = |path: &PathBuf| {
+    let entries = fs::read_dir(dir)?.take(MAX_ENTRIES).collect::<io::Result<Vec<_>>>()?;
+    let is_candidate = |path: &PathBuf| {
         let is_hidden = path.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
-        !is_hidden && (path.extension().is_some_and(|ending| ending == "tar") || is_layout(path))
+        !is_hidden && (path.extension().is_some_and(|extension| extension == "tar") || is_layout(path))
     };
-    let paths = entries.iter().map(fs::DirEntry::path).filter(could_be);
+    let paths = entries.iter().map(fs::DirEntry::path).filter(is_candidate);
     Ok(paths.filter_map(|path| stamp(&path).ok().map(|stamp| (path, stamp))).collect())
 }
 
-fn stamp(path: &Path) -> io::Result<Stamp> {
-    let about = fs::metadata(path)?;
-    let number = (about.dev(), about.ino());
-    let mut stamp = Stamp { files: 0, bytes: 0, newest: (0, 0), number };
-    add(path, &about, MAX_DEPTH, &mut stamp)?;
+fn stamp(path: &Path) -> io::Result<Fingerprint> {
+    let metadata = fs::metadata(path)?;
+    let inode = (metadata.dev(), metadata.ino());
+    let mut stamp = Fingerprint { files: 0, bytes: 0, newest: (0, 0), inode };
+    add(path, &metadata, MAX_DEPTH, &mut stamp)?;
     Ok(stamp)
 }
 
-fn add(path: &Path, about: &Metadata, depth: usize, stamp: &mut Stamp) -> io::Result<()> {
+fn add(path: &Path, metadata: &Metadata, depth: usize, stamp: &mut Fingerprint) -> io::Result<()> {
     stamp.files += 1;
-    stamp.bytes = stamp.bytes.wrapping_add(about.len());
-    stamp.newest = stamp.newest.max((about.mtime(), about.mtime_nsec()));
-    if about.is_dir() && depth > 0 {
-        for entry in fs::read_dir(path)?.take(MOST_INSIDE.saturating_sub(stamp.files)) {
+    stamp.bytes = stamp.bytes.wrapping_add(metadata.len());
+    stamp.newest = stamp.newest.max((metadata.mtime(), metadata.mtime_nsec()));
+    if metadata.is_dir() && depth > 0 {
+        for entry in fs::read_dir(path)?.take(MAX_FILES_PER_BUNDLE.saturating_sub(stamp.files)) {
             let path = entry?.path();
             add(&path, &fs::symlink_metadata(&path)?, depth - 1, stamp)?;
         }
@@ -265,7 +265,7 @@ fn add(path: &Path, about: &Metadata, depth: usize, stamp: &mut Stamp) -> io::Re
     Ok(())
 }
 
-fn age(stamp: &Stamp, clock: SystemTime) -> Option<Duration> {
+fn age(stamp: &Fingerprint, clock: SystemTime) -> Option<Duration> {
     let (seconds, nanos) = stamp.newest;
     let newest = Duration::new(u64::try_from(seconds).ok()?, u32::try_from(nanos).ok()?);
     clock.duration_since(SystemTime::UNIX_EPOCH + newest).ok()

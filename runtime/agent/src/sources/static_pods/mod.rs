@@ -9,7 +9,7 @@
 //! formatting or agent restarts. A changed manifest yields a new pod, which starts after the old one has terminated
 //! with its own grace period.
 
-mod folder;
+mod scan;
 mod problem;
 
 use std::collections::{BTreeMap, HashSet};
@@ -20,25 +20,25 @@ use std::time::{Duration, SystemTime};
 
 use husk_api::Gates;
 use husk_api::k8s::Pod;
-use husk_api::static_pod::{Identity, OF_BUNDLES, StaticPod};
+use husk_api::static_pod::{Identity, BUNDLE_PREFIX, StaticPod};
 use husk_core::io::PodUid;
-use husk_node::Notice;
+use husk_node::NodeUpdate;
 use husk_node::pod::directory::remove;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::folder::Folder;
+use self::scan::ManifestDirs;
 use crate::node::LocalNode;
-use crate::sources::hints::Hints;
+use crate::sources::dir_watcher::DirWatcher;
 
 pub use self::problem::ManifestProblem;
 
 /// Maximum number of problems that are logged at once. [`StaticPods::problems`] has all of them.
-const MOST_LOGGED: usize = 20;
+const MAX_LOGGED: usize = 20;
 /// Maximum debounce time, as a multiple of the settle time. After it, a directory is scanned even if it keeps changing.
-const MOST_UNREST: u32 = 10;
+const MAX_DEBOUNCE_FACTOR: u32 = 10;
 
 /// The sources of static pods.
 #[derive(Clone, Debug)]
@@ -62,10 +62,10 @@ impl StaticPodsConfig {
         Self { folder: Some(folder), ..Self::default() }
     }
 
-    fn places(&self) -> Vec<Place> {
-        let own = self.folder.iter().map(|path| Place { mark: "", path: path.clone(), may_be_missing: false });
-        let of_bundles = |path: &PathBuf| Place { mark: OF_BUNDLES, path: path.clone(), may_be_missing: true };
-        own.chain(self.bundles.iter().map(of_bundles)).collect()
+    fn sources(&self) -> Vec<ManifestSource> {
+        let own = self.folder.iter().map(|path| ManifestSource { prefix: "", path: path.clone(), may_be_missing: false });
+        let bundle_source = |path: &PathBuf| ManifestSource { prefix: BUNDLE_PREFIX, path: path.clone(), may_be_missing: true };
+        own.chain(self.bundles.iter().map(bundle_source)).collect()
     }
 }
 
@@ -78,58 +78,58 @@ impl Default for StaticPodsConfig {
 
 /// A directory with manifests.
 #[derive(Clone, Debug)]
-struct Place {
+struct ManifestSource {
     /// The prefix for the names of its files.
-    mark: &'static str,
+    prefix: &'static str,
     path: PathBuf,
     may_be_missing: bool,
 }
 
 /// Returns the directory of a manifest, given the file name from a pod's `husk.dev/config.file` annotation.
-pub(crate) fn folder_of<'a>(file: &str, own: Option<&'a Path>, bundles: &'a Path) -> Option<&'a Path> {
-    if file.starts_with(OF_BUNDLES) { Some(bundles) } else { own }
+pub(crate) fn manifest_dir<'a>(file: &str, own: Option<&'a Path>, bundles: &'a Path) -> Option<&'a Path> {
+    if file.starts_with(BUNDLE_PREFIX) { Some(bundles) } else { own }
 }
 
 /// A handle to the task that reconciles a node's static pods. The pods keep running when it is dropped.
 #[derive(Debug)]
 pub struct StaticPods {
     task: JoinHandle<()>,
-    look: Arc<Notify>,
+    rescan: Arc<Notify>,
     problems: watch::Receiver<Vec<ManifestProblem>>,
 }
 
 impl StaticPods {
     /// Starts running the directory's manifests on a node.
     pub fn start(config: StaticPodsConfig, node: Arc<LocalNode>) -> Self {
-        Self::go_on(config, node, Vec::new(), Vec::new())
+        Self::restore(config, node, Vec::new(), Vec::new())
     }
 
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
-    pub fn go_on(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
-        let look = Arc::new(Notify::new());
+    pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
+        let rescan = Arc::new(Notify::new());
         let (report, problems) = watch::channel(Vec::new());
         let running: BTreeMap<Identity, StaticPod> =
-            pods.into_iter().filter_map(StaticPod::of_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
-        let folder = Folder::new(config.clone(), node.node_name().to_owned(), running.values());
-        let keeper = Keeper {
-            hints: config.places().into_iter().map(|place| Hints::new(place.path, look.clone())).collect(),
+            pods.into_iter().filter_map(StaticPod::from_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
+        let folder = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
+        let reconciler = StaticPodReconciler {
+            watchers: config.sources().into_iter().map(|source| DirWatcher::new(source.path, rescan.clone())).collect(),
             config,
             node,
-            look: look.clone(),
+            rescan: rescan.clone(),
             report,
             folder: Some(folder),
             running,
             listed: false,
-            leaving: HashSet::new(),
+            terminating: HashSet::new(),
             leftovers,
         };
-        Self { task: husk_engine::task::spawn(keeper.keep()), look, problems }
+        Self { task: husk_engine::task::spawn(reconciler.run()), rescan, problems }
     }
 
     /// Triggers a scan, as a change notification does.
-    pub fn look(&self) {
-        self.look.notify_one();
+    pub fn rescan(&self) {
+        self.rescan.notify_one();
     }
 
     /// Returns a receiver for the current problems with the manifests.
@@ -151,42 +151,42 @@ impl Drop for StaticPods {
     }
 }
 
-struct Keeper {
+struct StaticPodReconciler {
     config: StaticPodsConfig,
     node: Arc<LocalNode>,
-    hints: Vec<Hints>,
-    look: Arc<Notify>,
+    watchers: Vec<DirWatcher>,
+    rescan: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,
     /// The scan state. It is `None` while a scan is running.
-    folder: Option<Folder>,
+    folder: Option<ManifestDirs>,
     running: BTreeMap<Identity, StaticPod>,
     /// Whether the first scan has completed.
     listed: bool,
     /// Pods that are terminating. Their UIDs cannot be reused until they are gone.
-    leaving: HashSet<PodUid>,
+    terminating: HashSet<PodUid>,
     /// Pod directories from the previous run that no manifest has claimed yet.
     leftovers: Vec<PathBuf>,
 }
 
-impl Keeper {
-    async fn keep(mut self) {
+impl StaticPodReconciler {
+    async fn run(mut self) {
         let mut notices = self.node.watch();
         // Scan immediately, because there is no notification after a restart. Files that are still being written are
         // debounced as usual.
-        let mut next_look = self.look_at_folder().await;
+        let mut next_scan = self.scan().await;
         loop {
             tokio::select! {
-                () = self.look.notified() => {
-                    self.rest().await;
-                    next_look = self.look_at_folder().await;
+                () = self.rescan.notified() => {
+                    self.debounce().await;
+                    next_scan = self.scan().await;
                 }
-                () = sleep_until(next_look) => next_look = self.look_at_folder().await,
+                () = sleep_until(next_scan) => next_scan = self.scan().await,
                 notice = notices.recv() => match notice {
-                    Ok(Notice::Forgotten { pod, .. }) => self.forgotten(&pod),
+                    Ok(NodeUpdate::Forgotten { pod, .. }) => self.forgotten(&pod),
                     Ok(_) => {}
                     // Updates were lost, so it is unknown which pods are gone. Reapplying an existing pod is harmless.
                     Err(RecvError::Lagged(_)) => {
-                        self.leaving.clear();
+                        self.terminating.clear();
                         self.running.clear();
                         self.reconcile();
                     }
@@ -197,25 +197,25 @@ impl Keeper {
     }
 
     /// Waits until no notification has arrived for the settle time, up to a maximum.
-    async fn rest(&self) {
-        let latest = Instant::now() + self.config.settle * MOST_UNREST;
-        while Instant::now() < latest && timeout(self.config.settle, self.look.notified()).await.is_ok() {}
+    async fn debounce(&self) {
+        let latest = Instant::now() + self.config.settle * MAX_DEBOUNCE_FACTOR;
+        while Instant::now() < latest && timeout(self.config.settle, self.rescan.notified()).await.is_ok() {}
     }
 
     /// Scans the directories and returns the time of the next scan.
-    async fn look_at_folder(&mut self) -> Instant {
-        self.hints.iter_mut().for_each(Hints::renew);
+    async fn scan(&mut self) -> Instant {
+        self.watchers.iter_mut().for_each(DirWatcher::renew);
         let Some(mut folder) = self.folder.take() else { return Instant::now() + self.config.check };
         let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
         let listed = husk_engine::task::spawn_blocking(move || {
-            let settled = folder.list(std::time::Instant::now(), SystemTime::now());
+            let settled = folder.scan(std::time::Instant::now(), SystemTime::now());
             let problems = folder.choose(&running);
             (folder, settled, problems)
         });
         // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
         let Ok((folder, settled, problems)) = listed.await else { return Instant::now() + self.config.check };
         (self.folder, self.listed) = (Some(folder), true);
-        self.tell(problems);
+        self.report_problems(problems);
         self.reconcile();
         if settled {
             self.remove_leftovers().await;
@@ -226,7 +226,7 @@ impl Keeper {
     /// Removes the directories of pods that no manifest names. This waits until all manifests are known, so that a pod
     /// keeps its volumes even if the store was lost. No such pod can start meanwhile, because this task starts them.
     async fn remove_leftovers(&mut self) {
-        let Some(folder) = self.folder.as_ref().filter(|folder| folder.is_known()) else { return };
+        let Some(folder) = self.folder.as_ref().filter(|folder| folder.is_complete()) else { return };
         self.node.forget_unclaimed();
         let mut leftovers = std::mem::take(&mut self.leftovers);
         if leftovers.is_empty() {
@@ -238,11 +238,11 @@ impl Keeper {
         let _ = husk_engine::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
     }
 
-    fn tell(&self, problems: Vec<ManifestProblem>) {
+    fn report_problems(&self, problems: Vec<ManifestProblem>) {
         self.report.send_if_modified(|known| {
             let old: HashSet<&ManifestProblem> = known.iter().collect();
             let mut new = problems.iter().filter(|problem| !old.contains(problem));
-            new.by_ref().take(MOST_LOGGED).for_each(|problem| tracing::warn!(%problem, "static pod"));
+            new.by_ref().take(MAX_LOGGED).for_each(|problem| tracing::warn!(%problem, "static pod"));
             let more = new.count();
             if more > 0 {
                 tracing::warn!(
@@ -263,13 +263,13 @@ impl Keeper {
         let ended: Vec<_> = self
             .running
             .iter()
-            .filter(|(identity, pod)| wanted.get(*identity).is_none_or(|wanted| !pod.goes_on_as(wanted)))
+            .filter(|(identity, pod)| wanted.get(*identity).is_none_or(|wanted| !pod.can_continue_as(wanted)))
             .map(|(identity, pod)| (identity.clone(), pod.uid.clone()))
             .collect();
         for (identity, uid) in ended {
             // The pod gets its own grace period. A replacement with the same name waits for it.
             self.node.delete(&uid, None);
-            self.leaving.insert(uid);
+            self.terminating.insert(uid);
             self.running.remove(&identity);
         }
         for (identity, pod) in wanted {
@@ -279,7 +279,7 @@ impl Keeper {
                 Some(running) => running.clone().moved(pod),
                 None => pod.clone(),
             };
-            if !self.leaving.contains(&pod.uid) {
+            if !self.terminating.contains(&pod.uid) {
                 self.node.apply(pod.pod.clone(), folder.base_of(&pod));
                 self.running.insert(identity.clone(), pod);
             }
@@ -289,7 +289,7 @@ impl Keeper {
     /// Handles the complete removal of a pod. It can then be created again, even if something else requested its
     /// deletion.
     fn forgotten(&mut self, uid: &PodUid) {
-        let left = self.leaving.remove(uid);
+        let left = self.terminating.remove(uid);
         let before = self.running.len();
         self.running.retain(|_, pod| pod.uid != *uid);
         if left || self.running.len() < before {

@@ -24,7 +24,7 @@ impl fmt::Display for ManifestProblem {
 
 impl ManifestProblem {
     /// Creates a problem that concerns the given running pods.
-    pub(super) fn of<'a>(problem: Problem, pods: impl IntoIterator<Item = &'a StaticPod>) -> Self {
+    pub(super) fn new<'a>(problem: Problem, pods: impl IntoIterator<Item = &'a StaticPod>) -> Self {
         Self { problem, pods: pods.into_iter().map(StaticPod::name).collect() }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::fields::{FieldSet, Path, Step, remove_at, shown, value_at};
+use super::fields::{FieldSet, Path, Step, remove_at, display_path, value_at};
 use super::lists::Lists;
 use super::strategic;
 use crate::metadata::now;
@@ -33,15 +33,15 @@ impl Applier {
     }
 
     /// Applies a configuration to an existing object.
-    pub(crate) fn apply(&self, wanted: &Value, current: &Value, resource: &Resource) -> Result<Value, ApiError> {
+    pub(crate) fn apply(&self, applied: &Value, current: &Value, resource: &Resource) -> Result<Value, ApiError> {
         let lists = Lists(resource.lists);
-        let mut managed = Managed::of(current);
-        let me = self.key("Apply");
-        let before = managed.0.remove(&me).map(|owned| owned.set).unwrap_or_default();
-        let set = FieldSet::of(wanted, lists);
-        let conflicts = managed.conflicts(&set, wanted, current);
+        let mut managed = Managed::from_object(current);
+        let manager_key = self.key("Apply");
+        let before = managed.0.remove(&manager_key).map(|owned| owned.set).unwrap_or_default();
+        let set = FieldSet::from_object(applied, lists);
+        let conflicts = managed.conflicts(&set, applied, current);
         if !conflicts.is_empty() && !self.force {
-            return Err(refused(&conflicts, resource));
+            return Err(conflict_error(&conflicts, resource));
         }
         for (owner, path) in &conflicts {
             if let Some(owned) = managed.0.get_mut(owner) {
@@ -49,35 +49,35 @@ impl Applier {
             }
         }
         let mut object = current.clone();
-        strategic::apply(wanted, &mut object, resource.lists)?;
+        strategic::apply(applied, &mut object, resource.lists)?;
         // Visit parents first, so that an item is removed as a whole. An item that remains keeps its merge key.
         for path in before.0.iter().filter(|path| !set.0.contains(*path) && !is_key(path)) {
-            let is_wanted =
+            let is_owned =
                 |set: &FieldSet| set.0.range(path.clone()..).next().is_some_and(|next| next.starts_with(path));
-            if !is_wanted(&set) && !managed.0.values().any(|owned| is_wanted(&owned.set)) {
+            if !is_owned(&set) && !managed.0.values().any(|owned| is_owned(&owned.set)) {
                 remove_at(&mut object, path);
             }
         }
-        managed.put(me, set, current, resource);
+        managed.put(manager_key, set, current, resource);
         managed.write(&mut object);
         Ok(object)
     }
 
     /// Records the field ownership of a new object.
-    pub(crate) fn created(&self, wanted: &Value, object: &mut Value, resource: &Resource) {
+    pub(crate) fn created(&self, applied: &Value, object: &mut Value, resource: &Resource) {
         let mut managed = Managed::default();
-        managed.put(self.key("Apply"), FieldSet::of(wanted, Lists(resource.lists)), object, resource);
+        managed.put(self.key("Apply"), FieldSet::from_object(applied, Lists(resource.lists)), object, resource);
         managed.write(object);
     }
 
     /// Records a write other than an apply. The writer becomes the owner of the changed fields.
     pub(crate) fn updated(&self, current: &Value, object: &mut Value, resource: &Resource) {
-        let mut managed = Managed::of(current);
+        let mut managed = Managed::from_object(current);
         if managed.0.is_empty() {
             return;
         }
         let lists = Lists(resource.lists);
-        let (before, after) = (FieldSet::of(current, lists), FieldSet::of(object, lists));
+        let (before, after) = (FieldSet::from_object(current, lists), FieldSet::from_object(object, lists));
         let is_same = |path: &Path| value_at(current, path) == value_at(object, path);
         let is_item = |path: &Path| matches!(path.last(), Some(Step::Item(..)));
         let changed: BTreeSet<&Path> =
@@ -86,10 +86,10 @@ impl Applier {
             owned.set.0.retain(|path| !changed.contains(path) && value_at(object, path).is_some());
         }
         if !changed.is_empty() {
-            let me = self.key("Update");
-            let mut set = managed.0.remove(&me).map(|owned| owned.set).unwrap_or_default();
+            let manager_key = self.key("Update");
+            let mut set = managed.0.remove(&manager_key).map(|owned| owned.set).unwrap_or_default();
             set.0.extend(changed.into_iter().cloned());
-            managed.put(me, set, current, resource);
+            managed.put(manager_key, set, current, resource);
         }
         managed.write(object);
     }
@@ -113,7 +113,7 @@ struct Owned {
 struct Managed(BTreeMap<Manager, Owned>);
 
 impl Managed {
-    fn of(object: &Value) -> Self {
+    fn from_object(object: &Value) -> Self {
         let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
         let read = |entry: &Value| {
             let text = |field: &str| entry[field].as_str().unwrap_or_default().to_owned();
@@ -126,17 +126,17 @@ impl Managed {
 
     /// Sets the fields of a manager. If they are unchanged, the timestamp is kept, so that the apply is a no-op.
     fn put(&mut self, manager: Manager, set: FieldSet, current: &Value, resource: &Resource) {
-        let before = Self::of(current).0.remove(&manager).filter(|owned| owned.set == set);
+        let before = Self::from_object(current).0.remove(&manager).filter(|owned| owned.set == set);
         let time = before.map_or_else(|| now().to_string(), |owned| owned.time);
         self.0.insert(manager, Owned { set, version: resource.api_version(), time });
     }
 
     /// Returns the fields that other managers own and whose values would change.
-    fn conflicts(&self, set: &FieldSet, wanted: &Value, current: &Value) -> Vec<(Manager, Path)> {
+    fn conflicts(&self, set: &FieldSet, applied: &Value, current: &Value) -> Vec<(Manager, Path)> {
         let theirs = self.0.iter().flat_map(|(manager, owned)| owned.set.0.iter().map(move |path| (manager, path)));
         let differs = |path: &Path| {
             let is_item = matches!(path.last(), Some(Step::Item(..)));
-            !is_item && value_at(wanted, path) != value_at(current, path)
+            !is_item && value_at(applied, path) != value_at(current, path)
         };
         theirs
             .filter(|(_, path)| set.0.contains(*path) && differs(path))
@@ -156,7 +156,7 @@ impl Managed {
                     "apiVersion": owned.version,
                     "time": owned.time,
                     "fieldsType": "FieldsV1",
-                    "fieldsV1": owned.set.written(),
+                    "fieldsV1": owned.set.to_json(),
                 });
                 if !subresource.is_empty() {
                     entry["subresource"] = subresource.into();
@@ -177,23 +177,23 @@ impl Managed {
     }
 }
 
-fn refused(conflicts: &[(Manager, Path)], resource: &Resource) -> ApiError {
+fn conflict_error(conflicts: &[(Manager, Path)], resource: &Resource) -> ApiError {
     let with = |((manager, operation, _), _): &(Manager, Path)| match operation.as_str() {
         "Apply" => format!("conflict with \"{manager}\""),
         _ => format!("conflict with \"{manager}\" using {}", resource.api_version()),
     };
-    let told = |conflict: &(Manager, Path)| format!("{}: {}", with(conflict), shown(&conflict.1));
+    let describe = |conflict: &(Manager, Path)| format!("{}: {}", with(conflict), display_path(&conflict.1));
     let message = match conflicts {
-        [only] => format!("Apply failed with 1 conflict: {}", told(only)),
+        [only] => format!("Apply failed with 1 conflict: {}", describe(only)),
         all => {
-            let lines: Vec<String> = all.iter().map(told).collect();
+            let lines: Vec<String> = all.iter().map(describe).collect();
             format!("Apply failed with {} conflicts: {}", all.len(), lines.join("\n"))
         }
     };
     let causes = conflicts.iter().map(|conflict| Cause {
         reason: "FieldManagerConflict",
         message: with(conflict),
-        field: shown(&conflict.1),
+        field: display_path(&conflict.1),
     });
     ApiError::new(409, "Conflict", message).causes(causes)
 }
@@ -207,9 +207,9 @@ mod tests {
         Applier { manager: manager.into(), force, subresource: String::new() }
     }
 
-    fn created(manager: &str, wanted: Value) -> Value {
-        let mut object = wanted.clone();
-        applier(manager, false).created(&wanted, &mut object, &PODS);
+    fn created(manager: &str, applied: Value) -> Value {
+        let mut object = applied.clone();
+        applier(manager, false).created(&applied, &mut object, &PODS);
         object
     }
 
@@ -236,8 +236,8 @@ mod tests {
     #[test]
     fn fields_of_other_managers_conflict_unless_forced() {
         let live = created("m", pod(json!({"a": "1"}), json!([{"name": "x", "image": "i"}])));
-        let wanted = pod(json!({"a": "2"}), json!([{"name": "x", "image": "k"}]));
-        let error = applier("n", false).apply(&wanted, &live, &PODS).expect_err("a conflict");
+        let applied = pod(json!({"a": "2"}), json!([{"name": "x", "image": "k"}]));
+        let error = applier("n", false).apply(&applied, &live, &PODS).expect_err("a conflict");
         assert_eq!((error.code, error.reason), (409, "Conflict"));
         let causes = error.details["causes"].as_array().expect("causes").clone();
         assert_eq!(
@@ -245,7 +245,7 @@ mod tests {
             json!({"reason": "FieldManagerConflict", "message": "conflict with \"m\"", "field": ".metadata.labels.a"})
         );
         assert_eq!(causes[1]["field"], ".spec.containers[name=\"x\"].image");
-        let forced = applier("n", true).apply(&wanted, &live, &PODS).expect("forced");
+        let forced = applier("n", true).apply(&applied, &live, &PODS).expect("forced");
         assert_eq!(forced["metadata"]["labels"]["a"], "2");
         // The first manager no longer owns the field, so omitting it does not remove it.
         let first = applier("m", false).apply(&pod(json!({}), json!([])), &forced, &PODS).expect("no conflict");

@@ -26,7 +26,7 @@ pub(crate) type Path = Vec<Step>;
 pub(crate) struct FieldSet(pub(crate) BTreeSet<Path>);
 
 /// Identity and server-managed metadata fields, which no manager owns.
-const NOBODYS: [&str; 12] = [
+const UNOWNED_FIELDS: [&str; 12] = [
     "name",
     "namespace",
     "uid",
@@ -43,14 +43,14 @@ const NOBODYS: [&str; 12] = [
 
 impl FieldSet {
     /// Collects all ownable fields of an object.
-    pub(crate) fn of(object: &Value, lists: Lists) -> Self {
+    pub(crate) fn from_object(object: &Value, lists: Lists) -> Self {
         let mut set = Self::default();
         for (key, value) in object.as_object().into_iter().flatten() {
             match key.as_str() {
                 "apiVersion" | "kind" => {}
                 "metadata" => {
                     for (field, value) in value.as_object().into_iter().flatten() {
-                        if !NOBODYS.contains(&field.as_str()) {
+                        if !UNOWNED_FIELDS.contains(&field.as_str()) {
                             set.add(value, &mut vec![Step::Field(key.clone()), Step::Field(field.clone())], lists);
                         }
                     }
@@ -90,31 +90,31 @@ impl FieldSet {
     /// Parses `fieldsV1`.
     pub(crate) fn read(fields: &Value) -> Self {
         let mut set = Self::default();
-        set.read_below(fields, &mut Vec::new());
+        set.read_children(fields, &mut Vec::new());
         set
     }
 
-    fn read_below(&mut self, fields: &Value, path: &mut Path) {
-        let below = fields.as_object().filter(|fields| !fields.is_empty());
-        let Some(below) = below else {
+    fn read_children(&mut self, fields: &Value, path: &mut Path) {
+        let children = fields.as_object().filter(|fields| !fields.is_empty());
+        let Some(children) = children else {
             if !path.is_empty() {
                 self.0.insert(path.clone());
             }
             return;
         };
-        for (key, fields) in below {
+        for (key, fields) in children {
             if key == "." {
                 self.0.insert(path.clone());
             } else if let Some(step) = Step::read(key) {
                 path.push(step);
-                self.read_below(fields, path);
+                self.read_children(fields, path);
                 path.pop();
             }
         }
     }
 
     /// Serializes the set as `fieldsV1`.
-    pub(crate) fn written(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let mut root = Map::new();
         for path in &self.0 {
             write(path, &mut root);
@@ -139,11 +139,11 @@ impl Step {
     }
 
     /// Returns the index of the item that this step identifies.
-    pub(crate) fn place(&self, items: &[Value]) -> Option<usize> {
+    pub(crate) fn index_in(&self, items: &[Value]) -> Option<usize> {
         items.iter().position(|item| match self {
             Self::Field(_) => false,
-            Self::Item(name, value) => written(&item[name]) == *value,
-            Self::Member(value) => written(item) == *value,
+            Self::Item(name, value) => to_json(&item[name]) == *value,
+            Self::Member(value) => to_json(item) == *value,
         })
     }
 }
@@ -160,16 +160,16 @@ impl fmt::Display for Step {
 
 fn write(path: &[Step], fields: &mut Map<String, Value>) {
     let Some((step, rest)) = path.split_first() else { return };
-    let below = fields.entry(step.to_string()).or_insert_with(|| Value::Object(Map::new()));
-    let Value::Object(below) = below else { return };
+    let children = fields.entry(step.to_string()).or_insert_with(|| Value::Object(Map::new()));
+    let Value::Object(children) = children else { return };
     if rest.is_empty() && matches!(step, Step::Item(..)) {
-        below.insert(".".into(), Value::Object(Map::new()));
+        children.insert(".".into(), Value::Object(Map::new()));
     }
-    write(rest, below);
+    write(rest, children);
 }
 
 /// Formats a path for messages, as in `.spec.containers[name="main"].image`.
-pub(crate) fn shown(path: &[Step]) -> String {
+pub(crate) fn display_path(path: &[Step]) -> String {
     let step = |step: &Step| match step {
         Step::Field(name) => format!(".{name}"),
         Step::Item(name, value) => format!("[{name}={value}]"),
@@ -182,7 +182,7 @@ pub(crate) fn shown(path: &[Step]) -> String {
 pub(crate) fn value_at<'a>(object: &'a Value, path: &[Step]) -> Option<&'a Value> {
     path.iter().try_fold(object, |value, step| match step {
         Step::Field(name) => value.get(name),
-        step => value.as_array().and_then(|items| items.get(step.place(items)?)),
+        step => value.as_array().and_then(|items| items.get(step.index_in(items)?)),
     })
 }
 
@@ -193,7 +193,7 @@ pub(crate) fn remove_at(object: &mut Value, path: &[Step]) {
         Step::Field(name) => value.get_mut(name),
         step => {
             let items = value.as_array_mut()?;
-            let place = step.place(items)?;
+            let place = step.index_in(items)?;
             items.get_mut(place)
         }
     });
@@ -202,7 +202,7 @@ pub(crate) fn remove_at(object: &mut Value, path: &[Step]) {
             fields.remove(name);
         }
         (Some(Value::Array(items)), step) => {
-            if let Some(place) = step.place(items) {
+            if let Some(place) = step.index_in(items) {
                 items.remove(place);
             }
         }
@@ -211,14 +211,14 @@ pub(crate) fn remove_at(object: &mut Value, path: &[Step]) {
 }
 
 /// Returns the JSON text by which a value is identified.
-fn written(value: &Value) -> String {
+fn to_json(value: &Value) -> String {
     value.to_string()
 }
 
 fn step_to(item: &Value, rule: ListMerge) -> Step {
     match rule {
-        ListMerge::Set => Step::Member(written(item)),
-        ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name) => Step::Item(name.into(), written(&item[name])),
+        ListMerge::Set => Step::Member(to_json(item)),
+        ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name) => Step::Item(name.into(), to_json(&item[name])),
     }
 }
 
@@ -236,7 +236,7 @@ mod tests {
             "metadata": {"name": "a", "labels": {"app": "a"}, "finalizers": ["x/y"]},
             "spec": {"containers": [{"name": "c", "args": ["1"]}], "tolerations": [{"key": "k"}]},
         });
-        let set = FieldSet::of(&pod, Lists(PODS.lists));
+        let set = FieldSet::from_object(&pod, Lists(PODS.lists));
         let expected = json!({
             "f:metadata": {"f:labels": {"f:app": {}}, "f:finalizers": {"v:\"x/y\"": {}}},
             "f:spec": {
@@ -244,10 +244,10 @@ mod tests {
                 "f:tolerations": {},
             },
         });
-        assert_eq!(set.written(), expected);
+        assert_eq!(set.to_json(), expected);
         assert_eq!(FieldSet::read(&expected), set);
-        let image = set.0.iter().find(|path| shown(path).ends_with("args")).expect("the path exists");
-        assert_eq!(shown(image), ".spec.containers[name=\"c\"].args");
+        let image = set.0.iter().find(|path| display_path(path).ends_with("args")).expect("the path exists");
+        assert_eq!(display_path(image), ".spec.containers[name=\"c\"].args");
         assert_eq!(value_at(&pod, image), Some(&json!(["1"])));
     }
 

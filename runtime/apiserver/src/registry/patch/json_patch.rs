@@ -6,12 +6,12 @@ use serde_json::Value;
 use crate::status::ApiError;
 
 /// Maximum number of operations in a patch, as upstream.
-const MOST_OPERATIONS: usize = 10_000;
+const MAX_OPERATIONS: usize = 10_000;
 /// Maximum total number of bytes copied. Without it, a small patch could produce a huge object.
-const MOST_COPIED: usize = 3 << 20;
+const MAX_COPIED_BYTES: usize = 3 << 20;
 /// Maximum nesting depth of the result, so that recursive traversals cannot overflow the stack. Request bodies cannot
 /// be deeper either.
-const DEEPEST: usize = 128;
+const MAX_DEPTH: usize = 128;
 
 /// A JSON patch operation.
 #[derive(Debug, Deserialize)]
@@ -63,8 +63,8 @@ pub(crate) enum Operation {
 pub(super) fn read(patch: Value) -> Result<Vec<Operation>, ApiError> {
     let operations: Vec<Operation> = serde_json::from_value(patch)
         .map_err(|error| ApiError::bad_request(format!("error decoding patch: {error}")))?;
-    if operations.len() > MOST_OPERATIONS {
-        let message = format!("the allowed maximum operations in a JSON patch is {MOST_OPERATIONS}");
+    if operations.len() > MAX_OPERATIONS {
+        let message = format!("the allowed maximum operations in a JSON patch is {MAX_OPERATIONS}");
         return Err(ApiError::new(413, "RequestEntityTooLarge", message));
     }
     Ok(operations)
@@ -80,7 +80,7 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
                 remove(object, path)?;
             }
             Operation::Replace { path, value } => {
-                not_too_deep(path, value)?;
+                check_depth(path, value)?;
                 *object.pointer_mut(path).ok_or_else(|| missing("replace", path))? = value.clone();
             }
             Operation::Move { from, path } => {
@@ -90,8 +90,8 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
             Operation::Copy { from, path } => {
                 let value = object.pointer(from).ok_or_else(|| missing("copy", from))?.clone();
                 copied += value.to_string().len();
-                if copied > MOST_COPIED {
-                    return Err(ApiError::too_large(MOST_COPIED));
+                if copied > MAX_COPIED_BYTES {
+                    return Err(ApiError::too_large(MAX_COPIED_BYTES));
                 }
                 add(object, path, value)?;
             }
@@ -106,7 +106,7 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
 }
 
 fn add(object: &mut Value, path: &str, value: Value) -> Result<(), ApiError> {
-    not_too_deep(path, &value)?;
+    check_depth(path, &value)?;
     let Some((parent, key)) = path.rsplit_once('/') else {
         if path.is_empty() {
             *object = value;
@@ -139,12 +139,12 @@ fn remove(object: &mut Value, path: &str) -> Result<Value, ApiError> {
 }
 
 /// Checks that placing `value` at `path` does not exceed the depth limit.
-fn not_too_deep(path: &str, value: &Value) -> Result<(), ApiError> {
+fn check_depth(path: &str, value: &Value) -> Result<(), ApiError> {
     let above = path.bytes().filter(|byte| *byte == b'/').count();
-    if above + depth(value) <= DEEPEST {
+    if above + depth(value) <= MAX_DEPTH {
         return Ok(());
     }
-    Err(unprocessable(format!("the value at {path} would nest deeper than {DEEPEST} levels")))
+    Err(unprocessable(format!("the value at {path} would nest deeper than {MAX_DEPTH} levels")))
 }
 
 /// Returns the nesting depth of a value. The recursion is safe because all accepted values are depth-limited.
@@ -228,13 +228,13 @@ mod tests {
             json!([{"op": "remove", "path": ""}]),
             json!([{"op": "test", "path": "/l/0", "value": 2}]),
             doubled(),
-            json!([{"op": "add", "path": "/a", "value": nested(DEEPEST)}]),
-            json!([{"op": "replace", "path": "/l", "value": nested(DEEPEST)}]),
-            json!([{"op": "add", "path": "/a", "value": nested(DEEPEST - 1)}, {"op": "move", "from": "/a", "path": "/l/0"}]),
+            json!([{"op": "add", "path": "/a", "value": nested(MAX_DEPTH)}]),
+            json!([{"op": "replace", "path": "/l", "value": nested(MAX_DEPTH)}]),
+            json!([{"op": "add", "path": "/a", "value": nested(MAX_DEPTH - 1)}, {"op": "move", "from": "/a", "path": "/l/0"}]),
         ] {
             assert_eq!(patched(object.clone(), patch.clone()), Err(422), "{patch}");
         }
-        assert!(patched(object.clone(), json!([{"op": "add", "path": "/a", "value": nested(DEEPEST - 1)}])).is_ok());
+        assert!(patched(object.clone(), json!([{"op": "add", "path": "/a", "value": nested(MAX_DEPTH - 1)}])).is_ok());
         for patch in [json!({}), json!([{"op": "jump", "path": "/l"}]), json!([1])] {
             assert_eq!(patched(object.clone(), patch.clone()), Err(400), "{patch}");
         }

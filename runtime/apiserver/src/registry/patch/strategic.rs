@@ -64,9 +64,9 @@ impl Merge {
         }
         for (key, value) in patch {
             if let Some(name) = key.strip_prefix(DELETE_FROM) {
-                let gone = value.as_array().ok_or_else(|| malformed(key))?;
+                let removed = value.as_array().ok_or_else(|| malformed(key))?;
                 if let Some(items) = fields.get_mut(name).and_then(Value::as_array_mut) {
-                    items.retain(|item| !gone.contains(item));
+                    items.retain(|item| !removed.contains(item));
                 }
             } else if !key.starts_with('$') {
                 self.field(key, value, fields, path)?;
@@ -74,12 +74,12 @@ impl Merge {
         }
         for (key, value) in patch {
             if let Some(name) = key.strip_prefix(ORDER) {
-                let wanted = value.as_array().ok_or_else(|| malformed(key))?;
+                let order = value.as_array().ok_or_else(|| malformed(key))?;
                 path.push(name);
                 let rule = self.lists.rule(path);
                 path.pop();
                 if let Some(items) = fields.get_mut(name).and_then(Value::as_array_mut) {
-                    in_order(items, wanted, rule);
+                    reorder(items, order, rule);
                 }
             }
         }
@@ -147,9 +147,9 @@ impl Merge {
             *items = others.map(|item| item.as_object().map_or_else(|| item.clone(), without_directives)).collect();
             return Ok(());
         }
-        let mut places: HashMap<String, usize> = HashMap::new();
-        for (place, item) in items.iter().enumerate() {
-            places.entry(item[name].to_string()).or_insert(place);
+        let mut indices: HashMap<String, usize> = HashMap::new();
+        for (index, item) in items.iter().enumerate() {
+            indices.entry(item[name].to_string()).or_insert(index);
         }
         path.push("*");
         for item in patch {
@@ -159,18 +159,18 @@ impl Merge {
             let key = fields.get(name).ok_or_else(|| {
                 ApiError::bad_request(format!("map: {item} does not contain declared merge key: {name}"))
             })?;
-            let place = places.get(&key.to_string()).copied();
-            match (fields.get(DIRECTIVE).and_then(Value::as_str), place.and_then(|place| items.get_mut(place))) {
+            let index = indices.get(&key.to_string()).copied();
+            match (fields.get(DIRECTIVE).and_then(Value::as_str), index.and_then(|index| items.get_mut(index))) {
                 (Some("delete"), Some(found)) => {
                     *found = Value::Null;
-                    places.remove(&key.to_string());
+                    indices.remove(&key.to_string());
                 }
                 (Some("delete"), None) => {}
                 (_, Some(found)) => self.object(fields, found, path)?,
                 (_, None) => {
                     let mut new = Value::Object(Map::new());
                     self.object(fields, &mut new, path)?;
-                    places.insert(key.to_string(), items.len());
+                    indices.insert(key.to_string(), items.len());
                     items.push(new);
                 }
             }
@@ -192,19 +192,19 @@ fn without_directives(patch: &Map<String, Value>) -> Value {
 }
 
 /// Sorts the items into the order given by the patch. Unlisted items keep their relative positions.
-fn in_order(items: &mut Vec<Value>, wanted: &[Value], rule: Option<ListMerge>) {
+fn reorder(items: &mut Vec<Value>, order: &[Value], rule: Option<ListMerge>) {
     let identity = |item: &Value| match rule {
         Some(ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name)) => item[name].to_string(),
         _ => item.to_string(),
     };
-    let ranks: HashMap<String, usize> = wanted.iter().enumerate().map(|(n, item)| (identity(item), n)).collect();
+    let ranks: HashMap<String, usize> = order.iter().enumerate().map(|(n, item)| (identity(item), n)).collect();
     let rank = |(_, item): &(usize, Value)| ranks.get(&identity(item)).copied();
     let (mut named, unnamed): (Vec<_>, Vec<_>) = items.drain(..).enumerate().partition(|item| rank(item).is_some());
     named.sort_by_key(rank);
     let (mut named, mut unnamed) = (named.into_iter().peekable(), unnamed.into_iter().peekable());
     loop {
         let next = match (named.peek(), unnamed.peek()) {
-            (Some((place, _)), Some((other, _))) if other < place => unnamed.next(),
+            (Some((index, _)), Some((other, _))) if other < index => unnamed.next(),
             (Some(_), _) => named.next(),
             (None, _) => unnamed.next(),
         };
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn unlisted_items_keep_their_position() {
         let mut items = vec![json!({"name": "s"}), json!({"name": "a"}), json!({"name": "t"}), json!({"name": "b"})];
-        in_order(&mut items, &[json!({"name": "b"}), json!({"name": "a"})], Some(ListMerge::ByKey("name")));
+        reorder(&mut items, &[json!({"name": "b"}), json!({"name": "a"})], Some(ListMerge::ByKey("name")));
         let names: Vec<&str> = items.iter().filter_map(|item| item["name"].as_str()).collect();
         assert_eq!(names, ["s", "t", "b", "a"]);
     }

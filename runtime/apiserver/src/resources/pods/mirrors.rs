@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// Annotations that identify a static pod, its file and its version. The node starts nothing for an object with either
 /// of the first two, because the pod is already running. It uses the others to recognize a static pod after a restart.
-const MARKS: [&str; 5] =
+const MIRROR_ANNOTATIONS: [&str; 5] =
     [SOURCE, "kubernetes.io/config.mirror", "kubernetes.io/config.hash", "husk.dev/config.file", STATIC_POD_UID];
 
 const SOURCE: &str = "kubernetes.io/config.source";
@@ -15,31 +15,31 @@ pub const STATIC_POD_UID: &str = "husk.dev/config.uid";
 
 /// Returns the uid under which the node runs the pod of an object. It differs from `metadata.uid` only for a mirror pod.
 pub fn node_pod_uid(object: &Value) -> &str {
-    let of_static_pod = of(object, STATIC_POD_UID).as_str().filter(|_| of(object, SOURCE).is_string());
-    of_static_pod.or(object["metadata"]["uid"].as_str()).unwrap_or_default()
+    let static_pod_uid = annotation(object, STATIC_POD_UID).as_str().filter(|_| annotation(object, SOURCE).is_string());
+    static_pod_uid.or(object["metadata"]["uid"].as_str()).unwrap_or_default()
 }
 
 /// Rejects mirror annotations on a pod that a client creates.
-pub(super) fn created(new: &Value) -> Vec<FieldError> {
-    refused(&Value::Null, new)
+pub(super) fn validate_create(new: &Value) -> Vec<FieldError> {
+    forbidden_changes(&Value::Null, new)
 }
 
 /// Rejects any change to the mirror annotations.
-pub(super) fn changed(old: &Value, new: &Value) -> Vec<FieldError> {
-    refused(old, new)
+pub(super) fn validate_update(old: &Value, new: &Value) -> Vec<FieldError> {
+    forbidden_changes(old, new)
 }
 
-fn refused(old: &Value, new: &Value) -> Vec<FieldError> {
-    let changed = MARKS.into_iter().filter(|mark| of(old, mark) != of(new, mark));
+fn forbidden_changes(old: &Value, new: &Value) -> Vec<FieldError> {
+    let changed = MIRROR_ANNOTATIONS.into_iter().filter(|key| annotation(old, key) != annotation(new, key));
     changed
-        .map(|mark| FieldError {
-            field: format!("metadata.annotations[{mark}]"),
+        .map(|key| FieldError {
+            field: format!("metadata.annotations[{key}]"),
             kind: ErrorKind::Forbidden,
             detail: "only the node sets this annotation, for static pods; do not add, change or remove it".into(),
         })
         .collect()
 }
 
-fn of<'a>(object: &'a Value, mark: &str) -> &'a Value {
-    &object["metadata"]["annotations"][mark]
+fn annotation<'a>(object: &'a Value, key: &str) -> &'a Value {
+    &object["metadata"]["annotations"][key]
 }

@@ -1,6 +1,6 @@
 //! Pods.
 
-mod doors;
+mod strategy;
 pub(crate) mod mirrors;
 
 use husk_api::{
@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
-use crate::resource::{ALL_VERBS, Column, Device, Door, ListMerge, Reading, Removal, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, NodeInfo, Endpoint, ListMerge, DecodedObject, Removal, Resource, Strategy, Subresource};
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
 const TIMELINE: (&str, &str, &str) = ("husk.dev", "v1", "Timeline");
@@ -30,20 +30,20 @@ pub static PODS: Resource = Resource {
     categories: &["all"],
     verbs: ALL_VERBS,
     subresources: &[
-        door("attach", Door::Attach, &["create", "get"]),
-        door("ephemeralcontainers", Door::EphemeralContainers, &["get", "patch", "update"]),
-        Subresource { name: "eviction", door: Door::Eviction, kind: Some(EVICTION), verbs: &["create"] },
-        door("exec", Door::Exec, &["create", "get"]),
-        door("log", Door::Log, &["get"]),
-        door("resize", Door::Resize, &["get", "patch", "update"]),
-        door("status", Door::Status, &["get", "patch", "update"]),
-        Subresource { name: "timeline", door: Door::Timeline, kind: Some(TIMELINE), verbs: &["get"] },
+        endpoint("attach", Endpoint::Attach, &["create", "get"]),
+        endpoint("ephemeralcontainers", Endpoint::EphemeralContainers, &["get", "patch", "update"]),
+        Subresource { name: "eviction", door: Endpoint::Eviction, kind: Some(EVICTION), verbs: &["create"] },
+        endpoint("exec", Endpoint::Exec, &["create", "get"]),
+        endpoint("log", Endpoint::Log, &["get"]),
+        endpoint("resize", Endpoint::Resize, &["get", "patch", "update"]),
+        endpoint("status", Endpoint::Status, &["get", "patch", "update"]),
+        Subresource { name: "timeline", door: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },
     ],
     strategy: Strategy {
         read,
         default: |json| with_pod(json, default_pod),
         prepare_create,
-        prepare_update: doors::prepare_update,
+        prepare_update: strategy::prepare_update,
         drop_disabled,
         settle: bind,
         validate,
@@ -74,8 +74,8 @@ pub static PODS: Resource = Resource {
     ],
 };
 
-const fn door(name: &'static str, door: Door, verbs: &'static [&'static str]) -> Subresource {
-    Subresource { name, door, kind: None, verbs }
+const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'static str]) -> Subresource {
+    Subresource { name, door: endpoint, kind: None, verbs }
 }
 
 /// List merge rules, following the patch strategies of the Kubernetes types. `*` matches any list item, and
@@ -100,14 +100,14 @@ const LISTS: &[(&str, ListMerge)] = &[
     ("status.resourceClaimStatuses", ListMerge::ByKeyRetaining("name")),
 ];
 
-fn read(json: &Value) -> Result<Reading, String> {
+fn read(json: &Value) -> Result<DecodedObject, String> {
     let reading = read_pod(json).map_err(|problem| {
         if problem.path.is_empty() { problem.message } else { format!("{}: {}", problem.path, problem.message) }
     })?;
     // Do not warn about server-managed fields, which are present in every object that a client sends back.
     let concerns_client = |path: &str| !path.starts_with("metadata.") && path != "status";
     let remarks = reading.without_effect.into_iter().filter(|(path, _)| concerns_client(path));
-    Ok(Reading {
+    Ok(DecodedObject {
         object: serde_json::to_value(&reading.pod).map_err(|error| error.to_string())?,
         unknown: reading.unknown,
         remarks: remarks.map(|(path, message)| format!("{path}: {message}")).collect(),
@@ -125,7 +125,7 @@ fn prepare_create(pod: &mut Value) {
 }
 
 /// Binds a pod without scheduling gates to the only node.
-fn bind(pod: &mut Value, device: &Device) {
+fn bind(pod: &mut Value, device: &NodeInfo) {
     let spec = &pod["spec"];
     let waits = spec["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
     if !waits && typed::text(pod, "/spec/nodeName", "").is_empty() && !device.node_name.is_empty() {
@@ -134,7 +134,7 @@ fn bind(pod: &mut Value, device: &Device) {
 }
 
 /// Drops the fields of disabled features and returns a warning for each.
-fn drop_disabled(old: Option<&Value>, new: &mut Value, device: &Device) -> Vec<String> {
+fn drop_disabled(old: Option<&Value>, new: &mut Value, device: &NodeInfo) -> Vec<String> {
     let gates = gates_for(old, device);
     let mut dropped = Vec::new();
     with_pod(new, |pod| dropped = drop_disabled_fields(pod, &gates));
@@ -145,15 +145,15 @@ fn drop_disabled(old: Option<&Value>, new: &mut Value, device: &Device) -> Vec<S
 }
 
 /// Returns the node's feature gates plus those that the old pod already uses.
-fn gates_for(old: Option<&Value>, device: &Device) -> Gates {
+fn gates_for(old: Option<&Value>, device: &NodeInfo) -> Gates {
     match old.map(from_json::<Pod>) {
         Some(Ok(old)) => gates_with_used(&old, &device.gates),
         _ => device.gates,
     }
 }
 
-fn validate(new: &Value, device: &Device) -> Vec<FieldError> {
-    let mut errors = mirrors::created(new);
+fn validate(new: &Value, device: &NodeInfo) -> Vec<FieldError> {
+    let mut errors = mirrors::validate_create(new);
     match from_json::<Pod>(new) {
         Ok(pod) => errors.extend(validate_pod_with(&pod, &device.gates)),
         Err(error) => errors.push(malformed(&error)),
@@ -161,18 +161,18 @@ fn validate(new: &Value, device: &Device) -> Vec<FieldError> {
     errors
 }
 
-fn validate_update(old: &Value, new: &Value, door: Door, device: &Device) -> Vec<FieldError> {
-    let subresource = match door {
-        Door::EphemeralContainers => husk_api::Subresource::EphemeralContainers,
-        Door::Resize => husk_api::Subresource::Resize,
+fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, device: &NodeInfo) -> Vec<FieldError> {
+    let subresource = match endpoint {
+        Endpoint::EphemeralContainers => husk_api::Subresource::EphemeralContainers,
+        Endpoint::Resize => husk_api::Subresource::Resize,
         // The status has its own rules, and all other fields were restored from the old object.
-        Door::Status => return doors::validate_status(old, new),
+        Endpoint::Status => return strategy::validate_status(old, new),
         _ => husk_api::Subresource::None,
     };
     match (from_json::<Pod>(old), from_json::<Pod>(new)) {
         (Ok(before), Ok(after)) => {
             let gates = gates_with_used(&before, &device.gates);
-            let mut errors = mirrors::changed(old, new);
+            let mut errors = mirrors::validate_update(old, new);
             errors.extend(validate_pod_update(&before, &after, subresource, &gates));
             errors
         }

@@ -63,16 +63,16 @@ fn head(out: &mut Text, object: &Value) {
 
 fn fields(out: &mut Text, level: usize, field: &str, value: &Value) {
     match value {
-        Value::Object(below) => {
+        Value::Object(children) => {
             out.line(level, format_args!("{}:", title(field)));
-            below.iter().for_each(|(field, value)| fields(out, level + 1, field, value));
+            children.iter().for_each(|(field, value)| fields(out, level + 1, field, value));
         }
         Value::Array(items) => {
             out.line(level, format_args!("{}:", title(field)));
             for item in items {
                 match item {
-                    Value::Object(below) => {
-                        below.iter().for_each(|(field, value)| fields(out, level + 1, field, value))
+                    Value::Object(children) => {
+                        children.iter().for_each(|(field, value)| fields(out, level + 1, field, value))
                     }
                     item => out.line(level + 1, plain(item)),
                 }
@@ -85,17 +85,17 @@ fn fields(out: &mut Text, level: usize, field: &str, value: &Value) {
 /// Converts a field name to a title: `minAvailable` becomes `Min Available`.
 fn title(field: &str) -> String {
     let mut title = String::new();
-    let mut before = ' ';
+    let mut previous = ' ';
     for c in field.chars() {
         if title.is_empty() {
             title.extend(c.to_uppercase());
         } else {
-            if c.is_uppercase() && before.is_lowercase() {
+            if c.is_uppercase() && previous.is_lowercase() {
                 title.push(' ');
             }
             title.push(c);
         }
-        before = c;
+        previous = c;
     }
     title
 }

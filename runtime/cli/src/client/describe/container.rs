@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::text::{NONE, Text, date, plain, truth};
+use super::text::{NONE, Text, date, plain, title_case_bool};
 use crate::client::output::text;
 use crate::client::resources::items;
 
@@ -29,10 +29,10 @@ pub(super) fn describe(out: &mut Text, pod: &Value, container: &Value, status: O
         out.pair(2, "SeccompProfile", text(&container["securityContext"]["seccompProfile"]["type"]));
     }
     for (title, field) in [("Command", "command"), ("Args", "args")] {
-        let words = items(&container[field]);
-        if !words.is_empty() {
+        let args = items(&container[field]);
+        if !args.is_empty() {
             out.line(2, format_args!("{title}:"));
-            words.iter().flat_map(|word| text(word).split('\n')).for_each(|line| out.line(3, line));
+            args.iter().flat_map(|word| text(word).split('\n')).for_each(|line| out.line(3, line));
         }
     }
     if let Some(status) = status {
@@ -40,7 +40,7 @@ pub(super) fn describe(out: &mut Text, pod: &Value, container: &Value, status: O
         if !status["lastState"]["terminated"].is_null() {
             state(out, "Last State", &status["lastState"]);
         }
-        out.pair(2, "Ready", truth(&status["ready"]));
+        out.pair(2, "Ready", title_case_bool(&status["ready"]));
         out.pair(2, "Restart Count", status["restartCount"].as_i64().unwrap_or_default());
     }
     resources(out, 2, &container["resources"]);
@@ -66,19 +66,19 @@ fn state(out: &mut Text, title: &str, state: &Value) {
         }
         return;
     };
-    let ended = &state["terminated"];
+    let terminated = &state["terminated"];
     out.pair(2, title, "Terminated");
     for (name, field) in [("Reason", "reason"), ("Message", "message")] {
-        if !text(&ended[field]).is_empty() {
-            out.pair(3, name, text(&ended[field]));
+        if !text(&terminated[field]).is_empty() {
+            out.pair(3, name, text(&terminated[field]));
         }
     }
-    out.pair(3, "Exit Code", ended["exitCode"].as_i64().unwrap_or_default());
-    if let Some(signal @ 1..) = ended["signal"].as_i64() {
+    out.pair(3, "Exit Code", terminated["exitCode"].as_i64().unwrap_or_default());
+    if let Some(signal @ 1..) = terminated["signal"].as_i64() {
         out.pair(3, "Signal", signal);
     }
-    out.pair(3, "Started", date(&ended["startedAt"]));
-    out.pair(3, "Finished", date(&ended["finishedAt"]));
+    out.pair(3, "Started", date(&terminated["startedAt"]));
+    out.pair(3, "Finished", date(&terminated["finishedAt"]));
 }
 
 /// Writes the limits and requests that are set.
@@ -101,8 +101,8 @@ fn probe(probe: &Value) -> String {
         number("failureThreshold", 3)
     );
     if let exec @ Value::Object(_) = &probe["exec"] {
-        let words: Vec<&str> = items(&exec["command"]).iter().map(text).collect();
-        return format!("exec [{}] {figures}", words.join(" "));
+        let args: Vec<&str> = items(&exec["command"]).iter().map(text).collect();
+        return format!("exec [{}] {figures}", args.join(" "));
     }
     if let get @ Value::Object(_) = &probe["httpGet"] {
         let scheme = text(&get["scheme"]).to_lowercase();
@@ -197,8 +197,8 @@ fn environment(out: &mut Text, pod: &Value, container: &Value) {
 /// Resolves a `fieldRef` if it refers to the pod's metadata. Returns an empty string otherwise.
 fn known_field(pod: &Value, path: &str) -> String {
     let typed = husk_api::pod_from_json(pod).ok();
-    let is_of_metadata = path.starts_with("metadata.");
-    typed.filter(|_| is_of_metadata).and_then(|pod| husk_api::field_value(path, &pod).ok()).unwrap_or_default()
+    let is_metadata = path.starts_with("metadata.");
+    typed.filter(|_| is_metadata).and_then(|pod| husk_api::field_value(path, &pod).ok()).unwrap_or_default()
 }
 
 /// Resolves a `resourceFieldRef` from the pod spec alone. If no limit is set, the real value depends on the node.

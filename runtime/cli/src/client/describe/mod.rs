@@ -12,20 +12,20 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use self::text::Text;
-use super::choice::Choice;
-use super::connection::{Agent, Ask, Connection};
+use super::resource_args::ResourceArgs;
+use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::Failure;
-use super::happenings::{interval, order};
+use super::event_time::{interval, sort_key};
 use super::output::{self, name_of, text};
 use super::query::Query;
 use super::resources::{Resources, items};
-use super::target::{Selectors, Target, found};
+use super::target::{Selectors, Target, fetch_objects};
 
 /// Arguments of `husk describe`.
 #[derive(Args, Debug)]
 pub(crate) struct Describe {
     #[command(flatten)]
-    choice: Choice,
+    choice: ResourceArgs,
     /// Include the object's events
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     show_events: bool,
@@ -37,13 +37,13 @@ impl Describe {
     /// Prints the description of each selected object.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
-        let resources = Resources::of(&agent).await?;
+        let resources = Resources::discover(&agent).await?;
         let mut described = Vec::new();
         for (target, namespace) in self.choice.targets(&resources)? {
             described.extend(self.matching(&agent, &target, namespace.as_deref()).await?);
         }
         if described.is_empty() {
-            crate::out::err(self.choice.nothing(true));
+            crate::out::err(self.choice.no_resources_message(true));
         }
         for (index, (target, object)) in described.iter().enumerate() {
             if index > 0 {
@@ -62,11 +62,11 @@ impl Describe {
         target: &Target,
         namespace: Option<&str>,
     ) -> Result<Vec<(Target, Value)>, Failure> {
-        match found(agent, std::slice::from_ref(target), namespace, &self.choice.selectors).await {
+        match fetch_objects(agent, std::slice::from_ref(target), namespace, &self.choice.selectors).await {
             Err(error) if error.is_not_found() && target.name.is_some() && !self.choice.is_from_files() => {
                 let prefix = target.name.as_deref().unwrap_or_default();
                 let all = Target { name: None, ..target.clone() };
-                let mut found = found(agent, &[all], namespace, &Selectors::default()).await?;
+                let mut found = fetch_objects(agent, &[all], namespace, &Selectors::default()).await?;
                 found.retain(|(_, object)| name_of(object).starts_with(prefix));
                 if found.is_empty() { Err(error) } else { Ok(found) }
             }
@@ -83,7 +83,7 @@ impl Describe {
                     "fieldSelector",
                     format!("spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed", name_of(object)),
                 );
-                let pods = agent.json(Ask::get("/api/v1/pods").query(query)).await?;
+                let pods = agent.json(ApiRequest::get("/api/v1/pods").query(query)).await?;
                 node::describe(&mut text, object, items(&pods["items"]));
             }
             ("", "Secret") => any::secret(&mut text, object),
@@ -111,13 +111,13 @@ impl Describe {
                 uid
             ),
         );
-        let list = agent.json(Ask::get("/api/v1/events").query(query)).await?;
+        let list = agent.json(ApiRequest::get("/api/v1/events").query(query)).await?;
         let mut events: Vec<&Value> = items(&list["items"]).iter().collect();
         if events.is_empty() {
             described.pair(0, "Events", text::NONE);
             return Ok(());
         }
-        events.sort_by_key(|event| order(event));
+        events.sort_by_key(|event| sort_key(event));
         let now = Timestamp::now();
         described.line(0, "Events:");
         described.line(1, "Type\tReason\tAge\tFrom\tMessage");

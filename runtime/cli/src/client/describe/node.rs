@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::text::{NONE, Text, date, plain};
-use crate::client::happenings::time;
+use crate::client::event_time::time;
 use crate::client::output::text;
 use crate::client::resources::items;
 
@@ -24,7 +24,7 @@ pub(super) fn describe(out: &mut Text, node: &Value, pods: &[Value]) {
         "" => format!("{}:{}", text(&taint["key"]), text(&taint["effect"])),
         value => format!("{}={value}:{}", text(&taint["key"]), text(&taint["effect"])),
     };
-    out.below("Taints", &items(&spec["taints"]).iter().map(taint).collect::<Vec<_>>());
+    out.list("Taints", &items(&spec["taints"]).iter().map(taint).collect::<Vec<_>>());
     out.pair(0, "Unschedulable", spec["unschedulable"] == true);
     if !items(&status["conditions"]).is_empty() {
         out.line(0, "Conditions:\n  Type\tStatus\tLastHeartbeatTime\tLastTransitionTime\tReason\tMessage");
@@ -61,7 +61,7 @@ pub(super) fn describe(out: &mut Text, node: &Value, pods: &[Value]) {
         }
     }
     let allocatable = &status["allocatable"];
-    of_pods(out, pods, allocatable);
+    pod_table(out, pods, allocatable);
     allocated(out, pods, allocatable);
 }
 
@@ -82,7 +82,7 @@ fn system_info(out: &mut Text, info: &Value) {
     }
 }
 
-fn of_pods(out: &mut Text, pods: &[Value], allocatable: &Value) {
+fn pod_table(out: &mut Text, pods: &[Value], allocatable: &Value) {
     out.line(0, format_args!("Non-terminated Pods:\t({} in total)", pods.len()));
     out.line(1, "Namespace\tName\t\tCPU Requests\tCPU Limits\tMemory Requests\tMemory Limits\tAge");
     out.line(1, "---------\t----\t\t------------\t----------\t---------------\t-------------\t---");
@@ -123,33 +123,33 @@ fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &s
     for pod in pods {
         let spec = &pod["spec"];
         let of = |container: &Value| Quantity::parse(&plain(&container["resources"][list][resource])).ok();
-        let mut staying = Quantity::from_milli(0);
+        let mut running = Quantity::from_milli(0);
         let mut largest = Quantity::from_milli(0);
         for container in items(&spec["initContainers"]) {
             let Some(quantity) = of(container) else { continue };
-            let mut then = quantity.clone();
-            then.add_saturating(&staying);
+            let mut with_sidecars = quantity.clone();
+            with_sidecars.add_saturating(&running);
             if container["restartPolicy"] == "Always" {
-                staying = then.clone();
+                running = with_sidecars.clone();
             }
-            if then.nanos() > largest.nanos() {
-                largest = then;
+            if with_sidecars.nanos() > largest.nanos() {
+                largest = with_sidecars;
             }
         }
-        items(&spec["containers"]).iter().filter_map(of).for_each(|quantity| staying.add_saturating(&quantity));
-        total.add_saturating(if largest.nanos() > staying.nanos() { &largest } else { &staying });
+        items(&spec["containers"]).iter().filter_map(of).for_each(|quantity| running.add_saturating(&quantity));
+        total.add_saturating(if largest.nanos() > running.nanos() { &largest } else { &running });
     }
     total
 }
 
 /// Formats a quantity with its share of the total, such as `500m (25%)`.
-fn share(quantity: &Quantity, of: &Value, resource: &str) -> String {
+fn share(quantity: &Quantity, capacity: &Value, resource: &str) -> String {
     let shown = match (resource, quantity.is_zero()) {
         (_, true) => "0".to_owned(),
         ("cpu", _) => format!("{}m", quantity.milli_value()),
         _ => quantity.to_string(),
     };
-    let all = Quantity::parse(&plain(of)).map(|all| all.nanos()).unwrap_or_default();
+    let all = Quantity::parse(&plain(capacity)).map(|all| all.nanos()).unwrap_or_default();
     match all {
         0 => format!("{shown} (0%)"),
         all => format!("{shown} ({}%)", quantity.nanos().saturating_mul(100) / all),

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::text::{NONE, Text, date, plain};
 use super::{container, volume};
-use crate::client::happenings::time;
+use crate::client::event_time::time;
 use crate::client::output::text;
 use crate::client::resources::items;
 
@@ -41,7 +41,7 @@ pub(super) fn describe(out: &mut Text, pod: &Value) {
     let mut tolerations: Vec<&Value> = items(&spec["tolerations"]).iter().collect();
     tolerations.sort_by_key(|toleration| text(&toleration["key"]));
     let tolerations: Vec<String> = tolerations.into_iter().map(toleration).collect();
-    out.below("Tolerations", &tolerations);
+    out.list("Tolerations", &tolerations);
 }
 
 fn head(out: &mut Text, pod: &Value) {

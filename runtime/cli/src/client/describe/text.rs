@@ -6,13 +6,13 @@ use std::fmt::Display;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use crate::client::happenings::time;
+use crate::client::event_time::time;
 use crate::client::output::text;
 
 /// Number of spaces between two columns.
 const PADDING: usize = 2;
 /// Maximum length of an annotation. Longer ones are truncated.
-const LONGEST_ANNOTATION: usize = 140;
+const MAX_ANNOTATION_LEN: usize = 140;
 /// Annotation that is omitted from the output.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -40,11 +40,11 @@ impl Text {
     pub(super) fn labels(&mut self, title: &str, labels: &Value) {
         let pairs: Vec<String> =
             labels.as_object().into_iter().flatten().map(|(key, value)| format!("{key}={}", text(value))).collect();
-        self.below(title, &pairs);
+        self.list(title, &pairs);
     }
 
     /// Appends `lines` in one column, with the first next to the title.
-    pub(super) fn below(&mut self, title: &str, lines: &[String]) {
+    pub(super) fn list(&mut self, title: &str, lines: &[String]) {
         let Some((first, rest)) = lines.split_first() else { return self.pair(0, title, NONE) };
         self.pair(0, title, first);
         rest.iter().for_each(|line| self.line(0, format_args!("\t{line}")));
@@ -56,14 +56,14 @@ impl Text {
         let mut lines = Vec::new();
         for (key, value) in all {
             let value = text(value).trim_end_matches('\n');
-            if key.len() + value.len() + 2 > LONGEST_ANNOTATION || value.contains('\n') {
+            if key.len() + value.len() + 2 > MAX_ANNOTATION_LEN || value.contains('\n') {
                 lines.push(format!("{key}:"));
-                lines.extend(value.split('\n').map(|line| format!("  {}", shortened(line, LONGEST_ANNOTATION - 2))));
+                lines.extend(value.split('\n').map(|line| format!("  {}", truncated(line, MAX_ANNOTATION_LEN - 2))));
             } else {
                 lines.push(format!("{key}: {value}"));
             }
         }
-        self.below("Annotations", &lines);
+        self.list("Annotations", &lines);
     }
 
     /// Returns the text with tabs expanded to aligned columns.
@@ -73,22 +73,22 @@ impl Text {
             lines.iter().map(|cells| cells.iter().map(|cell| cell.chars().count() + PADDING).collect()).collect();
         let columns = lines.iter().map(Vec::len).max().unwrap_or_default();
         for column in 0..columns {
-            let mut begin = 0;
-            while begin < lines.len() {
+            let mut start = 0;
+            while start < lines.len() {
                 // The last cell of a line does not belong to a column.
                 let is_in = |line: &Vec<&str>| line.len() > column + 1;
-                let run = lines[begin..].iter().take_while(|line| is_in(line)).count();
-                let block = &mut widths[begin..begin + run];
+                let run = lines[start..].iter().take_while(|line| is_in(line)).count();
+                let block = &mut widths[start..start + run];
                 let widest = block.iter().map(|line| line[column]).max().unwrap_or_default();
                 block.iter_mut().for_each(|line| line[column] = widest);
-                begin += run.max(1);
+                start += run.max(1);
             }
         }
         let mut aligned = String::new();
         for (cells, widths) in lines.iter().zip(&widths) {
-            for (place, (cell, width)) in cells.iter().zip(widths).enumerate() {
+            for (index, (cell, width)) in cells.iter().zip(widths).enumerate() {
                 aligned.push_str(cell);
-                if place + 1 < cells.len() {
+                if index + 1 < cells.len() {
                     aligned.extend(std::iter::repeat_n(' ', width - cell.chars().count()));
                 }
             }
@@ -98,11 +98,11 @@ impl Text {
     }
 }
 
-fn shortened(line: &str, longest: usize) -> String {
-    if line.chars().count() <= longest {
+fn truncated(line: &str, max_len: usize) -> String {
+    if line.chars().count() <= max_len {
         return line.to_owned();
     }
-    line.chars().take(longest - 3).chain("...".chars()).collect()
+    line.chars().take(max_len - 3).chain("...".chars()).collect()
 }
 
 /// Formats a timestamp in the local time zone, such as `Mon, 30 Nov 2026 05:44:41 +0000`.
@@ -114,7 +114,7 @@ pub(super) fn date(value: &Value) -> String {
 }
 
 /// Formats a boolean as `True` or `False`.
-pub(super) fn truth(value: &Value) -> &'static str {
+pub(super) fn title_case_bool(value: &Value) -> &'static str {
     if value == true { "True" } else { "False" }
 }
 
@@ -140,18 +140,18 @@ mod tests {
         text.pair(1, "x", "y");
         text.line(1, "a\tbb\tc");
         text.line(1, "\x1b[2J\tb\tc");
-        let wanted = "Name:       web\nNamespace:  default\nLabels:     a=1\n            b=2\nNone:       <none>\nContainers:\n  x:    y\n  a     bb  c\n  �[2J  b   c\n";
-        assert_eq!(text.aligned(), wanted);
+        let expected = "Name:       web\nNamespace:  default\nLabels:     a=1\n            b=2\nNone:       <none>\nContainers:\n  x:    y\n  a     bb  c\n  �[2J  b   c\n";
+        assert_eq!(text.aligned(), expected);
     }
 
     #[test]
     fn long_annotations_are_truncated() {
         let mut text = Text::default();
         text.annotations(&json!({"a": "x", "b": "1\n2", "c": "y".repeat(200), LAST_APPLIED: "{}"}));
-        let wanted = format!(
+        let expected = format!(
             "Annotations:  a: x\n              b:\n                1\n                2\n              c:\n                {}...\n",
             "y".repeat(135)
         );
-        assert_eq!(text.aligned(), wanted);
+        assert_eq!(text.aligned(), expected);
     }
 }

@@ -42,13 +42,13 @@ pub(super) fn describe(out: &mut Text, volumes: &[Value]) {
     out.line(0, "Volumes:");
     for volume in volumes {
         out.line(1, format_args!("{}:", text(&volume["name"])));
-        let Some((field, kind, told)) = KINDS.iter().find(|(field, ..)| !volume[field].is_null()) else {
+        let Some((field, kind, details)) = KINDS.iter().find(|(field, ..)| !volume[field].is_null()) else {
             out.line(1, "<unknown>");
             continue;
         };
         let source = &volume[field];
         out.pair(2, "Type", kind);
-        for (name, field, none) in *told {
+        for (name, field, none) in *details {
             let value = match &source[field] {
                 Value::Null => (*none).to_owned(),
                 value => plain(value),

@@ -8,10 +8,10 @@ use clap::Args;
 use serde_json::Value;
 
 use self::rows::Rows;
-use crate::client::choice::{Choice, Placed};
-use crate::client::connection::{Agent, Ask, Connection};
+use crate::client::resource_args::{ResourceArgs, ScopedTarget};
+use crate::client::connection::{Agent, ApiRequest, Connection};
 use crate::client::failure::Failure;
-use crate::client::output::{Form, Printer, line, text};
+use crate::client::output::{OutputFormat, Printer, line, text};
 use crate::client::query::Query;
 use crate::client::resources::{Resource, Resources, items};
 use crate::client::stream::Watch;
@@ -20,16 +20,16 @@ use crate::out::err;
 
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 /// Maximum number of objects per list response.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 /// Arguments of `husk get`.
 #[derive(Args, Debug)]
 pub(crate) struct Get {
     #[command(flatten)]
-    choice: Choice,
+    choice: ResourceArgs,
     /// Output format: json, yaml, name, wide, jsonpath=TEMPLATE, custom-columns=HEADING:PATH,…
-    #[arg(short, long, value_name = "FORMAT", value_parser = Form::parse, default_value = "", hide_default_value = true)]
-    output: Form,
+    #[arg(short, long, value_name = "FORMAT", value_parser = OutputFormat::parse, default_value = "", hide_default_value = true)]
+    output: OutputFormat,
     /// After listing, watch for changes
     #[arg(short, long)]
     watch: bool,
@@ -65,7 +65,7 @@ impl Get {
     /// Prints the objects.
     pub(crate) async fn run(self) -> Result<(), Failure> {
         let agent = self.connection.agent();
-        let resources = Resources::of(&agent).await?;
+        let resources = Resources::discover(&agent).await?;
         let targets = self.choice.targets(&resources)?;
         if !self.choice.selectors.is_empty() && targets.iter().any(|(target, _)| target.name.is_some()) {
             return Err(Failure::other("name cannot be provided when a selector is specified"));
@@ -74,7 +74,7 @@ impl Get {
             return self.watch(&agent, &targets).await;
         }
         match &self.output {
-            Form::Table { is_wide } => self.tables(&agent, &targets, *is_wide).await,
+            OutputFormat::Table { is_wide } => self.tables(&agent, &targets, *is_wide).await,
             _ => self.objects(&agent, targets).await,
         }
     }
@@ -83,8 +83,8 @@ impl Get {
         Printer::new(self.output.clone()).keep_managed_fields(self.show_managed_fields).no_headers(self.no_headers)
     }
 
-    fn ask<'a>(&self, target: &Target, own: &Option<String>, query: Query) -> Ask<'a> {
-        Ask::get(target.path(own.as_deref())).query(query)
+    fn request<'a>(&self, target: &Target, namespace: &Option<String>, query: Query) -> ApiRequest<'a> {
+        ApiRequest::get(target.path(namespace.as_deref())).query(query)
     }
 
     /// Defers a not-found error so that it is reported at the end, or drops it with `--ignore-not-found`. Any other
@@ -97,19 +97,19 @@ impl Get {
         }
     }
 
-    async fn objects(&self, agent: &Agent, targets: Vec<Placed>) -> Result<(), Failure> {
+    async fn objects(&self, agent: &Agent, targets: Vec<ScopedTarget>) -> Result<(), Failure> {
         let mut found = Vec::new();
         let mut missing = Vec::new();
-        for (target, own) in &targets {
+        for (target, namespace) in &targets {
             let resource = target.resource.as_ref();
             if target.name.is_some() {
-                match agent.json(self.ask(target, own, Query::default())).await {
+                match agent.json(self.request(target, namespace, Query::default())).await {
                     Ok(object) => found.push((object, resource)),
                     Err(error) => missing.extend(self.missing(error)?),
                 }
                 continue;
             }
-            for page in self.pages(agent, target, own, "application/json").await? {
+            for page in self.pages(agent, target, namespace, "application/json").await? {
                 found.extend(items(&page["items"]).iter().map(|object| (object.clone(), resource)));
             }
         }
@@ -120,7 +120,7 @@ impl Get {
             [] if is_one || !missing.is_empty() => {}
             _ => printer.list(found)?,
         }
-        told(missing)
+        report_missing(missing)
     }
 
     /// Fetches all pages of a list.
@@ -128,33 +128,33 @@ impl Get {
         &self,
         agent: &Agent,
         target: &Target,
-        own: &Option<String>,
+        namespace: &Option<String>,
         accept: &str,
     ) -> Result<Vec<Value>, Failure> {
         let mut pages: Vec<Value> = Vec::new();
         loop {
             let next = pages.last().map(|page| text(&page["metadata"]["continue"])).filter(|next| !next.is_empty());
             let query = match next {
-                Some(next) => self.choice.selectors.query().with("limit", PAGE).with("continue", next),
-                None if pages.is_empty() => self.choice.selectors.query().with("limit", PAGE),
+                Some(next) => self.choice.selectors.query().with("limit", PAGE_SIZE).with("continue", next),
+                None if pages.is_empty() => self.choice.selectors.query().with("limit", PAGE_SIZE),
                 None => return Ok(pages),
             };
-            pages.push(agent.json(self.ask(target, own, query).accept(accept)).await?);
+            pages.push(agent.json(self.request(target, namespace, query).accept(accept)).await?);
         }
     }
 
-    async fn tables(&self, agent: &Agent, targets: &[Placed], is_wide: bool) -> Result<(), Failure> {
+    async fn tables(&self, agent: &Agent, targets: &[ScopedTarget], is_wide: bool) -> Result<(), Failure> {
         let kinds: BTreeSet<String> = targets.iter().map(|(target, _)| target.resource.qualified()).collect();
         let shows_kind = self.show_kind || kinds.len() > 1;
         let mut missing = Vec::new();
         // Objects of one resource share a table.
         let mut tables: Vec<(&Resource, Rows)> = Vec::new();
-        for (target, own) in targets {
+        for (target, namespace) in targets {
             let pages = match &target.name {
                 Some(_) => {
-                    agent.json(self.ask(target, own, Query::default()).accept(TABLE)).await.map(|page| vec![page])
+                    agent.json(self.request(target, namespace, Query::default()).accept(TABLE)).await.map(|page| vec![page])
                 }
-                None => self.pages(agent, target, own, TABLE).await,
+                None => self.pages(agent, target, namespace, TABLE).await,
             };
             let pages = match pages {
                 Ok(pages) => pages,
@@ -174,7 +174,7 @@ impl Get {
         }
         tables.retain(|(_, rows)| !rows.is_empty());
         if tables.is_empty() && missing.is_empty() && !self.ignore_not_found {
-            err(self.choice.nothing(targets.iter().any(|(target, _)| target.resource.is_namespaced)));
+            err(self.choice.no_resources_message(targets.iter().any(|(target, _)| target.resource.is_namespaced)));
         }
         for (index, (_, mut rows)) in tables.into_iter().enumerate() {
             if index > 0 {
@@ -182,59 +182,59 @@ impl Get {
             }
             rows.write()?;
         }
-        told(missing)
+        report_missing(missing)
     }
 
-    async fn watch(&self, agent: &Agent, targets: &[Placed]) -> Result<(), Failure> {
-        let [(target, own)] = targets else {
+    async fn watch(&self, agent: &Agent, targets: &[ScopedTarget]) -> Result<(), Failure> {
+        let [(target, namespace)] = targets else {
             return Err(Failure::Other(format!(
                 "watch is only supported on individual resources and resource collections - {} resources were found",
                 targets.len()
             )));
         };
-        let accept = if matches!(self.output, Form::Table { .. }) { TABLE } else { "application/json" };
-        let mut shown = Shown::new(self, &target.resource);
+        let accept = if matches!(self.output, OutputFormat::Table { .. }) { TABLE } else { "application/json" };
+        let mut output = WatchOutput::new(self, &target.resource);
         // Only collections can be watched, so a single object is selected by name.
         let selectors = match &target.name {
             Some(name) => Query::default().with("fieldSelector", format!("metadata.name={name}")),
             None => self.choice.selectors.query(),
         };
         let first = match &target.name {
-            Some(_) => vec![agent.json(self.ask(target, own, Query::default()).accept(accept)).await?],
-            None => self.pages(agent, target, own, accept).await?,
+            Some(_) => vec![agent.json(self.request(target, namespace, Query::default()).accept(accept)).await?],
+            None => self.pages(agent, target, namespace, accept).await?,
         };
         let revision = first.last().map(|page| text(&page["metadata"]["resourceVersion"]).to_owned());
         if !self.watch_only {
             for page in &first {
-                shown.first(page, target.name.is_some())?;
+                output.first(page, target.name.is_some())?;
             }
         }
         let collection = Target { name: None, ..target.clone() };
         let query = selectors.maybe("resourceVersion", revision);
-        let mut watch = Watch::begin(agent, self.ask(&collection, own, query).accept(accept)).await?;
-        while let Some((happened, object)) = watch.next().await? {
-            shown.change(happened.word(), &object)?;
+        let mut watch = Watch::start(agent, self.request(&collection, namespace, query).accept(accept)).await?;
+        while let Some((event_type, object)) = watch.next().await? {
+            output.change(event_type.as_str(), &object)?;
         }
         Ok(())
     }
 }
 
 /// Prints the deferred not-found errors, and fails if there are any.
-fn told(missing: Vec<Failure>) -> Result<(), Failure> {
-    missing.iter().for_each(Failure::tell);
-    if missing.is_empty() { Ok(()) } else { Err(Failure::Told) }
+fn report_missing(missing: Vec<Failure>) -> Result<(), Failure> {
+    missing.iter().for_each(Failure::report);
+    if missing.is_empty() { Ok(()) } else { Err(Failure::Reported) }
 }
 
 /// Output state of a watch.
-enum Shown<'a> {
+enum WatchOutput<'a> {
     Rows(Rows<'a>),
     Objects { printer: Printer, resource: &'a Resource, with_events: bool },
 }
 
-impl<'a> Shown<'a> {
+impl<'a> WatchOutput<'a> {
     fn new(get: &'a Get, resource: &'a Resource) -> Self {
         match &get.output {
-            Form::Table { is_wide } => Self::Rows(Rows::new(get, resource, *is_wide, get.show_kind)),
+            OutputFormat::Table { is_wide } => Self::Rows(Rows::new(get, resource, *is_wide, get.show_kind)),
             _ => Self::Objects { printer: get.printer(), resource, with_events: get.output_watch_events },
         }
     }
@@ -243,7 +243,7 @@ impl<'a> Shown<'a> {
     fn first(&mut self, page: &Value, is_one: bool) -> Result<(), Failure> {
         match self {
             Self::Rows(rows) => {
-                rows.happened = "ADDED";
+                rows.event_type = "ADDED";
                 rows.add(page);
                 if rows.is_empty() { Ok(()) } else { rows.write() }
             }
@@ -252,17 +252,17 @@ impl<'a> Shown<'a> {
         }
     }
 
-    fn change(&mut self, happened: &'static str, object: &Value) -> Result<(), Failure> {
+    fn change(&mut self, event_type: &'static str, object: &Value) -> Result<(), Failure> {
         match self {
-            _ if happened == "BOOKMARK" => Ok(()),
+            _ if event_type == "BOOKMARK" => Ok(()),
             Self::Rows(rows) => {
-                rows.happened = happened;
+                rows.event_type = event_type;
                 rows.add(object);
                 rows.write()
             }
             Self::Objects { printer, resource, with_events } => {
                 if *with_events {
-                    return printer.event(happened, object, resource);
+                    return printer.event(event_type, object, resource);
                 }
                 printer.object(object, resource)
             }

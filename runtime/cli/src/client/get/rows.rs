@@ -22,13 +22,13 @@ pub(super) struct Rows<'a> {
     rows: Vec<Vec<String>>,
     columns: Columns,
     /// Watch event type, shown with `--output-watch-events`.
-    pub(super) happened: &'static str,
+    pub(super) event_type: &'static str,
 }
 
 impl<'a> Rows<'a> {
     pub(super) fn new(get: &'a Get, resource: &'a Resource, is_wide: bool, shows_kind: bool) -> Self {
         let (shown, header, rows, columns) = Default::default();
-        Self { get, resource, shows_kind, is_wide, shown, name: None, header, rows, columns, happened: "" }
+        Self { get, resource, shows_kind, is_wide, shown, name: None, header, rows, columns, event_type: "" }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -48,16 +48,16 @@ impl<'a> Rows<'a> {
             self.name = definitions.iter().position(|column| column["name"] == "Name");
             // Every page repeats the column definitions, but the header is printed once.
             if self.header.is_none() {
-                self.header = Some(self.header_of(definitions));
+                self.header = Some(self.build_header(definitions));
             }
         }
         let rows: Vec<_> = items(&table["rows"]).iter().map(|row| self.row(row)).collect();
         self.rows.extend(rows);
     }
 
-    fn header_of(&self, definitions: &[Value]) -> Vec<String> {
+    fn build_header(&self, definitions: &[Value]) -> Vec<String> {
         let mut header = Vec::new();
-        if self.get.output_watch_events && !self.happened.is_empty() {
+        if self.get.output_watch_events && !self.event_type.is_empty() {
             header.push("EVENT".to_owned());
         }
         if self.shows_namespace() {
@@ -74,8 +74,8 @@ impl<'a> Rows<'a> {
 
     fn row(&self, row: &Value) -> Vec<String> {
         let mut cells = Vec::new();
-        if self.get.output_watch_events && !self.happened.is_empty() {
-            cells.push(self.happened.to_owned());
+        if self.get.output_watch_events && !self.event_type.is_empty() {
+            cells.push(self.event_type.to_owned());
         }
         let metadata = &row["object"]["metadata"];
         if self.shows_namespace() {

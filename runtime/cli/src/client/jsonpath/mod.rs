@@ -85,7 +85,7 @@ impl JsonPath {
 }
 
 /// Formats a value for output. Strings are not quoted and null is empty.
-pub(crate) fn shown(value: &Value) -> String {
+pub(crate) fn display_value(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
@@ -98,7 +98,7 @@ fn render(pieces: &[Piece], object: &Value, text: &mut String) {
         match piece {
             Piece::Text(piece) => text.push_str(piece),
             Piece::Path(path) => {
-                let found: Vec<String> = walk(path, object).into_iter().map(shown).collect();
+                let found: Vec<String> = walk(path, object).into_iter().map(display_value).collect();
                 text.push_str(&found.join(" "));
             }
             Piece::Range(path, pieces) => walk(path, object).into_iter().for_each(|item| render(pieces, item, text)),
@@ -107,11 +107,11 @@ fn render(pieces: &[Piece], object: &Value, text: &mut String) {
 }
 
 fn walk<'a>(path: &[Step], object: &'a Value) -> Vec<&'a Value> {
-    path.iter().fold(vec![object], |found, step| found.into_iter().flat_map(|value| step.take(value)).collect())
+    path.iter().fold(vec![object], |found, step| found.into_iter().flat_map(|value| step.apply(value)).collect())
 }
 
 impl Step {
-    fn take<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
+    fn apply<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         let list = || value.as_array().map(Vec::as_slice).unwrap_or_default();
         match self {
             Self::Field(name) => value.get(name).into_iter().collect(),
@@ -121,13 +121,13 @@ impl Step {
                 deep(name.as_deref(), value, &mut found);
                 found
             }
-            Self::Items(places) => {
-                let at = |place: &i64| usize::try_from(place_of(*place, list().len())).ok();
-                places.iter().filter_map(|place| at(place).and_then(|place| list().get(place))).collect()
+            Self::Items(indices) => {
+                let at = |index: &i64| usize::try_from(resolve_index(*index, list().len())).ok();
+                indices.iter().filter_map(|index| at(index).and_then(|index| list().get(index))).collect()
             }
             Self::Slice { from, to, step } => {
                 let length = list().len();
-                let end = |place: i64| usize::try_from(place_of(place, length)).unwrap_or_default().min(length);
+                let end = |index: i64| usize::try_from(resolve_index(index, length)).unwrap_or_default().min(length);
                 let (from, to) = (end(from.unwrap_or(0)), to.map_or(length, end));
                 let step = usize::try_from(*step).unwrap_or(1).max(1);
                 list().get(from..to).unwrap_or_default().iter().step_by(step).collect()
@@ -137,14 +137,14 @@ impl Step {
                 Value::Object(fields) => fields.values().collect(),
                 _ => Vec::new(),
             },
-            Self::Filter(filter) => list().iter().filter(|item| filter.takes(item)).collect(),
+            Self::Filter(filter) => list().iter().filter(|item| filter.matches(item)).collect(),
         }
     }
 }
 
 /// Converts a possibly negative index to an offset from the start.
-fn place_of(place: i64, length: usize) -> i64 {
-    if place < 0 { place + i64::try_from(length).unwrap_or(i64::MAX) } else { place }
+fn resolve_index(index: i64, length: usize) -> i64 {
+    if index < 0 { index + i64::try_from(length).unwrap_or(i64::MAX) } else { index }
 }
 
 fn deep<'a>(name: Option<&str>, value: &'a Value, found: &mut Vec<&'a Value>) {
@@ -160,10 +160,10 @@ fn deep<'a>(name: Option<&str>, value: &'a Value, found: &mut Vec<&'a Value>) {
 }
 
 impl Filter {
-    fn takes(&self, item: &Value) -> bool {
+    fn matches(&self, item: &Value) -> bool {
         match self {
             Self::Exists(path) => !walk(path, item).is_empty(),
-            Self::Compare(left, operator, right) => match (left.of(item), right.of(item)) {
+            Self::Compare(left, operator, right) => match (left.evaluate(item), right.evaluate(item)) {
                 (Some(left), Some(right)) => operator.holds(left, right),
                 _ => false,
             },
@@ -172,7 +172,7 @@ impl Filter {
 }
 
 impl Operand {
-    fn of<'a>(&'a self, item: &'a Value) -> Option<&'a Value> {
+    fn evaluate<'a>(&'a self, item: &'a Value) -> Option<&'a Value> {
         match self {
             Self::Path(path) => walk(path, item).first().copied(),
             Self::Value(value) => Some(value),
@@ -214,7 +214,7 @@ mod tests {
                 {"metadata": {"name": "c"}, "n": 3.5},
             ],
         });
-        for (template, wanted) in [
+        for (template, expected) in [
             ("{.kind}", "List"),
             ("kind", "List"),
             (".kind", "List"),
@@ -237,7 +237,7 @@ mod tests {
             ("{.items[7].n}", ""),
         ] {
             let path = JsonPath::parse(template).unwrap_or_else(|error| panic!("{template}: {error}"));
-            assert_eq!(path.render(&object), wanted, "{template}");
+            assert_eq!(path.render(&object), expected, "{template}");
         }
     }
 

@@ -23,11 +23,11 @@ pub(super) fn template(text: &str) -> Result<Vec<Piece>, String> {
     let mut pieces = Vec::new();
     let mut outer: Vec<(Vec<Piece>, Vec<Step>)> = Vec::new();
     let mut rest = text;
-    while let Some(begin) = rest.find('{') {
-        if begin > 0 {
-            pieces.push(Piece::Text(rest[..begin].into()));
+    while let Some(start) = rest.find('{') {
+        if start > 0 {
+            pieces.push(Piece::Text(rest[..start].into()));
         }
-        let inner = &rest[begin + 1..];
+        let inner = &rest[start + 1..];
         let end = end_of_braces(inner).ok_or_else(|| format!("unclosed action in {text:?}"))?;
         let action = inner[..end].trim();
         rest = &inner[end + 1..];
@@ -40,7 +40,7 @@ pub(super) fn template(text: &str) -> Result<Vec<Piece>, String> {
         } else if action.starts_with(['"', '\'']) {
             let mut reader = Reader { rest: action };
             pieces.push(Piece::Text(reader.quoted()?));
-            reader.ends()?;
+            reader.expect_end()?;
         } else {
             pieces.push(Piece::Path(whole_path(action)?));
         }
@@ -74,7 +74,7 @@ fn end_of_braces(text: &str) -> Option<usize> {
 fn whole_path(text: &str) -> Result<Vec<Step>, String> {
     let mut reader = Reader { rest: text };
     let path = reader.path()?;
-    reader.ends()?;
+    reader.expect_end()?;
     Ok(path)
 }
 
@@ -83,7 +83,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn take(&mut self, wanted: &str) -> bool {
+    fn consume(&mut self, wanted: &str) -> bool {
         let rest = self.rest.strip_prefix(wanted);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
@@ -91,10 +91,10 @@ impl Reader<'_> {
 
     fn expect(&mut self, wanted: &str) -> Result<(), String> {
         self.rest = self.rest.trim_start();
-        if self.take(wanted) { Ok(()) } else { Err(format!("expected {wanted:?} before {:?}", self.rest)) }
+        if self.consume(wanted) { Ok(()) } else { Err(format!("expected {wanted:?} before {:?}", self.rest)) }
     }
 
-    fn ends(&self) -> Result<(), String> {
+    fn expect_end(&self) -> Result<(), String> {
         if self.rest.trim().is_empty() {
             Ok(())
         } else {
@@ -103,20 +103,20 @@ impl Reader<'_> {
     }
 
     fn path(&mut self) -> Result<Vec<Step>, String> {
-        let _ = self.take("$") || self.take("@");
+        let _ = self.consume("$") || self.consume("@");
         let mut steps = Vec::new();
         loop {
-            if self.take("..") {
+            if self.consume("..") {
                 let name = self.name();
                 steps.push(Step::Deep(Some(name).filter(|name| !name.is_empty() && name != "*")));
-            } else if self.take(".") {
+            } else if self.consume(".") {
                 match self.name().as_str() {
                     // `.` alone is the object, and `.[0]` is `[0]`.
                     "" => {}
                     "*" => steps.push(Step::All),
                     name => steps.push(Step::Field(name.into())),
                 }
-            } else if self.take("[") {
+            } else if self.consume("[") {
                 steps.push(self.brackets()?);
                 self.expect("]")?;
             } else {
@@ -145,21 +145,21 @@ impl Reader<'_> {
 
     fn brackets(&mut self) -> Result<Step, String> {
         self.rest = self.rest.trim_start();
-        if self.take("?(") {
+        if self.consume("?(") {
             let filter = self.filter()?;
             self.expect(")")?;
             return Ok(Step::Filter(filter));
         }
-        if self.take("*") {
+        if self.consume("*") {
             return Ok(Step::All);
         }
         if self.rest.starts_with(['"', '\'']) {
             // Quoted names are paths too, so a literal dot in a name needs a backslash.
             let mut paths = Vec::new();
             loop {
-                paths.push(whole_path(&format!(".{}", self.in_quotes()?))?);
+                paths.push(whole_path(&format!(".{}", self.raw_quoted()?))?);
                 self.rest = self.rest.trim_start();
-                if !self.take(",") {
+                if !self.consume(",") {
                     return Ok(Step::Union(paths));
                 }
                 self.rest = self.rest.trim_start();
@@ -181,7 +181,7 @@ impl Reader<'_> {
     fn filter(&mut self) -> Result<Filter, String> {
         let left = self.operand()?;
         self.rest = self.rest.trim_start();
-        let Some((_, operator)) = OPERATORS.into_iter().find(|(sign, _)| self.take(sign)) else {
+        let Some((_, operator)) = OPERATORS.into_iter().find(|(sign, _)| self.consume(sign)) else {
             return match left {
                 Operand::Path(path) => Ok(Filter::Exists(path)),
                 Operand::Value(_) => Err(format!("a filter needs a path or a comparison, before {:?}", self.rest)),
@@ -208,7 +208,7 @@ impl Reader<'_> {
 
     /// Parses a single- or double-quoted string and resolves its escapes.
     fn quoted(&mut self) -> Result<String, String> {
-        let raw = self.in_quotes()?;
+        let raw = self.raw_quoted()?;
         let mut text = String::new();
         let mut chars = raw.chars();
         while let Some(c) = chars.next() {
@@ -226,7 +226,7 @@ impl Reader<'_> {
     }
 
     /// Returns the raw contents of a quoted string.
-    fn in_quotes(&mut self) -> Result<&str, String> {
+    fn raw_quoted(&mut self) -> Result<&str, String> {
         let text = self.rest;
         let quote = text.chars().next().filter(|c| matches!(c, '"' | '\'')).ok_or("expected a quoted string")?;
         let mut is_escaped = false;

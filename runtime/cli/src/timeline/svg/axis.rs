@@ -14,9 +14,9 @@ const STEPS: [f64; 19] = [
     21600.0,
 ];
 /// Minimum distance between ticks.
-const TICK_ROOM: f64 = 62.0;
+const MIN_TICK_SPACING: f64 = 62.0;
 /// Minimum width of a state's bar, so that even the shortest state is visible.
-const NARROWEST: f64 = 1.2;
+const MIN_BAR_WIDTH: f64 = 1.2;
 
 /// The horizontal time axis.
 pub(super) struct Axis {
@@ -42,8 +42,8 @@ impl Axis {
     }
 
     /// Returns the duration that corresponds to a width.
-    pub(super) fn time(&self, room: f64) -> Duration {
-        Duration::from_secs_f64(room * self.seconds / (self.right - self.left))
+    pub(super) fn time(&self, width: f64) -> Duration {
+        Duration::from_secs_f64(width * self.seconds / (self.right - self.left))
     }
 
     fn x_of(&self, seconds: f64) -> f64 {
@@ -51,9 +51,9 @@ impl Axis {
     }
 
     /// Returns the x coordinate and width of an interval, leaving a small gap to the next one.
-    pub(super) fn stretch(&self, from: Instant, to: Instant) -> (f64, f64) {
+    pub(super) fn interval(&self, from: Instant, to: Instant) -> (f64, f64) {
         let (x, end) = (self.x(from), self.x(to));
-        (x, (end - x - 0.8).max(NARROWEST))
+        (x, (end - x - 0.8).max(MIN_BAR_WIDTH))
     }
 
     /// Draws faint vertical lines at the ticks.
@@ -74,11 +74,11 @@ impl Axis {
     }
 
     fn ticks(&self) -> Vec<(f64, f64)> {
-        let most = (self.right - self.left) / TICK_ROOM;
+        let max_ticks = (self.right - self.left) / MIN_TICK_SPACING;
         let last = STEPS[STEPS.len() - 1];
-        let step = STEPS.into_iter().find(|step| self.seconds / step <= most).unwrap_or_else(|| {
+        let step = STEPS.into_iter().find(|step| self.seconds / step <= max_ticks).unwrap_or_else(|| {
             // For spans of days, use a multiple of the largest step.
-            last * (self.seconds / last / most).ceil()
+            last * (self.seconds / last / max_ticks).ceil()
         });
         let number = (self.first / step).ceil();
         let ticks = (0..).map(|n| (number + f64::from(n)) * step);

@@ -1,7 +1,7 @@
 //! Places the labels of marks without overlap, the most important first.
 
 /// Average character width at the label font size.
-const CHARACTER: f64 = 5.6;
+const CHAR_WIDTH: f64 = 5.6;
 
 /// Classes of labels that are set in bold.
 const BOLD: [&str; 2] = ["bad-label", "well-label"];
@@ -21,7 +21,7 @@ pub(super) struct Label {
 
 /// Returns the estimated width of a label's text.
 pub(super) fn width(text: &str) -> f64 {
-    text.chars().count() as f64 * CHARACTER
+    text.chars().count() as f64 * CHAR_WIDTH
 }
 
 /// Returns whether a text fits in a bar of the given width.

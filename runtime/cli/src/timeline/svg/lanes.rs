@@ -19,7 +19,7 @@ const GAP: f64 = 12.0;
 /// Space between init containers and app containers.
 pub(super) const GROUP_GAP: f64 = 12.0;
 /// Minimum distance between probe results. Closer ones are drawn as one.
-const PROBE_ROOM: f64 = 5.0;
+const MIN_PROBE_SPACING: f64 = 5.0;
 
 /// Returns the height of a lane.
 pub(super) fn height(lane: &Lane) -> f64 {
@@ -65,12 +65,12 @@ fn draw_lane(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane,
         let name = kind.as_str().to_lowercase();
         canvas.text(LEFT - 12.0, y + 3.0, &name, Text::class("tag").end());
         let mut drawn: Option<(f64, bool)> = None;
-        let room = axis.time(PROBE_ROOM);
+        let min_interval = axis.time(MIN_PROBE_SPACING);
         let probes = lane.probes.iter().filter(|probe| probe.kind == *kind);
-        let each = probes.flat_map(|probe| probe.times(room).map(|at| (at, probe.ok)));
+        let each = probes.flat_map(|probe| probe.times(min_interval).map(|at| (at, probe.ok)));
         for (at, ok) in each.filter(|(at, _)| *at >= timeline.begin) {
             let x = axis.x(at);
-            if drawn.is_some_and(|(last, known)| known == ok && x - last < PROBE_ROOM) {
+            if drawn.is_some_and(|(last, known)| known == ok && x - last < MIN_PROBE_SPACING) {
                 continue;
             }
             drawn = Some((x, ok));
@@ -91,7 +91,7 @@ fn draw_state(
     y: f64,
     instance: usize,
 ) {
-    let (x, width) = axis.stretch(from, to);
+    let (x, width) = axis.interval(from, to);
     let (class, on) = match state {
         LaneState::Waiting(_) => ("s-waiting", "on-soft"),
         LaneState::Pulling => ("s-pulling", "on-soft"),
@@ -105,28 +105,28 @@ fn draw_state(
     };
     let title = format!("{} {} {}", state.as_str(), state.detail(), between(timeline, from, to));
     canvas.bar(x, y, width, BAR, class, title.trim());
-    let word = state.as_str();
+    let state_name = state.as_str();
     let long = match state {
         LaneState::Waiting(reason) if !reason.is_empty() => reason.to_string(),
         LaneState::Succeeded(reason) => reason.to_string(),
         LaneState::Failed(code, reason) => format!("{reason} ({code})"),
         // Text on a hatched bar is hard to read, so only the legend labels it.
         LaneState::BackOff(_) => return,
-        LaneState::Running | LaneState::Ready if instance > 1 => format!("{word}, attempt {instance}"),
-        _ => word.to_owned(),
+        LaneState::Running | LaneState::Ready if instance > 1 => format!("{state_name}, attempt {instance}"),
+        _ => state_name.to_owned(),
     };
-    if let Some(text) = [long.as_str(), word].into_iter().find(|text| labels::fits(text, width)) {
+    if let Some(text) = [long.as_str(), state_name].into_iter().find(|text| labels::fits(text, width)) {
         canvas.text(x + 7.0, y + 13.8, text, Text::class(on));
     }
 }
 
 /// Draws container exits and events as pointers above the bar, with labels where they fit.
 fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane, bar: f64) {
-    let (mut wanted, mut marks) = (Vec::new(), Vec::new());
+    let (mut candidates, mut marks) = (Vec::new(), Vec::new());
     for exit in &lane.exits {
         let x = axis.x(exit.at);
-        let well = exit.code == 0;
-        let (class, label) = if well { ("well", "well-label") } else { ("bad", "bad-label") };
+        let succeeded = exit.code == 0;
+        let (class, label) = if succeeded { ("well", "well-label") } else { ("bad", "bad-label") };
         marks.push(x);
         canvas.pointer(
             x,
@@ -135,7 +135,7 @@ fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane
             &format!("exit {} {} at {}", exit.code, exit.reason, at(timeline, exit.at)),
         );
         let text = if exit.reason == "OOMKilled" { "OOMKilled".into() } else { format!("exit {}", exit.code) };
-        wanted.push(Label { x, text, class: label, rank: 0 });
+        candidates.push(Label { x, text, class: label, rank: 0 });
     }
     for event in timeline.events.iter().filter(|event| event.container.as_deref() == Some(&lane.name)) {
         let x = axis.x(event.at);
@@ -147,10 +147,10 @@ fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane
         }
         if let Some(rank) = rank(event) {
             let class = if event.warning { "warn-label" } else { "event-label" };
-            wanted.push(Label { x, text: event.reason.clone(), class, rank });
+            candidates.push(Label { x, text: event.reason.clone(), class, rank });
         }
     }
-    for (from, label) in labels::place(wanted, &marks, LEFT - 2.0, WIDTH - RIGHT + 2.0) {
+    for (from, label) in labels::place(candidates, &marks, LEFT - 2.0, WIDTH - RIGHT + 2.0) {
         canvas.text(from, bar - 4.0, &label.text, Text::class(label.class));
     }
 }
@@ -168,10 +168,10 @@ fn rank(event: &Mark) -> Option<u8> {
     }
 }
 
-fn shorten(name: &str, most: usize) -> String {
-    if name.chars().count() <= most {
+fn shorten(name: &str, max_len: usize) -> String {
+    if name.chars().count() <= max_len {
         return name.to_owned();
     }
-    let head: String = name.chars().take(most - 1).collect();
+    let head: String = name.chars().take(max_len - 1).collect();
     format!("{head}…")
 }

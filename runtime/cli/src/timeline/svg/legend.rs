@@ -6,9 +6,9 @@ use super::canvas::{Canvas, Text};
 use super::labels;
 
 /// A predicate on a lane state.
-type Is = fn(&LaneState) -> bool;
+type StatePredicate = fn(&LaneState) -> bool;
 
-const STATES: [(&str, &str, Is); 9] = [
+const STATES: [(&str, &str, StatePredicate); 9] = [
     ("s-waiting", "waiting", |s| matches!(s, LaneState::Waiting(_))),
     ("s-pulling", "pulling the image", |s| matches!(s, LaneState::Pulling)),
     ("s-starting", "starting", |s| matches!(s, LaneState::Starting)),
@@ -25,29 +25,29 @@ pub(super) fn draw(canvas: &mut Canvas, timeline: &Timeline, left: f64, right: f
     let states = || timeline.lanes.iter().flat_map(|lane| &lane.states).map(|(_, state)| state);
     let probes = || timeline.lanes.iter().flat_map(|lane| &lane.probes);
     let (mut x, mut y) = (left, top);
-    let mut room = |width: f64| {
+    let mut reserve = |width: f64| {
         if x + width > right {
             (x, y) = (left, y + 20.0);
         }
         x += width;
         (x - width, y)
     };
-    for (class, word, is) in STATES {
+    for (class, label, is) in STATES {
         if states().any(is) {
-            let (x, y) = room(labels::width(word) + 38.0);
-            canvas.bar(x, y - 9.0, 16.0, 11.0, class, word);
-            canvas.text(x + 21.0, y, word, Text::class("tick"));
+            let (x, y) = reserve(labels::width(label) + 38.0);
+            canvas.bar(x, y - 9.0, 16.0, 11.0, class, label);
+            canvas.text(x + 21.0, y, label, Text::class("tick"));
         }
     }
     if probes().any(|probe| probe.ok) {
-        let (x, y) = room(labels::width("probe succeeded") + 30.0);
+        let (x, y) = reserve(labels::width("probe succeeded") + 30.0);
         canvas.dot(x + 5.0, y - 3.5, 2.6, "probe-ok");
         canvas.text(x + 13.0, y, "probe succeeded", Text::class("tick"));
     }
     if probes().any(|probe| !probe.ok) {
-        let (x, y) = room(labels::width("probe failed") + 30.0);
+        let (x, y) = reserve(labels::width("probe failed") + 30.0);
         canvas.cross(x + 5.0, y - 3.5, 2.6, "probe-bad");
         canvas.text(x + 13.0, y, "probe failed", Text::class("tick"));
     }
-    room(0.0).1
+    reserve(0.0).1
 }

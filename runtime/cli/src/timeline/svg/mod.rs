@@ -31,11 +31,11 @@ const HEAD: f64 = 64.0;
 const PHASE: f64 = 22.0;
 
 /// Draws a timeline with the given subtitle.
-pub(crate) fn draw(timeline: &Timeline, about: &str) -> String {
+pub(crate) fn draw(timeline: &Timeline, subtitle: &str) -> String {
     let axis = Axis::new(timeline, LEFT, WIDTH - RIGHT);
     let mut canvas = Canvas::new(WIDTH);
     canvas.text(24.0, 30.0, &timeline.pod, Text::class("title"));
-    canvas.text(24.0, 49.0, about, Text::class("soft"));
+    canvas.text(24.0, 49.0, subtitle, Text::class("soft"));
 
     let lanes_top = HEAD + PHASE + 20.0;
     let heights: Vec<f64> = timeline.lanes.iter().map(lanes::height).collect();
@@ -55,7 +55,7 @@ fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
     canvas.text(24.0, HEAD + 15.0, "pod", Text::class("name"));
     canvas.text(LEFT - 12.0, HEAD + 15.0, "phase", Text::class("tag").end());
     for (from, to, phase) in timeline.spans(&timeline.phases) {
-        let (x, width) = axis.stretch(from, to);
+        let (x, width) = axis.interval(from, to);
         let class = match phase {
             Phase::Pending => "phase-pending",
             Phase::Running => "phase-running",
@@ -72,7 +72,7 @@ fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
     let ready: Vec<_> = timeline.conditions.iter().filter(|c| c.kind == "Ready").map(|c| (c.at, c.status)).collect();
     canvas.text(LEFT - 12.0, HEAD + PHASE + 12.0, "ready", Text::class("tag").end());
     for (from, to, status) in timeline.spans(&ready) {
-        let (x, width) = axis.stretch(from, to);
+        let (x, width) = axis.interval(from, to);
         let class = if *status == ConditionStatus::True { "s-ready" } else { "not-ready" };
         canvas.bar(x, HEAD + PHASE + 6.0, width, 5.0, class, &format!("Ready {}", between(timeline, from, to)));
     }
@@ -84,11 +84,11 @@ fn draw_deletions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom:
     for (n, deleted) in timeline.deleted.iter().enumerate() {
         let x = axis.x(*deleted);
         canvas.line(x, HEAD - 6.0, x, bottom, "cut");
-        let word = if n == 0 { "delete" } else { "delete again" };
+        let label = if n == 0 { "delete" } else { "delete again" };
         let text = Text::class("cut-label");
         match gone {
-            Some(gone) if gone - x < 50.0 => canvas.text(x + 2.0, HEAD - 10.0, word, text.end()),
-            _ => canvas.text(x, HEAD - 10.0, word, text.middle()),
+            Some(gone) if gone - x < 50.0 => canvas.text(x + 2.0, HEAD - 10.0, label, text.end()),
+            _ => canvas.text(x, HEAD - 10.0, label, text.middle()),
         }
     }
     if let Some(x) = gone {
@@ -100,11 +100,11 @@ fn draw_deletions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom:
 /// Draws vertical lines across all lanes where an interruption, such as an agent restart, ended all container
 /// instances.
 fn draw_interruptions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom: f64) {
-    for (when, what) in &timeline.interruptions {
+    for (when, interruption) in &timeline.interruptions {
         let x = axis.x(*when);
         canvas.line(x, HEAD - 6.0, x, bottom, "gone");
         let text = Text::class("tick");
-        let label = format!("{} {}", what.words(), at(timeline, *when));
+        let label = format!("{} {}", interruption.description(), at(timeline, *when));
         let text = if x > WIDTH - RIGHT - labels::width(&label) { text.end() } else { text };
         canvas.text(x, HEAD - 10.0, &label, text);
     }

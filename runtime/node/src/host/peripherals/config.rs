@@ -17,12 +17,12 @@ const SPI_HERTZ: u32 = 1_000_000;
 /// Peripherals by resource name, such as `gpio.husk.dev/relay-1`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(transparent)]
-pub struct NamedDevices(pub BTreeMap<String, DeviceConfiguration>);
+pub struct NamedPeripherals(pub BTreeMap<String, PeripheralConfiguration>);
 
 /// The configuration of a peripheral. The prefix of its resource name determines the kind.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
-pub enum DeviceConfiguration {
+pub enum PeripheralConfiguration {
     /// `gpio.husk.dev/…`
     Gpio(GpioLine),
     /// `i2c.husk.dev/…`
@@ -182,34 +182,34 @@ impl AdcChannel {
 
 /// The hardware behind a name. Two names for the same hardware would let two pods claim it.
 #[derive(PartialEq)]
-enum Thing<'a> {
+enum HardwareId<'a> {
     Line(PathBuf, &'a LineId),
     Bus(&'a Path),
     Port(&'a Path),
     Channel(PathBuf, String),
 }
 
-impl NamedDevices {
+impl NamedPeripherals {
     /// Checks the constraints that the types cannot express.
     pub fn check(&self) -> Result<(), String> {
-        let mut things: Vec<(Thing<'_>, &str, &DeviceConfiguration)> = Vec::new();
+        let mut seen: Vec<(HardwareId<'_>, &str, &PeripheralConfiguration)> = Vec::new();
         for (name, device) in &self.0 {
-            let wrong = |what: String| Err(format!("husk.devices[{name}]{what}"));
-            if let Err(what) = device.check() {
-                return wrong(what);
+            let invalid = |message: String| Err(format!("husk.devices[{name}]{message}"));
+            if let Err(message) = device.check() {
+                return invalid(message);
             }
-            let thing = device.thing();
-            let same = things.iter().find(|(known, _, other)| *known == thing && !device.shares_with(other));
+            let hardware_id = device.hardware_id();
+            let same = seen.iter().find(|(known, _, other)| *known == hardware_id && !device.shares_with(other));
             if let Some((_, other, _)) = same {
-                return wrong(format!(": refers to the same device as {other}; remove one of them"));
+                return invalid(format!(": refers to the same device as {other}; remove one of them"));
             }
-            things.push((thing, name, device));
+            seen.push((hardware_id, name, device));
         }
         Ok(())
     }
 }
 
-impl DeviceConfiguration {
+impl PeripheralConfiguration {
     fn check(&self) -> Result<(), String> {
         match self {
             Self::Gpio(GpioLine { direction: Direction::Input, safe: Some(_), .. }) => {
@@ -236,14 +236,14 @@ impl DeviceConfiguration {
         }
     }
 
-    fn thing(&self) -> Thing<'_> {
+    fn hardware_id(&self) -> HardwareId<'_> {
         match self {
-            Self::Gpio(line) => Thing::Line(line.chip(), &line.line),
-            Self::I2c(bus) => Thing::Bus(&bus.path),
-            Self::Spi(chip) => Thing::Port(&chip.path),
-            Self::Serial(port) => Thing::Port(&port.path),
-            Self::Pwm(channel) => Thing::Channel(channel.chip(), channel.channel.to_string()),
-            Self::Adc(channel) => Thing::Channel(channel.device(), channel.channel.clone()),
+            Self::Gpio(line) => HardwareId::Line(line.chip(), &line.line),
+            Self::I2c(bus) => HardwareId::Bus(&bus.path),
+            Self::Spi(chip) => HardwareId::Port(&chip.path),
+            Self::Serial(port) => HardwareId::Port(&port.path),
+            Self::Pwm(channel) => HardwareId::Channel(channel.chip(), channel.channel.to_string()),
+            Self::Adc(channel) => HardwareId::Channel(channel.device(), channel.channel.clone()),
         }
     }
 
@@ -264,43 +264,43 @@ fn is_channel(text: &str) -> bool {
 }
 
 /// Deserialises the configuration of a peripheral of the given kind.
-struct Of(DeviceKind);
+struct KindSeed(DeviceKind);
 
-impl<'de> DeserializeSeed<'de> for Of {
-    type Value = DeviceConfiguration;
+impl<'de> DeserializeSeed<'de> for KindSeed {
+    type Value = PeripheralConfiguration;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<DeviceConfiguration, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<PeripheralConfiguration, D::Error> {
         Ok(match self.0 {
-            DeviceKind::Gpio => DeviceConfiguration::Gpio(Deserialize::deserialize(deserializer)?),
-            DeviceKind::I2c => DeviceConfiguration::I2c(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Spi => DeviceConfiguration::Spi(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Pwm => DeviceConfiguration::Pwm(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Adc => DeviceConfiguration::Adc(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Serial => DeviceConfiguration::Serial(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Gpio => PeripheralConfiguration::Gpio(Deserialize::deserialize(deserializer)?),
+            DeviceKind::I2c => PeripheralConfiguration::I2c(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Spi => PeripheralConfiguration::Spi(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Pwm => PeripheralConfiguration::Pwm(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Adc => PeripheralConfiguration::Adc(Deserialize::deserialize(deserializer)?),
+            DeviceKind::Serial => PeripheralConfiguration::Serial(Deserialize::deserialize(deserializer)?),
         })
     }
 }
 
-impl<'de> Deserialize<'de> for NamedDevices {
+impl<'de> Deserialize<'de> for NamedPeripherals {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Names;
 
         impl<'de> Visitor<'de> for Names {
-            type Value = NamedDevices;
+            type Value = NamedPeripherals;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("devices by their names, as in `gpio.husk.dev/relay-1: {chip: gpiochip0, line: 3, direction: output}`")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<NamedDevices, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<NamedPeripherals, A::Error> {
                 let mut devices = BTreeMap::new();
                 while let Some(name) = map.next_key::<String>()? {
                     let kind = DeviceKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
                     let Some(kind) = kind else { return Err(A::Error::custom(bad_name(&name))) };
-                    let device = map.next_value_seed(Of(kind))?;
+                    let device = map.next_value_seed(KindSeed(kind))?;
                     devices.insert(name, device);
                 }
-                Ok(NamedDevices(devices))
+                Ok(NamedPeripherals(devices))
             }
         }
 

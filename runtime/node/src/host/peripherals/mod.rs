@@ -14,103 +14,103 @@ use std::time::Duration;
 
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
-use husk_engine::{Device, DeviceKind};
+use husk_engine::{Peripheral, DeviceKind};
 use k8s_openapi::api::core::v1::Container;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-pub use self::linux::device;
+pub use self::linux::peripheral;
 pub use self::linux::serial::serial_port;
 
 /// Interval between availability checks.
-const LOOK: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Time after which a peripheral that has not opened is considered unresponsive.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A check in progress. It yields the reason if the peripheral is unavailable.
-type Look = oneshot::Receiver<Result<(), String>>;
+type PendingCheck = oneshot::Receiver<Result<(), String>>;
 
 /// The peripherals of a node. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct Devices(Arc<Inner>);
+pub struct Peripherals(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    all: BTreeMap<String, Device>,
+    all: BTreeMap<String, Peripheral>,
     /// The unavailable peripherals, each with the reason.
     unusable: watch::Sender<BTreeMap<String, String>>,
     /// Checks that have not completed.
-    looks: Mutex<BTreeMap<String, Look>>,
+    checks: Mutex<BTreeMap<String, PendingCheck>>,
 }
 
-impl Default for Devices {
+impl Default for Peripherals {
     fn default() -> Self {
         Self::new([])
     }
 }
 
-impl Devices {
+impl Peripherals {
     /// Creates the set. All peripherals count as available until they are first checked.
-    pub fn new(devices: impl IntoIterator<Item = Device>) -> Self {
+    pub fn new(devices: impl IntoIterator<Item = Peripheral>) -> Self {
         let all = devices.into_iter().map(|device| (device.name().to_owned(), device)).collect();
         let unusable = watch::Sender::new(BTreeMap::new());
-        Self(Arc::new(Inner { all, unusable, looks: Mutex::default() }))
+        Self(Arc::new(Inner { all, unusable, checks: Mutex::default() }))
     }
 
     /// Checks which peripherals are available and puts unclaimed ones in their safe state. Does not wait for one that
     /// hangs.
-    pub async fn look(&self) {
-        let looks: Vec<_> = self.0.all.values().map(|device| (device.name(), self.begin(device))).collect();
-        let over = Instant::now() + PATIENCE;
+    pub async fn check(&self) {
+        let checks: Vec<_> = self.0.all.values().map(|device| (device.name(), self.start_check(device))).collect();
+        let deadline = Instant::now() + CHECK_TIMEOUT;
         let mut unusable = BTreeMap::new();
-        for (name, look) in looks {
-            let seen = self.seen(name, look, over).await;
-            unusable.extend(seen.err().map(|why| (name.to_owned(), why)));
+        for (name, check) in checks {
+            let outcome = self.outcome(name, check, deadline).await;
+            unusable.extend(outcome.err().map(|why| (name.to_owned(), why)));
         }
         self.0.unusable.send_if_modified(|known| {
-            let is_news = *known != unusable;
+            let changed = *known != unusable;
             *known = unusable;
-            is_news
+            changed
         });
     }
 
     /// Starts a check, or returns the one that is already in progress.
-    fn begin(&self, device: &Device) -> Look {
-        if let Some(before) = self.under_way().remove(device.name()) {
+    fn start_check(&self, device: &Peripheral) -> PendingCheck {
+        if let Some(before) = self.pending_checks().remove(device.name()) {
             return before;
         }
-        let (device, (tell, look)) = (device.clone(), oneshot::channel());
+        let (device, (sender, check)) = (device.clone(), oneshot::channel());
         // Use a dedicated thread: the check may hang forever, and the runtime waits for its own threads at shutdown.
-        let looking = std::thread::Builder::new().spawn(move || drop(tell.send(device.check())));
-        if let Err(error) = looking {
+        let spawned = std::thread::Builder::new().spawn(move || drop(sender.send(device.check())));
+        if let Err(error) = spawned {
             tracing::warn!(%error, "cannot spawn a thread to check a device");
         }
-        look
+        check
     }
 
     /// Waits for a check until the deadline. A check that is still running is kept for the next caller.
-    async fn seen(&self, name: &str, mut look: Look, over: Instant) -> Result<(), String> {
-        match tokio::time::timeout_at(over, &mut look).await {
-            Ok(seen) => seen.unwrap_or_else(|_| Err("the availability check failed".to_owned())),
+    async fn outcome(&self, name: &str, mut check: PendingCheck, deadline: Instant) -> Result<(), String> {
+        match tokio::time::timeout_at(deadline, &mut check).await {
+            Ok(outcome) => outcome.unwrap_or_else(|_| Err("the availability check failed".to_owned())),
             Err(_) => {
-                self.under_way().insert(name.to_owned(), look);
+                self.pending_checks().insert(name.to_owned(), check);
                 Err("the device does not respond".to_owned())
             }
         }
     }
 
-    fn under_way(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Look>> {
-        self.0.looks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending_checks(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, PendingCheck>> {
+        self.0.checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Checks the peripherals periodically.
-    pub async fn keep(self) {
+    pub async fn monitor(self) {
         if self.0.all.is_empty() {
             return std::future::pending().await;
         }
         loop {
-            tokio::time::sleep(LOOK).await;
-            self.look().await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            self.check().await;
         }
     }
 
@@ -135,7 +135,7 @@ impl Devices {
     ///
     /// # Errors
     /// Fails if the node has no such peripheral. The message lists those that it has.
-    pub(crate) fn of(&self, container: &Container) -> Result<Vec<Device>, String> {
+    pub(crate) fn claimed_by(&self, container: &Container) -> Result<Vec<Peripheral>, String> {
         claims(container)
             .map(|name| match self.0.all.get(name) {
                 Some(device) => Ok(device.clone()),
@@ -145,16 +145,16 @@ impl Devices {
     }
 
     /// Returns the name and the reason for each claimed peripheral that is unknown or unavailable.
-    pub(crate) async fn troubles(&self, container: &Container) -> Vec<(String, String)> {
-        let mut troubles = Vec::new();
+    pub(crate) async fn unavailable_claims(&self, container: &Container) -> Vec<(String, String)> {
+        let mut unavailable_claims = Vec::new();
         for name in claims(container) {
-            let trouble = match self.0.all.get(name) {
+            let problem = match self.0.all.get(name) {
                 None => Some(self.unknown(name)),
-                Some(device) => self.seen(name, self.begin(device), Instant::now() + PATIENCE).await.err(),
+                Some(device) => self.outcome(name, self.start_check(device), Instant::now() + CHECK_TIMEOUT).await.err(),
             };
-            troubles.extend(trouble.map(|why| (name.to_owned(), why)));
+            unavailable_claims.extend(problem.map(|why| (name.to_owned(), why)));
         }
-        troubles
+        unavailable_claims
     }
 
     fn unknown(&self, name: &str) -> String {
@@ -187,8 +187,8 @@ mod tests {
         }
     }
 
-    fn device(label: &str, is_there: Arc<std::sync::atomic::AtomicBool>) -> Device {
-        Device::new(DeviceKind::Adc, label, move || match is_there.load(std::sync::atomic::Ordering::SeqCst) {
+    fn device(label: &str, is_there: Arc<std::sync::atomic::AtomicBool>) -> Peripheral {
+        Peripheral::new(DeviceKind::Adc, label, move || match is_there.load(std::sync::atomic::Ordering::SeqCst) {
             true => Ok(Hardware::adc(Nothing)),
             false => Err("/dev/x: not there".into()),
         })
@@ -202,29 +202,29 @@ mod tests {
     #[tokio::test]
     async fn missing_device_is_not_allocatable_until_present() {
         let is_there = Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let devices = Devices::new([device("a", is_there.clone()), device("b", Arc::new(true.into()))]);
-        let mut news = devices.unusable();
-        devices.look().await;
-        assert!(news.has_changed().expect("the sender exists"));
-        assert_eq!(news.borrow_and_update()["adc.husk.dev/a"], "/dev/x: not there");
+        let devices = Peripherals::new([device("a", is_there.clone()), device("b", Arc::new(true.into()))]);
+        let mut updates = devices.unusable();
+        devices.check().await;
+        assert!(updates.has_changed().expect("the sender exists"));
+        assert_eq!(updates.borrow_and_update()["adc.husk.dev/a"], "/dev/x: not there");
         let amounts =
             |list: ResourceList| list.into_iter().map(|(name, amount)| format!("{name}={amount}")).collect::<Vec<_>>();
         assert_eq!(amounts(devices.allocatable()), ["adc.husk.dev/a=0", "adc.husk.dev/b=1"]);
         assert_eq!(amounts(devices.capacity()), ["adc.husk.dev/a=1", "adc.husk.dev/b=1"]);
-        devices.look().await;
-        assert!(!news.has_changed().expect("the sender exists"), "nothing new");
+        devices.check().await;
+        assert!(!updates.has_changed().expect("the sender exists"), "nothing new");
         is_there.store(true, std::sync::atomic::Ordering::SeqCst);
-        devices.look().await;
-        assert!(news.borrow_and_update().is_empty());
+        devices.check().await;
+        assert!(updates.borrow_and_update().is_empty());
         assert_eq!(amounts(devices.allocatable()), ["adc.husk.dev/a=1", "adc.husk.dev/b=1"]);
     }
 
     // spec: RES-14
     #[tokio::test]
     async fn container_gets_the_devices_it_claims() {
-        let devices = Devices::new([device("a", Arc::new(true.into())), device("b", Arc::new(false.into()))]);
+        let devices = Peripherals::new([device("a", Arc::new(true.into())), device("b", Arc::new(false.into()))]);
         let labels = |limits| {
-            let claimed = devices.of(&container(limits));
+            let claimed = devices.claimed_by(&container(limits));
             claimed.map(|claimed| claimed.iter().map(|device| device.label().to_owned()).collect::<Vec<_>>())
         };
         assert_eq!(
@@ -237,9 +237,9 @@ mod tests {
             unknown.contains("no device gpio.husk.dev/a") && unknown.contains("adc.husk.dev/a, adc.husk.dev/b"),
             "{unknown}"
         );
-        let troubles =
-            devices.troubles(&container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1}))).await;
-        let names: Vec<_> = troubles.iter().map(|(name, _)| name.as_str()).collect();
+        let unavailable_claims =
+            devices.unavailable_claims(&container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1}))).await;
+        let names: Vec<_> = unavailable_claims.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["adc.husk.dev/b", "spi.husk.dev/c"]);
     }
 
@@ -248,17 +248,17 @@ mod tests {
     async fn hung_device_times_out_as_unavailable() {
         let (free, hung) = std::sync::mpsc::channel::<()>();
         let hung = Mutex::new(hung);
-        let stuck = Device::new(DeviceKind::I2c, "stuck", move || {
+        let stuck = Peripheral::new(DeviceKind::I2c, "stuck", move || {
             let _ = hung.lock().map(|hung| hung.recv());
             Err("it is broken".into())
         });
-        let devices = Devices::new([stuck]);
+        let devices = Peripherals::new([stuck]);
         for _ in 0..2 {
-            devices.look().await;
+            devices.check().await;
             assert_eq!(devices.unusable().borrow()["i2c.husk.dev/stuck"], "the device does not respond");
         }
         drop(free);
-        devices.look().await;
+        devices.check().await;
         assert_eq!(devices.unusable().borrow()["i2c.husk.dev/stuck"], "it is broken");
     }
 }

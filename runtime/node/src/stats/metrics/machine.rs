@@ -33,7 +33,7 @@ impl Collector for ThisProcess {
             ("process_resident_memory_bytes", "Resident memory size in bytes", stat.resident_pages * page),
             ("process_virtual_memory_bytes", "Virtual memory size in bytes", stat.virtual_bytes),
             ("process_open_fds", "Number of open file descriptors", open_files()),
-            ("process_max_fds", "Maximum number of open file descriptors", most_files()),
+            ("process_max_fds", "Maximum number of open file descriptors", max_files()),
             ("process_threads", "Number of threads", stat.threads),
         ];
         for (name, help, value) in bytes {
@@ -91,6 +91,6 @@ fn open_files() -> u64 {
     fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1) as u64)
 }
 
-fn most_files() -> u64 {
+fn max_files() -> u64 {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX)
 }

@@ -17,7 +17,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
-use crate::updates::Notice;
+use crate::updates::NodeUpdate;
 
 /// Buckets for pod start durations, in seconds: upstream's, plus smaller ones for Wasm modules.
 const START_TIMES: [f64; 29] = [
@@ -124,7 +124,7 @@ struct Known {
     /// Whether the pod has its own user namespace.
     has_users: bool,
     /// Whether the pod has been pending in every status so far.
-    starts: bool,
+    is_starting: bool,
     now: Counts,
     /// The name and waiting reason of each container that could not be started.
     errors: Vec<(String, String)>,
@@ -236,18 +236,18 @@ impl Pods {
         }
     }
 
-    pub(super) fn observe(&mut self, notice: &Notice) {
+    pub(super) fn observe(&mut self, notice: &NodeUpdate) {
         match notice {
-            Notice::Event { event, .. } => self.count(event),
-            Notice::Status { at, pod, status, .. } => self.see(*at, pod, status),
-            Notice::Forgotten { pod, .. } => self.forget(pod),
+            NodeUpdate::Event { event, .. } => self.count(event),
+            NodeUpdate::Status { at, pod, status, .. } => self.observe_status(*at, pod, status),
+            NodeUpdate::Forgotten { pod, .. } => self.forget(pod),
             _ => {}
         }
     }
 
     /// Registers a pod.
-    pub(super) fn take(&mut self, uid: PodUid, namespace: String, name: String, has_users: bool) {
-        let new = || Known { namespace, name, has_users, starts: true, ..Known::default() };
+    pub(super) fn add_pod(&mut self, uid: PodUid, namespace: String, name: String, has_users: bool) {
+        let new = || Known { namespace, name, has_users, is_starting: true, ..Known::default() };
         self.known.entry(uid).or_insert_with(new);
     }
 
@@ -255,8 +255,8 @@ impl Pods {
         // Ignore results for removed pods, whose series would never be deleted.
         let Some(known) = self.known.get_mut(&instance.pod) else { return };
         let (container, probe_type) = (&*instance.container, kind.as_str());
-        let is_it = |labels: &ProbeLabels| *labels.container == *container && labels.probe_type == probe_type;
-        let place = known.probes.iter().position(is_it).unwrap_or_else(|| {
+        let matches_probe = |labels: &ProbeLabels| *labels.container == *container && labels.probe_type == probe_type;
+        let index = known.probes.iter().position(matches_probe).unwrap_or_else(|| {
             known.probes.push(ProbeLabels {
                 probe_type,
                 container: container.to_owned(),
@@ -265,7 +265,7 @@ impl Pods {
             });
             known.probes.len() - 1
         });
-        let labels = &known.probes[place];
+        let labels = &known.probes[index];
         let result = match outcome {
             ProbeOutcome::Success | ProbeOutcome::Warning => SUCCESSFUL,
             ProbeOutcome::Failure => FAILED,
@@ -296,7 +296,7 @@ impl Pods {
         }
     }
 
-    fn see(&mut self, at: Instant, uid: &PodUid, status: &PodStatus) {
+    fn observe_status(&mut self, at: Instant, uid: &PodUid, status: &PodStatus) {
         let Some(known) = self.known.get_mut(uid) else { return };
         let before = known.now;
         let has_sandbox = !status.pod_ips.is_empty() && !status.phase.is_terminal();
@@ -307,11 +307,11 @@ impl Pods {
                 self.started_pods_with_users.inc();
             }
         }
-        if status.phase == Phase::Running && known.starts {
+        if status.phase == Phase::Running && known.is_starting {
             let took = status.start_time.map(|since| at.saturating_since(since)).unwrap_or_default();
             self.start_durations.observe(took.as_secs_f64());
         }
-        known.starts &= status.phase == Phase::Pending;
+        known.is_starting &= status.phase == Phase::Pending;
         let mut errors = Vec::new();
         for (container_type, container) in containers(status) {
             match &container.state {
@@ -350,16 +350,16 @@ impl Pods {
     fn forget(&mut self, pod: &PodUid) {
         let Some(known) = self.known.remove(pod) else { return };
         // Series without a UID label may now belong to a new pod with the same name.
-        let has_heir = self.known.values().any(|heir| heir.name == known.name && heir.namespace == known.namespace);
+        let has_successor = self.known.values().any(|other| other.name == known.name && other.namespace == known.namespace);
         for labels in &known.probes {
             for result in [SUCCESSFUL, FAILED, UNKNOWN] {
                 self.probes.remove(&labels.with(result, pod));
             }
-            if !has_heir {
+            if !has_successor {
                 self.probe_durations.remove(labels);
             }
         }
-        for labels in known.containers.iter().filter(|_| !has_heir) {
+        for labels in known.containers.iter().filter(|_| !has_successor) {
             self.start_times.remove(labels);
         }
         self.sum_up(known.now, Counts::default());

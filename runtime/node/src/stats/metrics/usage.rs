@@ -9,30 +9,30 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::stats::measures::{ContainerUse, Measured, Measures, PodUse};
+use crate::stats::usage::{ContainerUsage, UsageSample, UsageSampler, PodResourceUsage};
 
 /// The collector that exports the latest usage sample.
 #[derive(Debug)]
-pub(super) struct WhatPodsUse(pub(super) Measures);
+pub(super) struct UsageCollector(pub(super) UsageSampler);
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct OfContainer {
+struct ContainerLabels {
     container: String,
     pod: String,
     namespace: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct OfPod {
+struct PodLabels {
     pod: String,
     namespace: String,
 }
 
 /// A metric's name, help text and accessor.
-type Figure<T, N> = (&'static str, &'static str, fn(&T) -> N);
+type MetricDef<T, N> = (&'static str, &'static str, fn(&T) -> N);
 
 /// Per-container counters in seconds. The encoder appends `_total` to their names.
-const SECONDS_OF_CONTAINERS: [Figure<ContainerUse, f64>; 2] = [
+const CONTAINER_SECONDS: [MetricDef<ContainerUsage, f64>; 2] = [
     ("container_cpu_usage_seconds", "Cumulative cpu time consumed by the container in core-seconds", |container| {
         container.cpu.cpu.as_secs_f64()
     }),
@@ -41,7 +41,7 @@ const SECONDS_OF_CONTAINERS: [Figure<ContainerUse, f64>; 2] = [
     }),
 ];
 
-const COUNTS_OF_CONTAINERS: [Figure<ContainerUse, u64>; 3] = [
+const CONTAINER_COUNTERS: [MetricDef<ContainerUsage, u64>; 3] = [
     ("husk_container_fuel", "Fuel burnt by the container, about one unit for an instruction", |container| {
         container.fuel
     }),
@@ -54,7 +54,7 @@ const COUNTS_OF_CONTAINERS: [Figure<ContainerUse, u64>; 3] = [
 ];
 
 /// Per-container gauges. The first is really a counter, but cAdvisor's name for it has no `_total` suffix.
-const GAUGES_OF_CONTAINERS: [Figure<ContainerUse, u64>; 4] = [
+const CONTAINER_GAUGES: [MetricDef<ContainerUsage, u64>; 4] = [
     ("container_memory_failcnt", "Number of memory usage hits limits", |container| container.memory.refused),
     ("container_memory_working_set_bytes", "Current working set of the container in bytes", |container| {
         container.memory.used
@@ -65,62 +65,62 @@ const GAUGES_OF_CONTAINERS: [Figure<ContainerUse, u64>; 4] = [
     }),
 ];
 
-impl Collector for WhatPodsUse {
+impl Collector for UsageCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Some(measured) = self.0.last() else { return Ok(()) };
-        for (name, help, figure) in SECONDS_OF_CONTAINERS {
-            of_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(figure(container)))?;
+        for (name, help, value_of) in CONTAINER_SECONDS {
+            encode_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(value_of(container)))?;
         }
-        for (name, help, figure) in COUNTS_OF_CONTAINERS {
-            of_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(figure(container)))?;
+        for (name, help, value_of) in CONTAINER_COUNTERS {
+            encode_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(value_of(container)))?;
         }
-        for (name, help, figure) in GAUGES_OF_CONTAINERS {
-            of_containers(&mut encoder, &measured, name, help, |container| ConstGauge::new(whole(figure(container))))?;
+        for (name, help, value_of) in CONTAINER_GAUGES {
+            encode_containers(&mut encoder, &measured, name, help, |container| ConstGauge::new(saturating_i64(value_of(container))))?;
         }
         let help = "Cumulative cpu time consumed by the pod in core-seconds";
-        of_pods(&mut encoder, &measured, "pod_cpu_usage_seconds", help, |pod| {
+        encode_pods(&mut encoder, &measured, "pod_cpu_usage_seconds", help, |pod| {
             let Usage { cpu, .. } = pod.cpu;
             ConstCounter::new(cpu.as_secs_f64())
         })?;
         let help = "Current working set of the pod in bytes";
-        of_pods(&mut encoder, &measured, "pod_memory_working_set_bytes", help, |pod| {
-            ConstGauge::new(whole(pod.memory()))
+        encode_pods(&mut encoder, &measured, "pod_memory_working_set_bytes", help, |pod| {
+            ConstGauge::new(saturating_i64(pod.memory()))
         })?;
         let Some(machine) = measured.machine else { return Ok(()) };
         let cpu = ConstCounter::new(machine.cpu.as_secs_f64());
         let help = "Cumulative cpu time consumed by the node in core-seconds";
         cpu.encode(encoder.encode_descriptor("node_cpu_usage_seconds", help, None, cpu.metric_type())?)?;
-        let memory = ConstGauge::new(whole(machine.memory));
+        let memory = ConstGauge::new(saturating_i64(machine.memory));
         let help = "Current working set of the node in bytes";
         memory.encode(encoder.encode_descriptor("node_memory_working_set_bytes", help, None, memory.metric_type())?)
     }
 }
 
-fn of_containers<M: EncodeMetric + Kind>(
+fn encode_containers<M: EncodeMetric + Kind>(
     encoder: &mut DescriptorEncoder<'_>,
-    measured: &Measured,
+    measured: &UsageSample,
     name: &str,
     help: &str,
-    metric: impl Fn(&ContainerUse) -> M,
+    metric: impl Fn(&ContainerUsage) -> M,
 ) -> Result<(), fmt::Error> {
     let mut family = encoder.encode_descriptor(name, help, None, M::KIND)?;
     for pod in measured.pods.values() {
-        let OfPod { pod: name, namespace } = labels(pod);
+        let PodLabels { pod: name, namespace } = labels(pod);
         for container in &pod.containers {
             let labels =
-                OfContainer { container: container.name.clone(), pod: name.clone(), namespace: namespace.clone() };
+                ContainerLabels { container: container.name.clone(), pod: name.clone(), namespace: namespace.clone() };
             metric(container).encode(family.encode_family(&labels)?)?;
         }
     }
     Ok(())
 }
 
-fn of_pods<M: EncodeMetric + Kind>(
+fn encode_pods<M: EncodeMetric + Kind>(
     encoder: &mut DescriptorEncoder<'_>,
-    measured: &Measured,
+    measured: &UsageSample,
     name: &str,
     help: &str,
-    metric: impl Fn(&PodUse) -> M,
+    metric: impl Fn(&PodResourceUsage) -> M,
 ) -> Result<(), fmt::Error> {
     let mut family = encoder.encode_descriptor(name, help, None, M::KIND)?;
     for pod in measured.pods.values() {
@@ -142,11 +142,11 @@ impl<N> Kind for ConstGauge<N> {
     const KIND: MetricType = MetricType::Gauge;
 }
 
-fn labels(pod: &PodUse) -> OfPod {
-    let of = |field: &Option<String>| field.clone().unwrap_or_default();
-    OfPod { pod: of(&pod.pod.metadata.name), namespace: of(&pod.pod.metadata.namespace) }
+fn labels(pod: &PodResourceUsage) -> PodLabels {
+    let text_of = |field: &Option<String>| field.clone().unwrap_or_default();
+    PodLabels { pod: text_of(&pod.pod.metadata.name), namespace: text_of(&pod.pod.metadata.namespace) }
 }
 
-fn whole(number: u64) -> i64 {
+fn saturating_i64(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

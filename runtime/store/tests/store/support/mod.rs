@@ -1,7 +1,7 @@
 //! Test support: a machine with a simulated disk, which loses, tears and reorders unsynced writes on a power cut, and
 //! fails on demand.
 
-pub(crate) mod device;
+pub(crate) mod node;
 pub(crate) mod pods;
 pub(crate) mod shapes;
 pub(crate) mod sim;

@@ -71,7 +71,7 @@ impl Pods {
     pub(crate) fn run_until(&mut self, end: Instant, store: &Store) -> bool {
         loop {
             while let Some(action) = self.node.poll_action() {
-                self.obey(action, store);
+                self.execute_action(action, store);
             }
             let answer = self.due.keys().next().map(|(at, _)| *at);
             let next = [answer, self.node.next_wake(), store.next_wake()].into_iter().flatten().min();
@@ -99,29 +99,29 @@ impl Pods {
         self.node.pods().map(|uid| (uid.clone(), count(uid).unwrap_or(0))).collect()
     }
 
-    fn obey(&mut self, action: Action, store: &Store) {
+    fn execute_action(&mut self, action: Action, store: &Store) {
         let soon = Duration::from_millis(50);
         match action {
             Action::SetUp { pod, attempt } => {
-                self.answer(soon, Input::SandboxReady { pod, attempt, ips: vec!["127.1.0.2".into()] });
+                self.schedule_input(soon, Input::SandboxReady { pod, attempt, ips: vec!["127.1.0.2".into()] });
             }
             Action::PullImage { instance } => {
                 let image_id = format!("sha256:{}", "0123456789abcdef".repeat(4));
-                self.answer(soon, Input::ImageReady { instance, image_id, pulled: None });
+                self.schedule_input(soon, Input::ImageReady { instance, image_id, pulled: None });
             }
             Action::Start { instance } => {
                 let id = format!("husk://{}/{}/{}", instance.pod, instance.container, instance.attempt);
-                self.answer(soon, Input::Started { instance: instance.clone(), id });
+                self.schedule_input(soon, Input::Started { instance: instance.clone(), id });
                 if let Some(life) = self.life {
                     let (outcome, message) = (Outcome::Code(1), String::new());
-                    self.answer(soon + life, Input::Exited { instance, outcome, message });
+                    self.schedule_input(soon + life, Input::Exited { instance, outcome, message });
                 }
             }
             Action::Kill { instance } | Action::Signal { instance, .. } => {
                 let (outcome, message) = (Outcome::Signal(15), String::new());
-                self.answer(soon, Input::Exited { instance, outcome, message });
+                self.schedule_input(soon, Input::Exited { instance, outcome, message });
             }
-            Action::Teardown { pod, attempt } => self.answer(soon, Input::TornDown { pod, attempt }),
+            Action::Teardown { pod, attempt } => self.schedule_input(soon, Input::TornDown { pod, attempt }),
             Action::Persist { pod, urgency } => {
                 let record = self.node.record(&pod).expect("a pod that is to be persisted");
                 store.persist(self.now, &pod.0, record.to_bytes(), urgency);
@@ -131,7 +131,7 @@ impl Pods {
         }
     }
 
-    fn answer(&mut self, after: Duration, input: Input) {
+    fn schedule_input(&mut self, after: Duration, input: Input) {
         self.sequence += 1;
         self.due.insert((self.now + after, self.sequence), input);
     }

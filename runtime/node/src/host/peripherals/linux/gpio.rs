@@ -12,25 +12,25 @@ use husk_engine::{Change, EdgeError, Edges, Hardware, OutputWiring};
 use rustix::fs::OFlags;
 use tokio::io::unix::AsyncFd;
 
-use super::{about, registered};
+use super::{with_path, registered};
 use crate::host::peripherals::config::{Direction, GpioLine, LineId, PinState};
 
 /// The consumer label, which `gpioinfo` shows.
 const CONSUMER: &str = "husk";
 /// Size of a kernel edge event, in bytes.
-const EVENT: usize = size_of::<LineEdgeEvent>();
+const EVENT_SIZE: usize = size_of::<LineEdgeEvent>();
 /// Bit mask of the first line in a request. Each request here has exactly one line.
 const ONLY_LINE: u64 = 1;
 
 // The kernel ABI has the same sizes on 32-bit and 64-bit targets. Fail the build on a target where they differ.
-const _: () = assert!(EVENT == 48 && size_of::<LineRequest>() == 592 && size_of::<v2::LineInfo>() == 256);
+const _: () = assert!(EVENT_SIZE == 48 && size_of::<LineRequest>() == 592 && size_of::<v2::LineInfo>() == 256);
 
 pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
     let path = configuration.chip();
-    let failed = about(&path);
+    let failed = with_path(&path);
     let chip = File::open(&path).map_err(|error| failed(error.to_string()))?;
     let offset = find(&chip, &configuration.line).map_err(&failed)?;
-    let take = |flags: LineFlags, is_high: bool| {
+    let request_line = |flags: LineFlags, is_high: bool| {
         v2::get_line(&chip, request(offset, flags, is_high)).map(Line).map_err(|error| {
             let info = v2::get_line_info(&chip, offset).ok().filter(|info| info.flags.contains(LineFlags::USED));
             let holder = info.map(|info| match info.consumer.is_empty() {
@@ -45,29 +45,29 @@ pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
     match configuration.direction {
         Direction::Output => {
             let wiring = OutputWiring { active_low, safe: configuration.safe == Some(PinState::Active) };
-            Ok(Hardware::output(take(LineFlags::OUTPUT, wiring.safe != active_low)?, wiring))
+            Ok(Hardware::output(request_line(LineFlags::OUTPUT, wiring.safe != active_low)?, wiring))
         }
-        Direction::Input => match take(LineFlags::INPUT | LineFlags::EDGE_RISING | LineFlags::EDGE_FALLING, false) {
+        Direction::Input => match request_line(LineFlags::INPUT | LineFlags::EDGE_RISING | LineFlags::EDGE_FALLING, false) {
             Ok(line) => {
                 let events = line.0.try_clone().map_err(|error| failed(error.to_string()))?;
-                Ok(Hardware::input(line, active_low, Some(Box::new(Events::Of(events.into())))))
+                Ok(Hardware::input(line, active_low, Some(Box::new(Events::Unregistered(events.into())))))
             }
             // The chip may not support interrupts. Retry without edge detection.
-            Err(_) => Ok(Hardware::input(take(LineFlags::INPUT, false)?, active_low, None)),
+            Err(_) => Ok(Hardware::input(request_line(LineFlags::INPUT, false)?, active_low, None)),
         },
     }
 }
 
 /// Returns the offset of a line on its chip.
 fn find(chip: &File, id: &LineId) -> Result<u32, String> {
-    let many = v2::get_chip_info(chip).map_err(|error| format!("not a GPIO chip: {error}"))?.num_lines;
+    let line_count = v2::get_chip_info(chip).map_err(|error| format!("not a GPIO chip: {error}"))?.num_lines;
     match id {
-        LineId::Number(number) if *number < many => Ok(*number),
-        LineId::Number(number) => Err(format!("no line {number}: the chip has {many} lines, numbered from 0")),
+        LineId::Number(number) if *number < line_count => Ok(*number),
+        LineId::Number(number) => Err(format!("no line {number}: the chip has {line_count} lines, numbered from 0")),
         LineId::Name(name) => {
-            let is_it =
+            let has_name =
                 |offset: &u32| v2::get_line_info(chip, *offset).is_ok_and(|info| info.name.as_os_str() == &**name);
-            (0..many).find(is_it).ok_or_else(|| format!("no line named `{name}`"))
+            (0..line_count).find(has_name).ok_or_else(|| format!("no line named `{name}`"))
         }
     }
 }
@@ -90,7 +90,7 @@ fn level(is_high: bool) -> LineValues {
 /// A requested line, which is held for as long as the file is open.
 struct Line(File);
 
-fn said(error: gpiocdev_uapi::Error) -> ErrorKind {
+fn to_error_kind(error: gpiocdev_uapi::Error) -> ErrorKind {
     tracing::debug!(%error, "GPIO line operation failed");
     ErrorKind::Other
 }
@@ -101,18 +101,18 @@ impl ErrorType for Line {
 
 impl OutputPin for Line {
     fn set_low(&mut self) -> Result<(), ErrorKind> {
-        v2::set_line_values(&self.0, &level(false)).map_err(said)
+        v2::set_line_values(&self.0, &level(false)).map_err(to_error_kind)
     }
 
     fn set_high(&mut self) -> Result<(), ErrorKind> {
-        v2::set_line_values(&self.0, &level(true)).map_err(said)
+        v2::set_line_values(&self.0, &level(true)).map_err(to_error_kind)
     }
 }
 
 impl InputPin for Line {
     fn is_high(&mut self) -> Result<bool, ErrorKind> {
         let mut values = level(false);
-        v2::get_line_values(&self.0, &mut values).map_err(said)?;
+        v2::get_line_values(&self.0, &mut values).map_err(to_error_kind)?;
         Ok(values.bits & ONLY_LINE != 0)
     }
 
@@ -124,30 +124,30 @@ impl InputPin for Line {
 /// The edge events of a line. The descriptor is registered lazily with the first runtime that waits on it, which is the
 /// guests' runtime.
 enum Events {
-    Of(OwnedFd),
+    Unregistered(OwnedFd),
     Registered(AsyncFd<OwnedFd>),
 }
 
 impl Events {
     fn registered(&mut self) -> io::Result<&AsyncFd<OwnedFd>> {
-        if let Self::Of(file) = self {
+        if let Self::Unregistered(file) = self {
             let flags = rustix::fs::fcntl_getfl(&*file)?;
             rustix::fs::fcntl_setfl(&*file, flags | OFlags::NONBLOCK)?;
             *self = Self::Registered(registered(file.try_clone()?)?);
         }
         match self {
             Self::Registered(file) => Ok(file),
-            Self::Of(_) => Err(io::ErrorKind::NotFound.into()),
+            Self::Unregistered(_) => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
     async fn read(&mut self) -> io::Result<Change> {
         let file = self.registered()?;
-        let mut event = [0; EVENT];
+        let mut event = [0; EVENT_SIZE];
         loop {
             let mut ready = file.readable().await?;
             match ready.try_io(|file| Ok(rustix::io::read(file.get_ref(), &mut event)?)) {
-                Ok(Ok(EVENT)) => break,
+                Ok(Ok(EVENT_SIZE)) => break,
                 Ok(Ok(_)) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(Err(error)) => return Err(error),
                 Err(_would_block) => {}
@@ -174,9 +174,9 @@ mod tests {
     #[test]
     fn output_request_carries_initial_level() {
         for is_high in [false, true] {
-            let asked = request(5, LineFlags::OUTPUT, is_high);
-            assert_eq!((asked.num_lines, asked.offsets.get(0), asked.config.num_attrs), (1, 5, 1));
-            let first = asked.config.attr(0);
+            let line_request = request(5, LineFlags::OUTPUT, is_high);
+            assert_eq!((line_request.num_lines, line_request.offsets.get(0), line_request.config.num_attrs), (1, 5, 1));
+            let first = line_request.config.attr(0);
             assert_eq!((first.mask, first.attr.to_value()), (1, Some(v2::LineAttributeValue::Values(is_high.into()))));
         }
     }
@@ -189,7 +189,7 @@ mod tests {
             kernel.write_all(&[&[7; 8][..], &id.to_ne_bytes(), &[0; 36]].concat()).expect("written");
         }
         drop(kernel);
-        let mut events = Events::Of(line.into());
+        let mut events = Events::Unregistered(line.into());
         for change in [Change::ToHigh, Change::ToLow, Change::ToHigh] {
             assert_eq!(events.read().await.expect("an event"), change);
         }

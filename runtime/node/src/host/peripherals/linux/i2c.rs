@@ -6,11 +6,11 @@ use linux_embedded_hal::i2cdev::linux::LinuxI2CError;
 use linux_embedded_hal::{I2CError, I2cdev};
 use rustix::io::Errno;
 
-use super::about;
+use super::with_path;
 use crate::host::peripherals::config::I2cBus;
 
 pub(super) fn open(configuration: &I2cBus) -> Result<Hardware, String> {
-    let bus = I2cdev::new(&configuration.path).map_err(about(&configuration.path))?;
+    let bus = I2cdev::new(&configuration.path).map_err(with_path(&configuration.path))?;
     Ok(Hardware::i2c(Bus(bus), configuration.addresses.clone()))
 }
 

@@ -13,37 +13,37 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use husk_engine::{Device, DeviceKind, Hardware};
+use husk_engine::{Peripheral, DeviceKind, Hardware};
 use tokio::io::unix::AsyncFd;
 
-use crate::host::peripherals::config::DeviceConfiguration;
+use crate::host::peripherals::config::PeripheralConfiguration;
 
 /// Creates the peripheral with the given name and configuration.
-pub fn device(name: &str, configuration: &DeviceConfiguration) -> Device {
+pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Peripheral {
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let configuration = configuration.clone();
     let kind = match &configuration {
-        DeviceConfiguration::Gpio(_) => DeviceKind::Gpio,
-        DeviceConfiguration::I2c(_) => DeviceKind::I2c,
-        DeviceConfiguration::Spi(_) => DeviceKind::Spi,
-        DeviceConfiguration::Pwm(_) => DeviceKind::Pwm,
-        DeviceConfiguration::Adc(_) => DeviceKind::Adc,
-        DeviceConfiguration::Serial(port) => {
-            let look = serial::look(port.clone());
-            return Device::with_look(DeviceKind::Serial, label, move || open(&configuration), look);
+        PeripheralConfiguration::Gpio(_) => DeviceKind::Gpio,
+        PeripheralConfiguration::I2c(_) => DeviceKind::I2c,
+        PeripheralConfiguration::Spi(_) => DeviceKind::Spi,
+        PeripheralConfiguration::Pwm(_) => DeviceKind::Pwm,
+        PeripheralConfiguration::Adc(_) => DeviceKind::Adc,
+        PeripheralConfiguration::Serial(port) => {
+            let check = serial::availability_check(port.clone());
+            return Peripheral::with_probe(DeviceKind::Serial, label, move || open(&configuration), check);
         }
     };
-    Device::new(kind, label, move || open(&configuration))
+    Peripheral::new(kind, label, move || open(&configuration))
 }
 
-fn open(configuration: &DeviceConfiguration) -> Result<Hardware, String> {
+fn open(configuration: &PeripheralConfiguration) -> Result<Hardware, String> {
     match configuration {
-        DeviceConfiguration::Gpio(line) => gpio::open(line),
-        DeviceConfiguration::I2c(bus) => i2c::open(bus),
-        DeviceConfiguration::Spi(chip) => spi::open(chip),
-        DeviceConfiguration::Pwm(channel) => pwm::open(channel),
-        DeviceConfiguration::Adc(channel) => adc::open(channel),
-        DeviceConfiguration::Serial(port) => serial::open(port),
+        PeripheralConfiguration::Gpio(line) => gpio::open(line),
+        PeripheralConfiguration::I2c(bus) => i2c::open(bus),
+        PeripheralConfiguration::Spi(chip) => spi::open(chip),
+        PeripheralConfiguration::Pwm(channel) => pwm::open(channel),
+        PeripheralConfiguration::Adc(channel) => adc::open(channel),
+        PeripheralConfiguration::Serial(port) => serial::open(port),
     }
 }
 
@@ -54,20 +54,20 @@ fn registered(file: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 /// Returns a function that prefixes an error with the file's path.
-fn about<E: Display>(path: &Path) -> impl Fn(E) -> String {
+fn with_path<E: Display>(path: &Path) -> impl Fn(E) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::host::peripherals::config::NamedDevices;
+    use crate::host::peripherals::config::NamedPeripherals;
 
     // spec: RES-14
     #[test]
     fn open_errors_name_the_path_and_cause() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let (file, folder) = (file.path().display(), file.path().parent().expect("a directory").display());
-        for (device, said) in [
+        let (file, dir) = (file.path().display(), file.path().parent().expect("a directory").display());
+        for (peripheral, expected) in [
             (
                 "gpio.husk.dev/a: {chip: /nowhere/gpiochip0, line: 1, direction: output}".into(),
                 "/nowhere/gpiochip0: No such file",
@@ -88,12 +88,12 @@ mod tests {
             (format!("adc.husk.dev/a: {{device: {file}, channel: voltage0}}"), "/in_voltage0_raw: Not a directory"),
             ("serial.husk.dev/a: {path: /nowhere/ttyS9}".into(), "/nowhere/ttyS9: No such file"),
             (format!("serial.husk.dev/a: {{path: {file}}}"), ": Inappropriate ioctl"),
-            (format!("serial.husk.dev/a: {{path: {folder}}}"), ": Is a directory"),
+            (format!("serial.husk.dev/a: {{path: {dir}}}"), ": Is a directory"),
         ] {
-            let read = husk_api::settings::<NamedDevices>(&format!("{{{device}}}")).expect(&device);
+            let read = husk_api::settings::<NamedPeripherals>(&format!("{{{peripheral}}}")).expect(&peripheral);
             let (name, configured) = read.0.iter().next().expect("one");
-            let error = super::device(name, configured).check().expect_err(&device);
-            assert!(error.contains(said), "{device}: {error}");
+            let error = super::peripheral(name, configured).check().expect_err(&peripheral);
+            assert!(error.contains(expected), "{peripheral}: {error}");
         }
     }
 
@@ -102,9 +102,9 @@ mod tests {
         let chip = tempfile::tempdir().expect("a directory");
         std::fs::write(chip.path().join("export"), "").expect("written");
         let text = format!("pwm.husk.dev/a: {{chip: {}, channel: 2, period: 1us}}", chip.path().display());
-        let read = husk_api::settings::<NamedDevices>(&text).expect("valid");
+        let read = husk_api::settings::<NamedPeripherals>(&text).expect("valid");
         let (name, configured) = read.0.iter().next().expect("one");
-        let error = super::device(name, configured).check().expect_err("nobody makes it");
+        let error = super::peripheral(name, configured).check().expect_err("nobody makes it");
         assert!(error.contains("pwm2/duty_cycle: No such file"), "{error}");
         assert_eq!(std::fs::read_to_string(chip.path().join("export")).expect("a file"), "2");
     }

@@ -11,8 +11,8 @@ use super::sysfs;
 use crate::host::peripherals::config::PwmChannel;
 
 /// Number of attempts to open an exported channel, while the kernel creates it and udev sets its permissions.
-const LOOKS: u32 = 50;
-const PAUSE: Duration = Duration::from_millis(10);
+const OPEN_ATTEMPTS: u32 = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 struct Channel {
     duty_cycle: PathBuf,
@@ -21,23 +21,23 @@ struct Channel {
 
 pub(super) fn open(configuration: &PwmChannel) -> Result<Hardware, String> {
     let chip = configuration.chip();
-    let folder = chip.join(format!("pwm{}", configuration.channel));
-    let duty_cycle = folder.join("duty_cycle");
+    let dir = chip.join(format!("pwm{}", configuration.channel));
+    let duty_cycle = dir.join("duty_cycle");
     if !duty_cycle.exists() {
         sysfs::write(&chip.join("export"), configuration.channel)?;
     }
     wait_for(&duty_cycle)?;
     let period_ns = u64::try_from(configuration.period.0.as_nanos()).unwrap_or(u64::MAX);
-    let (channel, safe) = (Channel { duty_cycle, period_ns }, of_percent(configuration.safe_percent));
+    let (channel, safe) = (Channel { duty_cycle, period_ns }, duty_from_percent(configuration.safe_percent));
     let polarity = if configuration.active_low { "inversed" } else { "normal" };
     let change = Change {
-        period_before_ns: sysfs::read(&folder.join("period"))?,
+        period_before_ns: sysfs::read(&dir.join("period"))?,
         period_ns,
         on_ns: channel.on_ns(safe),
         // Some chips start with inverted polarity, where a duty cycle of 0 would be always on.
-        polarity: sysfs::read::<String>(&folder.join("polarity")).is_ok_and(|is| is != polarity).then_some(polarity),
+        polarity: sysfs::read::<String>(&dir.join("polarity")).is_ok_and(|is| is != polarity).then_some(polarity),
     };
-    change.make(|file, value| sysfs::write(&folder.join(file), value))?;
+    change.apply(|file, value| sysfs::write(&dir.join(file), value))?;
     Ok(Hardware::pwm(channel, safe))
 }
 
@@ -54,7 +54,7 @@ struct Change {
 impl Change {
     /// Writes the settings in a valid order. After each write the kernel checks that the period is non-zero and not
     /// shorter than the duty cycle.
-    fn make(&self, mut write: impl FnMut(&str, &dyn Display) -> Result<(), String>) -> Result<(), String> {
+    fn apply(&self, mut write: impl FnMut(&str, &dyn Display) -> Result<(), String>) -> Result<(), String> {
         let mut times = [("duty_cycle", self.on_ns), ("period", self.period_ns)];
         if self.period_before_ns < self.on_ns.max(1) {
             times.reverse();
@@ -72,16 +72,16 @@ impl Change {
 }
 
 fn wait_for(file: &Path) -> Result<(), String> {
-    for _ in 0..LOOKS {
+    for _ in 0..OPEN_ATTEMPTS {
         match std::fs::File::options().write(true).open(file) {
             Ok(_) => return Ok(()),
-            Err(_) => std::thread::sleep(PAUSE),
+            Err(_) => std::thread::sleep(RETRY_DELAY),
         }
     }
-    std::fs::File::options().write(true).open(file).map(drop).map_err(super::about(file))
+    std::fs::File::options().write(true).open(file).map(drop).map_err(super::with_path(file))
 }
 
-fn of_percent(percent: u8) -> u16 {
+fn duty_from_percent(percent: u8) -> u16 {
     u16::try_from(u32::from(u16::MAX) * u32::from(percent) / 100).unwrap_or(u16::MAX)
 }
 
@@ -143,7 +143,7 @@ mod tests {
                 let polarity = is_inversed.then_some("normal");
                 let change = Change { period_before_ns: period, period_ns: 1000, on_ns, polarity };
                 let mut kernel = before;
-                assert_eq!(change.make(|file, value| kernel.write(file, &value.to_string())), Ok(()), "{before:?}");
+                assert_eq!(change.apply(|file, value| kernel.write(file, &value.to_string())), Ok(()), "{before:?}");
                 assert_eq!(kernel, Kernel { period: 1000, on: on_ns, is_inversed: false, is_enabled: true });
             }
         }

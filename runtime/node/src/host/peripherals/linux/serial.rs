@@ -15,13 +15,13 @@ use rustix::termios::{ControlModes, OptionalActions, QueueSelector, tcflush, tcg
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{about, registered};
+use super::{with_path, registered};
 use crate::host::peripherals::config::SerialPort;
 
 struct Terminal(AsyncFd<OwnedFd>);
 
 pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
-    let failed = about(&configuration.path);
+    let failed = with_path(&configuration.path);
     let file = serial_port(&configuration.path, configuration.baud_rate).map_err(&failed)?;
     Ok(Hardware::serial(Terminal(registered(file.into()).map_err(failed)?)))
 }
@@ -29,10 +29,10 @@ pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
 /// Returns a function that checks whether a port is usable. Opening and closing a port toggles DTR, which resets an
 /// Arduino and hangs up a modem. After one successful open, the check therefore opens the port again only if its file
 /// or permissions have changed.
-pub(super) fn look(port: SerialPort) -> impl Fn() -> Result<(), String> {
+pub(super) fn availability_check(port: SerialPort) -> impl Fn() -> Result<(), String> {
     let good = Mutex::new(None);
     move || {
-        let failed = about(&port.path);
+        let failed = with_path(&port.path);
         let file = std::fs::metadata(&port.path).map_err(&failed)?;
         let seen = Some((file.ino(), file.rdev(), file.mode(), file.uid(), file.gid()));
         let mut good = good.lock().unwrap_or_else(PoisonError::into_inner);
@@ -53,7 +53,7 @@ pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
     let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
     let flags = i32::try_from(flags.bits()).unwrap_or_default();
     let file = File::options().read(true).write(true).custom_flags(flags).open(path)?;
-    set(&file, baud_rate).map_err(|error| match error.kind() {
+    configure(&file, baud_rate).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidInput => io::Error::other(format!("{baud_rate} baud: {error}")),
         _ => error,
     })?;
@@ -61,7 +61,7 @@ pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
 }
 
 /// Configures the port for 8 data bits, no parity, one stop bit and raw mode.
-fn set(file: &File, baud_rate: u32) -> io::Result<()> {
+fn configure(file: &File, baud_rate: u32) -> io::Result<()> {
     let mut mode = tcgetattr(file)?;
     mode.make_raw();
     mode.control_modes |= ControlModes::CLOCAL | ControlModes::CREAD;
@@ -76,8 +76,8 @@ impl AsyncRead for Terminal {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
             let mut ready = ready!(self.0.poll_read_ready(context))?;
-            let room = buffer.initialize_unfilled();
-            if let Ok(read) = ready.try_io(|file| Ok(rustix::io::read(file.get_ref(), &mut *room)?)) {
+            let unfilled = buffer.initialize_unfilled();
+            if let Ok(read) = ready.try_io(|file| Ok(rustix::io::read(file.get_ref(), &mut *unfilled)?)) {
                 return Poll::Ready(read.map(|length| buffer.advance(length)));
             }
         }

@@ -5,14 +5,14 @@ use husk_engine::Hardware;
 use linux_embedded_hal::SpidevDevice;
 use linux_embedded_hal::spidev::{SpiModeFlags, SpidevOptions};
 
-use super::about;
+use super::with_path;
 use crate::host::peripherals::config::SpiChip;
 
 /// Maximum delay of one transfer, in microseconds.
-const MOST_DELAY_US: u32 = u16::MAX as u32;
+const MAX_DELAY_US: u32 = u16::MAX as u32;
 
 pub(super) fn open(configuration: &SpiChip) -> Result<Hardware, String> {
-    let failed = about(&configuration.path);
+    let failed = with_path(&configuration.path);
     let mut device = SpidevDevice::open(&configuration.path).map_err(|error| failed(error.to_string()))?;
     device.configure(&options(configuration)).map_err(|error| failed(error.to_string()))?;
     Ok(Hardware::spi(WholeDelays(device)))
@@ -49,9 +49,9 @@ impl<D: SpiDevice> SpiDevice for WholeDelays<D> {
                 Operation::TransferInPlace(data) => Operation::TransferInPlace(data),
                 Operation::DelayNs(ns) => {
                     let mut us = ns.div_ceil(1000);
-                    while us > MOST_DELAY_US {
-                        pieces.push(Operation::DelayNs(MOST_DELAY_US * 1000));
-                        us -= MOST_DELAY_US;
+                    while us > MAX_DELAY_US {
+                        pieces.push(Operation::DelayNs(MAX_DELAY_US * 1000));
+                        us -= MAX_DELAY_US;
                     }
                     Operation::DelayNs(us * 1000)
                 }

@@ -1,0 +1,344 @@
+//! Scans the manifest directories, ignoring files until they have stopped changing.
+
+use std::collections::{BTreeMap, HashSet};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+use husk_api::static_pod::{Identity, StaticPod, problem};
+use husk_api::{Gates, Problem, static_pod as manifest};
+use husk_core::io::PodUid;
+
+use super::problem::ManifestProblem;
+use super::{ManifestSource, StaticPodsConfig};
+
+/// File name suffixes of manifests. The temporary files of editors and tools have other suffixes.
+const SUFFIXES: [&str; 3] = [".yaml", ".yml", ".json"];
+
+/// Maximum number of problems that are kept per file.
+const MAX_PROBLEMS: usize = 20;
+
+/// The manifest directories and the result of the last scan.
+#[derive(Debug)]
+pub(super) struct ManifestDirs {
+    sources: Vec<ManifestSource>,
+    node_name: String,
+    settle: Duration,
+    gates: Gates,
+    /// The files, keyed by their directory's prefix and their name.
+    files: BTreeMap<OsString, KnownFile>,
+    wanted: BTreeMap<Identity, StaticPod>,
+    /// An error for each directory that cannot be listed.
+    unreadable: Vec<Problem>,
+}
+
+/// The state of a file as it was last read.
+#[derive(Debug, Default)]
+struct KnownFile {
+    stamp: Option<Stamp>,
+    /// The pods of the file's last valid version.
+    pods: Vec<StaticPod>,
+    /// The problems of the file's current version.
+    problems: Vec<Problem>,
+    gone_since: Option<Instant>,
+}
+
+/// Metadata that distinguishes versions of a file without reading it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Stamp {
+    number: (u64, u64),
+    length: u64,
+    modified: (i64, i64),
+}
+
+impl Stamp {
+    fn from_metadata(metadata: &Metadata) -> Self {
+        let modified = (metadata.mtime(), metadata.mtime_nsec());
+        Self { number: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
+    }
+}
+
+impl KnownFile {
+    fn problems(&self) -> impl Iterator<Item = ManifestProblem> {
+        self.problems.iter().map(|problem| ManifestProblem::new(problem.clone(), &self.pods))
+    }
+}
+
+impl ManifestDirs {
+    /// Creates the state before the first scan. The pods of the previous run count as the last valid versions of their
+    /// files.
+    pub(super) fn new<'a>(
+        config: StaticPodsConfig,
+        node_name: String,
+        before: impl IntoIterator<Item = &'a StaticPod>,
+    ) -> Self {
+        let (sources, settle, gates) = (config.sources(), config.settle, config.gates);
+        let mut files: BTreeMap<OsString, KnownFile> = BTreeMap::new();
+        for pod in before {
+            if let Some(name) = pod.file() {
+                files.entry(name).or_default().pods.push(pod.clone());
+            }
+        }
+        Self { sources, node_name, settle, gates, files, wanted: BTreeMap::new(), unreadable: Vec::new() }
+    }
+
+    /// Returns the directory against which a pod's image paths are resolved.
+    pub(super) fn base_of(&self, pod: &StaticPod) -> PathBuf {
+        let file = pod.file().unwrap_or_default();
+        self.source_of(&file).map(|place| place.path.clone()).unwrap_or_default()
+    }
+
+    fn source_of(&self, name: &OsStr) -> Option<&ManifestSource> {
+        // Search in reverse, because the first directory's prefix may be empty.
+        self.sources.iter().rev().find(|place| place.has(name))
+    }
+
+    fn path_of(&self, name: &OsStr) -> PathBuf {
+        let place = self.source_of(name);
+        place.map_or_else(|| name.into(), |place| place.path.join(Path::new(name).file_name().unwrap_or(name)))
+    }
+
+    /// Returns the pods that should run.
+    pub(super) fn wanted(&self) -> &BTreeMap<Identity, StaticPod> {
+        &self.wanted
+    }
+
+    /// Returns whether all directories were listed and all files were read and valid. Only then is the set of pods
+    /// complete.
+    pub(super) fn is_complete(&self) -> bool {
+        self.unreadable.is_empty() && self.files.values().all(|file| file.stamp.is_some() && file.problems.is_empty())
+    }
+
+    /// Scans the directories. Returns `false` if a file is still changing and another scan is needed.
+    pub(super) fn scan(&mut self, now: Instant, clock: SystemTime) -> bool {
+        let mut settled = true;
+        let mut seen = HashSet::new();
+        self.unreadable.clear();
+        for place in self.sources.clone() {
+            match fs::read_dir(&place.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+                Ok(entries) => {
+                    let names = entries.into_iter().map(|entry| entry.file_name()).filter(is_manifest);
+                    settled &= self.scan_source(&place, names, &mut seen, clock);
+                }
+                Err(error) if place.may_be_missing && error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => {
+                    // Keep the pods, because a temporarily missing disk must not terminate them.
+                    seen.extend(self.files.keys().filter(|name| place.has(name)).cloned());
+                    let message = format!("can't list the static pod directory: {error}; its pods keep running");
+                    self.unreadable.push(problem(&place.path, message));
+                }
+            }
+        }
+        let settle = self.settle;
+        self.files.retain(|name, known| {
+            if seen.contains(name) {
+                return true;
+            }
+            let stays_away = now.saturating_duration_since(*known.gone_since.get_or_insert(now)) >= settle;
+            settled &= stays_away;
+            !stays_away
+        });
+        settled
+    }
+
+    fn scan_source(
+        &mut self,
+        place: &ManifestSource,
+        names: impl Iterator<Item = OsString>,
+        seen: &mut HashSet<OsString>,
+        clock: SystemTime,
+    ) -> bool {
+        let mut settled = true;
+        for name in names {
+            let path = place.path.join(&name);
+            let name = place.prefixed(&name);
+            // Follows symlinks.
+            let metadata = match fs::metadata(&path) {
+                Ok(metadata) => metadata,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => {
+                    // The file's pods keep running, whatever the error.
+                    let known = self.files.entry(name.clone()).or_default();
+                    known.problems = vec![problem(&path, format!("can't be accessed: {error}"))];
+                    (known.stamp, known.gone_since) = (None, None);
+                    seen.insert(name);
+                    continue;
+                }
+            };
+            if !metadata.is_file() {
+                continue;
+            }
+            let stamp = Stamp::from_metadata(&metadata);
+            let known = self.files.entry(name.clone()).or_default();
+            known.gone_since = None;
+            let file = name.to_string_lossy().into_owned();
+            seen.insert(name);
+            if known.stamp == Some(stamp) {
+                continue;
+            }
+            let age = metadata.modified().ok().and_then(|modified| clock.duration_since(modified).ok());
+            if age.is_some_and(|age| age < self.settle) {
+                settled = false;
+                continue;
+            }
+            let bytes = match read(&path) {
+                Ok(bytes) => bytes,
+                Err(error) => {
+                    // Retry at every scan, because a file can become readable without changing.
+                    known.stamp = None;
+                    known.problems = vec![problem(&path, format!("can't be read: {error}"))];
+                    continue;
+                }
+            };
+            known.stamp = Some(stamp);
+            match text(bytes, &path).and_then(|text| manifest::read(&text, &path, &file, &self.node_name, &self.gates))
+            {
+                Ok(pods) => (known.pods, known.problems) = (pods, Vec::new()),
+                Err(problems) => known.problems = truncate_problems(problems, &path),
+            }
+        }
+        settled
+    }
+
+    /// Selects the pods to run and returns the problems. If two files define the same pod, the one whose pod is running
+    /// wins, so that a stray copy changes nothing. If neither is running, the first by name wins.
+    pub(super) fn choose(&mut self, running: &HashSet<PodUid>) -> Vec<ManifestProblem> {
+        let unreadable = self.unreadable.iter().map(|problem| ManifestProblem::new(problem.clone(), []));
+        let mut problems: Vec<ManifestProblem> =
+            unreadable.chain(self.files.values().flat_map(KnownFile::problems)).collect();
+        let mut chosen: BTreeMap<Identity, (&Path, bool, &StaticPod)> = BTreeMap::new();
+        for (name, known) in &self.files {
+            let is_there = known.gone_since.is_none();
+            for pod in &known.pods {
+                let rival = chosen.get(&pod.identity).copied();
+                let Some((first, first_is_there, rival)) = rival else {
+                    chosen.insert(pod.identity.clone(), (Path::new(name), is_there, pod));
+                    continue;
+                };
+                let better = (is_there, running.contains(&pod.uid)) > (first_is_there, running.contains(&rival.uid));
+                if better {
+                    chosen.insert(pod.identity.clone(), (Path::new(name), is_there, pod));
+                }
+                if is_there && first_is_there {
+                    let (loser, winner, runs) =
+                        if better { (first, Path::new(name), pod) } else { (Path::new(name), first, rival) };
+                    let message = format!(
+                        "pod {} is in {} already and runs from there; remove one of them, or rename its pod",
+                        pod.identity,
+                        winner.display()
+                    );
+                    problems.push(ManifestProblem::new(problem(&self.path_of(loser.as_os_str()), message), [runs]));
+                }
+            }
+        }
+        let mut uids = HashSet::new();
+        let mut wanted = BTreeMap::new();
+        for (identity, (name, _, pod)) in chosen {
+            if uids.insert(pod.uid.clone()) {
+                wanted.insert(identity, pod.clone());
+            } else {
+                let message = format!("uid {} belongs to another pod: remove metadata.uid", pod.uid);
+                problems.push(ManifestProblem::new(problem(&self.path_of(name.as_os_str()), message), []));
+            }
+        }
+        self.wanted = wanted;
+        problems
+    }
+}
+
+impl ManifestSource {
+    fn has(&self, name: &OsStr) -> bool {
+        let name = name.as_encoded_bytes();
+        // Only the names of files in the other directory contain a slash.
+        if self.prefix.is_empty() { !name.contains(&b'/') } else { name.starts_with(self.prefix.as_bytes()) }
+    }
+
+    fn prefixed(&self, name: &OsStr) -> OsString {
+        let mut prefixed = OsString::from(self.prefix);
+        prefixed.push(name);
+        prefixed
+    }
+}
+
+fn is_manifest(name: &OsString) -> bool {
+    name.to_str().is_some_and(|name| !name.starts_with('.') && SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
+}
+
+/// Reads a file, stopping one byte past the maximum size of a manifest.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
+    // Do not block if the file has been replaced by a FIFO.
+    let nonblocking = i32::try_from(rustix::fs::OFlags::NONBLOCK.bits()).unwrap_or_default();
+    let file = File::options().read(true).custom_flags(nonblocking).open(path)?;
+    let mut bytes = Vec::new();
+    file.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn text(bytes: Vec<u8>, path: &Path) -> Result<String, Vec<Problem>> {
+    let failed = |message: String| vec![problem(path, message)];
+    if bytes.len() > husk_api::MAX_BYTES {
+        let limit = husk_api::MAX_BYTES;
+        return Err(failed(format!("is longer than {limit} bytes: split it, a manifest is never that long")));
+    }
+    String::from_utf8(bytes).map_err(|_| failed("is not text: save it as UTF-8".into()))
+}
+
+/// Truncates the list of problems, because an arbitrary file can produce very many.
+fn truncate_problems(mut problems: Vec<Problem>, path: &Path) -> Vec<Problem> {
+    let more = problems.len().saturating_sub(MAX_PROBLEMS);
+    if more > 0 {
+        problems.truncate(MAX_PROBLEMS);
+        problems.push(problem(path, format!("has {more} more problems: `husk check {}` shows all", path.display())));
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn dirs_for(path: &Path) -> ManifestDirs {
+        let config = StaticPodsConfig { settle: Duration::ZERO, ..StaticPodsConfig::new(path.to_owned()) };
+        ManifestDirs::new(config, "node".into(), [])
+    }
+
+    #[test]
+    fn problems_per_file_are_capped() {
+        let place = tempfile::tempdir().expect("a directory");
+        let lines: String = (0..1000).map(|n| format!("field{n}: 1\n")).collect();
+        let text = format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: a}}\nspec: {{containers: []}}\n{lines}");
+        fs::write(place.path().join("a.yaml"), text).expect("written");
+        let mut dirs = dirs_for(place.path());
+        dirs.scan(Instant::now(), SystemTime::now());
+        let problems = dirs.choose(&HashSet::new());
+        assert_eq!(problems.len(), MAX_PROBLEMS + 1);
+        assert!(problems[MAX_PROBLEMS].problem.message.contains("more problems"), "{:?}", problems[MAX_PROBLEMS]);
+    }
+
+    #[test]
+    fn inaccessible_file_keeps_its_pod_running() {
+        let place = tempfile::tempdir().expect("a directory");
+        let file = place.path().join("a.yaml");
+        let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: a, image: x}]}";
+        let mut dirs = dirs_for(place.path());
+        let mut rescan = || {
+            let settled = dirs.scan(Instant::now(), SystemTime::now());
+            let problems = dirs.choose(&HashSet::new()).len();
+            (settled, dirs.wanted().len(), problems)
+        };
+        fs::write(&file, text).expect("written");
+        assert_eq!(rescan(), (true, 1, 0));
+        // A symlink to itself exists but cannot be resolved.
+        fs::remove_file(&file).expect("removed");
+        std::os::unix::fs::symlink(&file, &file).expect("linked");
+        assert_eq!(rescan(), (true, 1, 1));
+        assert_eq!(rescan(), (true, 1, 1));
+        fs::remove_file(&file).expect("removed");
+        fs::write(&file, text).expect("written");
+        assert_eq!(rescan(), (true, 1, 0));
+    }
+}

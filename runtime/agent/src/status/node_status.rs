@@ -1,0 +1,177 @@
+//! Synchronises the Node object with the node: publishes its capacity and status, and applies the spec that users set
+//! (NODE-01).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_apiserver::{NODES, NodeReport, Objects, Shared, StorageError};
+use husk_core::Input;
+use husk_core::admission::NodeState;
+use husk_core::eviction::Pressure;
+use husk_core::quantity::{Notation, Quantity};
+use husk_core::spec::ResourceList;
+use k8s_openapi::api::core::v1::Node;
+use tokio::sync::watch;
+
+use super::disk_full::DiskMonitor;
+use crate::node::LocalNode;
+use crate::node_events;
+
+/// Interval at which the node's status is refreshed.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay before retrying after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Updates the Node object's status and passes changes that users make to it on to the node.
+pub(crate) struct NodeStatusUpdater {
+    node: Arc<LocalNode>,
+    objects: Objects,
+    /// The current `maxPods`.
+    max_pods: watch::Receiver<u32>,
+    disk: DiskMonitor,
+}
+
+impl NodeStatusUpdater {
+    pub(crate) fn new(
+        node: Arc<LocalNode>,
+        objects: Objects,
+        max_pods: watch::Receiver<u32>,
+        disk: DiskMonitor,
+    ) -> Self {
+        Self { node, objects, max_pods, disk }
+    }
+
+    /// Publishes the node's status once. It is first called before any pod is admitted.
+    pub(crate) async fn report(&self) {
+        if let Err(error) = self.write().await {
+            tracing::warn!(%error, "cannot write the Node object");
+        }
+        let key = NODES.key("", self.node.node_name());
+        let object = self.objects.get(&key).await.ok().flatten();
+        self.send_node_state(object.as_ref());
+    }
+
+    /// Runs for the lifetime of the agent.
+    pub(crate) async fn run(self) {
+        loop {
+            if let Err(error) = self.follow().await {
+                tracing::warn!(%error, "restarting the watch of the Node object");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn follow(&self) -> Result<(), StorageError> {
+        let scope = NODES.scope(None);
+        let mut changes = self.objects.watch(scope.clone(), self.objects.storage(&scope.resource).revision())?;
+        self.report().await;
+        let mut ticks = tokio::time::interval(UPDATE_INTERVAL);
+        let mut max_pods = self.max_pods.clone();
+        let mut pressure = self.node.pressure_conditions();
+        let mut unusable = self.node.peripherals().unusable();
+        let (mut known, now) = (BTreeMap::new(), unusable.borrow_and_update().clone());
+        self.report_devices(&mut known, now).await;
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    self.poll_disk().await?;
+                    self.objects.renew_lease(self.node.node_name()).await?;
+                }
+                () = self.disk.write_refused() => self.poll_disk().await?,
+                // Also signalled when any other part of the configuration changes.
+                Ok(()) = max_pods.changed() => self.report().await,
+                Ok(()) = pressure.changed() => self.write().await?,
+                Ok(()) = unusable.changed() => {
+                    self.report().await;
+                    let now = unusable.borrow_and_update().clone();
+                    self.report_devices(&mut known, now).await;
+                }
+                change = changes.next() => {
+                    let change = change?;
+                    let desired = |node: &Option<Shared>| node.as_ref().map(|node| {
+                        (node["spec"].clone(), node["metadata"]["labels"].clone(), node["status"]["allocatable"].clone())
+                    });
+                    if change.key.name == self.node.node_name() && desired(&change.before) != desired(&change.after) {
+                        self.send_node_state(change.after.as_ref());
+                    }
+                }
+            }
+        }
+    }
+
+    async fn poll_disk(&self) -> Result<(), StorageError> {
+        node_events::record(&self.objects, self.node.node_name(), self.disk.poll().await).await;
+        self.write().await
+    }
+
+    async fn write(&self) -> Result<(), StorageError> {
+        let pressure = self.node.pressure_conditions().borrow().clone();
+        let mut capacity = self.with_pods(self.node.machine().refresh());
+        capacity.extend(self.node.peripherals().capacity());
+        let written =
+            |list: &ResourceList| list.iter().map(|(name, amount)| (name.clone(), amount.to_string())).collect();
+        let fields = NodeReport {
+            name: self.node.node_name().to_owned(),
+            capacity: written(&capacity),
+            allocatable: written(&self.allocatable()),
+            info: info(),
+            memory_pressure: pressure.contains(Pressure::Memory.condition()),
+            disk_pressure: pressure.contains(Pressure::Disk.condition()) || self.disk.is_full(),
+            ..NodeReport::default()
+        };
+        self.objects.report_node(&fields).await
+    }
+
+    /// Records events for the peripherals that became unavailable or available.
+    async fn report_devices(&self, known: &mut BTreeMap<String, String>, now: BTreeMap<String, String>) {
+        let events = node_events::for_devices(known, &now);
+        node_events::record(&self.objects, self.node.node_name(), events).await;
+        *known = now;
+    }
+
+    fn allocatable(&self) -> ResourceList {
+        let mut list = self.with_pods(ResourceList::clone(&self.node.machine().allocatable()));
+        list.extend(self.node.peripherals().allocatable());
+        list
+    }
+
+    fn with_pods(&self, mut list: ResourceList) -> ResourceList {
+        list.insert("pods".into(), Quantity::new(i64::from(*self.max_pods.borrow()), Notation::Decimal));
+        list
+    }
+
+    /// Sends the node its allocatable resources, and the labels, taints and cordon state from its object.
+    fn send_node_state(&self, object: Option<&Shared>) {
+        let node = object.and_then(|object| husk_api::from_json::<Node>(object).ok()).unwrap_or_default();
+        let spec = node.spec.unwrap_or_default();
+        let labels = node.metadata.labels.unwrap_or_default();
+        let state = NodeState {
+            allocatable: Some(self.allocatable()),
+            labels: labels.into_iter().collect(),
+            taints: spec.taints.iter().flatten().map(husk_api::taint).collect(),
+            cordoned: spec.unschedulable.unwrap_or(false),
+            os: "linux".into(),
+        };
+        self.node.send_input(Input::NodeChanged { state: Box::new(state) });
+    }
+}
+
+/// Returns `status.nodeInfo`.
+fn info() -> BTreeMap<String, String> {
+    let read = |path: &str| std::fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default();
+    let release = read("/etc/os-release");
+    let os_image =
+        release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
+    let version = env!("CARGO_PKG_VERSION");
+    let fields = [
+        ("osImage", os_image.to_owned()),
+        ("kernelVersion", read("/proc/sys/kernel/osrelease")),
+        ("kubeletVersion", format!("v1.33.0+husk-{version}")),
+        ("containerRuntimeVersion", format!("husk://{version}")),
+        ("machineID", read("/etc/machine-id")),
+        ("bootID", read("/proc/sys/kernel/random/boot_id")),
+        ("systemUUID", read("/etc/machine-id")),
+    ];
+    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}

@@ -1,0 +1,125 @@
+//! The update strategy for pods: which fields each endpoint may change. All other fields keep their old values.
+
+use husk_api::{ErrorKind, FieldError};
+use husk_core::reasons::BUILT_IN_CONDITIONS;
+use serde_json::Value;
+
+use crate::resource::Endpoint;
+use crate::resources::typed::put;
+
+const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
+
+pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
+    match endpoint {
+        Endpoint::Status => status(old, new),
+        Endpoint::EphemeralContainers => {
+            let containers = new["spec"]["ephemeralContainers"].take();
+            with_old(old, new, |spec| put(spec, "ephemeralContainers", containers));
+            Vec::new()
+        }
+        Endpoint::Resize => {
+            resize(old, new);
+            Vec::new()
+        }
+        _ => {
+            put(new, "status", old["status"].clone());
+            let requested = new["spec"]["ephemeralContainers"].take();
+            let kept = old["spec"]["ephemeralContainers"].clone();
+            let differs = !requested.is_null() && requested != kept;
+            put(&mut new["spec"], "ephemeralContainers", kept);
+            let warning = "spec.ephemeralContainers: not changed: use the subresource ephemeralcontainers";
+            if differs { vec![warning.into()] } else { Vec::new() }
+        }
+    }
+}
+
+/// Replaces `new` with a copy of `old` whose spec has been modified by `set`.
+fn with_old(old: &Value, new: &mut Value, set: impl FnOnce(&mut Value)) {
+    let mut kept = old.clone();
+    set(&mut kept["spec"]);
+    *new = kept;
+}
+
+/// Keeps only the resource changes. If the containers differ, the new spec is kept so that validation rejects it.
+fn resize(old: &Value, new: &mut Value) {
+    let names = |pod: &Value| {
+        CONTAINER_LISTS
+            .map(|list| items(&pod["spec"][list]).iter().map(|item| item["name"].clone()).collect::<Vec<_>>())
+    };
+    if names(old) != names(new) {
+        return put(new, "status", old["status"].clone());
+    }
+    let requested = new["spec"].take();
+    with_old(old, new, |spec| {
+        put(spec, "resources", requested["resources"].clone());
+        for list in CONTAINER_LISTS {
+            let containers = spec.get_mut(list).and_then(Value::as_array_mut);
+            for (container, requested) in containers.into_iter().flatten().zip(items(&requested[list])) {
+                for field in ["resources", "resizePolicy"] {
+                    put(container, field, requested[field].clone());
+                }
+            }
+        }
+    });
+}
+
+/// Keeps only the changes to custom conditions. The node owns the rest of the status.
+fn status(old: &Value, new: &mut Value) -> Vec<String> {
+    let mut requested = new["status"].take();
+    let conditions = requested["conditions"].take();
+    let mut kept = old["status"].clone();
+    let mut rest = kept.clone();
+    for status in [&mut requested, &mut rest] {
+        put(status, "conditions", Value::Null);
+    }
+    let own = items(&old["status"]["conditions"]).iter().filter(|condition| is_built_in(condition));
+    let custom = items(&conditions).iter().filter(|condition| !is_built_in(condition));
+    let merged: Vec<Value> = own.chain(custom).cloned().collect();
+    // Append attempted changes to built-in conditions, so that `validate_status` rejects them.
+    let refused = items(&conditions).iter().filter(|condition| is_built_in(condition) && contradicts(old, condition));
+    let merged: Vec<Value> = merged.into_iter().chain(refused.cloned()).collect();
+    if !merged.is_empty() || !kept["conditions"].is_null() {
+        put(&mut kept, "conditions", merged.into());
+    }
+    *new = old.clone();
+    put(new, "status", kept);
+    let warning = "status: not changed: clients may set only custom conditions";
+    let is_empty = requested.as_object().is_none_or(serde_json::Map::is_empty);
+    if is_empty || requested == rest { Vec::new() } else { vec![warning.into()] }
+}
+
+/// Validates a status update. An attempt to change a built-in condition appears as a second entry of that type.
+pub(super) fn validate_status(old: &Value, new: &Value) -> Vec<FieldError> {
+    let conditions = items(&new["status"]["conditions"]).iter().enumerate();
+    let refused = conditions.filter(|(_, condition)| is_built_in(condition) && contradicts(old, condition));
+    let mut errors: Vec<FieldError> = refused
+        .map(|(_, condition)| {
+            let kind = condition["type"].as_str().unwrap_or_default();
+            let field = format!("status.conditions[{kind}]");
+            let detail = "this condition is owned by the node; use a custom condition type";
+            FieldError { field, kind: ErrorKind::Forbidden, detail: detail.into() }
+        })
+        .collect();
+    for (index, condition) in items(&new["status"]["conditions"]).iter().enumerate() {
+        let status = condition["status"].as_str().unwrap_or_default();
+        if !matches!(status, "True" | "False" | "Unknown") {
+            let detail = "supported values: \"False\", \"True\", \"Unknown\"".into();
+            let field = format!("status.conditions[{index}].status");
+            errors.push(FieldError { field, kind: ErrorKind::NotSupported, detail });
+        }
+    }
+    errors
+}
+
+fn is_built_in(condition: &Value) -> bool {
+    condition["type"].as_str().is_some_and(|kind| BUILT_IN_CONDITIONS.contains(&kind))
+}
+
+fn contradicts(old: &Value, condition: &Value) -> bool {
+    let own = items(&old["status"]["conditions"]).iter().find(|own| own["type"] == condition["type"]);
+    own.is_none_or(|own| own["status"] != condition["status"])
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}

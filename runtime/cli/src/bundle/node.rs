@@ -1,0 +1,85 @@
+//! The node that a bundle is for: its data directory and its trusted keys.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use husk_agent::AgentConfiguration;
+use husk_images::bundle::{BundleError, ForNode, Trust, trusted_keys};
+
+use crate::out::err;
+use crate::style;
+
+/// Flags that locate the agent's data directory and configuration.
+#[derive(Args)]
+pub(crate) struct NodeArgs {
+    /// The agent's data directory
+    #[arg(long, value_name = "DIR", env = "HUSK_DATA_DIR")]
+    data_dir: Option<PathBuf>,
+    /// The agent's configuration file, read for husk.dataDir, husk.trustedKeys, husk.requireSignedBundles and
+    /// husk.metering
+    #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
+    config: Option<PathBuf>,
+}
+
+/// The agent's resolved data directory and configuration.
+pub(crate) struct Settings {
+    pub(crate) data_dir: PathBuf,
+    configuration: AgentConfiguration,
+}
+
+impl NodeArgs {
+    pub(crate) fn settings(&self) -> Result<Settings> {
+        let configuration = match &self.config {
+            Some(path) => AgentConfiguration::read(path)?,
+            None => AgentConfiguration::default(),
+        };
+        let own = &configuration.husk;
+        let data_dir = self.data_dir.clone().or_else(|| own.data_dir.clone());
+        Ok(Settings { data_dir: data_dir.unwrap_or_else(husk_agent::default_data_dir), configuration })
+    }
+}
+
+impl Settings {
+    /// Returns the node's trusted keys. Prints a warning for each file that is not a valid key.
+    pub(crate) fn trust(&self) -> Trust {
+        let own = &self.configuration.husk;
+        let (trust, problems) = Trust::read(&trusted_keys(own.trusted_keys.as_deref(), &self.data_dir));
+        problems.iter().for_each(warn);
+        trust.signed_only(own.require_signed_bundles.unwrap_or(false))
+    }
+
+    /// Returns the properties of the node that will run the pods.
+    pub(crate) fn node(&self) -> ForNode {
+        let own = ForNode::default();
+        let name = self.configuration.husk.node_name.clone().unwrap_or(own.name);
+        ForNode { name, gates: self.configuration.gates().0, metering: self.configuration.limits().metering, ..own }
+    }
+
+    /// Returns `keys` as the trusted keys, or the node's trusted keys if `keys` is empty.
+    pub(crate) fn trust_or(&self, keys: &[PathBuf]) -> Result<Trust> {
+        if keys.is_empty() {
+            return Ok(self.trust());
+        }
+        trust_from_keys(keys)
+    }
+}
+
+fn trust_from_keys(keys: &[PathBuf]) -> Result<Trust> {
+    let (trust, problems) = Trust::read(keys);
+    match problems.into_iter().next() {
+        Some(problem) => Err(problem.into()),
+        None => Ok(trust),
+    }
+}
+
+fn warn(problem: &BundleError) {
+    err(format_args!("{}: {problem}", style::yellow("warning")));
+}
+
+/// Appends `ending` to a path that has no extension yet.
+pub(crate) fn with_suffix(name: &Path, ending: &str) -> PathBuf {
+    let mut path = name.as_os_str().to_owned();
+    path.push(ending);
+    path.into()
+}

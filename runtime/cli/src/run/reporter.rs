@@ -1,0 +1,90 @@
+//! The updates that a run produces, and the trait for displaying them.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_core::event::Event;
+use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
+use husk_engine::Line;
+use husk_node::ContainerView;
+
+/// Identifies a pod of the run.
+#[derive(Clone, Debug)]
+pub(crate) struct PodRef {
+    /// Zero-based index among the run's pods.
+    pub(crate) index: usize,
+    /// Pods in the file, as `namespace/name`.
+    pub(crate) name: Arc<str>,
+}
+
+/// An update about a pod.
+#[derive(Clone, Debug)]
+pub(crate) enum Update {
+    /// An event was recorded.
+    Event(Arc<Event>),
+    /// A pod's status changed.
+    Status(Arc<PodStatus>, Arc<[ContainerView]>),
+    /// A container wrote a line.
+    Log(Arc<str>, Line),
+    /// This many lines of a container were dropped from its log before they could be displayed.
+    Lost(Arc<str>, u64),
+    /// The pod was removed.
+    Gone,
+}
+
+/// Displays updates. It runs on its own thread and may block on output. A broken pipe means that the reader has gone.
+pub(crate) trait Reporter: Send {
+    /// Reports an update about a pod. `after` is the time since the start of the run.
+    fn update(&mut self, after: Duration, pod: &PodRef, update: &Update) -> io::Result<()>;
+
+    /// Reports a message about the run as a whole.
+    fn note(&mut self, after: Duration, text: &str) -> io::Result<()>;
+
+    /// Called periodically, to refresh the display.
+    fn tick(&mut self, _after: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called once at the end of the run.
+    fn finish(&mut self) {}
+}
+
+/// Returns the statuses of all containers, init containers first.
+pub(crate) fn containers(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
+    let app = status.container_statuses.iter().chain(&status.ephemeral_container_statuses);
+    status.init_container_statuses.iter().chain(app)
+}
+
+/// Returns the message about dropped log lines.
+pub(crate) fn lost_lines_message(lines: u64) -> String {
+    let lines = if lines == 1 { "1 line was".to_owned() } else { format!("{lines} lines were") };
+    format!("{lines} lost: output was written faster than it could be shown")
+}
+
+/// Returns the most recent termination of a container.
+pub(crate) fn last_termination(status: &ContainerStatus) -> Option<&Terminated> {
+    match &status.state {
+        ContainerState::Terminated(end) => Some(end),
+        ContainerState::Waiting { .. } | ContainerState::Running { .. } => status.last_state.as_ref(),
+    }
+}
+
+/// Tracks which container terminations have already been reported.
+#[derive(Default)]
+pub(crate) struct Terminations {
+    reported: std::collections::HashMap<(usize, String), husk_core::Instant>,
+}
+
+impl Terminations {
+    /// Returns the terminations in `status` that have not been returned before, with their container names.
+    pub(crate) fn new_in<'a>(&mut self, pod: usize, status: &'a PodStatus) -> Vec<(&'a str, &'a Terminated)> {
+        let ended = containers(status).filter_map(|container| Some((container.name.as_str(), last_termination(container)?)));
+        ended
+            .filter(|(name, end)| {
+                let Some(at) = end.finished_at else { return false };
+                self.reported.insert((pod, (*name).to_owned()), at) != Some(at)
+            })
+            .collect()
+    }
+}

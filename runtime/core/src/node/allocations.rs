@@ -1,0 +1,348 @@
+//! Admission: the admitted pods, the queue of pending pods, and the allocated resources (RES-08, META-10).
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use super::Node;
+use crate::admission::{self, Insufficient};
+use crate::eviction::Pressure;
+use crate::io::PodUid;
+use crate::placement::{self, Placement, NodeInfo};
+use crate::pod::Pod;
+use crate::qos::QosClass;
+use crate::quantity::{Notation, Quantity};
+use crate::reasons;
+use crate::resources;
+use crate::scheduling::Taint;
+use crate::spec::ResourceList;
+use crate::time::Instant;
+
+/// Resource totals and pod indexes, so that no decision has to scan unrelated pods.
+#[derive(Debug, Default)]
+pub(super) struct Allocations {
+    /// Sum of the allocated resources.
+    used: ResourceList,
+    /// Pending pods, highest priority first.
+    queue: BTreeSet<(Reverse<i32>, u64, PodUid)>,
+    /// Pending pods that have pod affinity.
+    with_affinity: BTreeSet<PodUid>,
+    /// Admitted pods that have pod anti-affinity.
+    with_anti_affinity: BTreeSet<PodUid>,
+    /// Admitted pods, by priority.
+    admitted: BTreeSet<(i32, PodUid)>,
+    /// Admitted pods that are terminating.
+    terminating: BTreeSet<PodUid>,
+    /// Pods for which a preemption is in progress, with their priority and reserved resources.
+    nominated: BTreeMap<PodUid, (i32, ResourceList)>,
+    /// Whether pending pods and deferred resizes should be retried.
+    needs_retry: bool,
+}
+
+/// The reason why a pod cannot be admitted now.
+#[derive(Debug)]
+pub(super) enum UnschedulableReason {
+    /// The pod is rejected permanently, with this status reason and message.
+    Rejected(String, String),
+    /// The pod has scheduling gates.
+    Gated,
+    /// The node or the pods on it do not satisfy the pod's constraints.
+    Unsuitable(String),
+    /// Some resources are insufficient.
+    InsufficientResources(Vec<Insufficient>),
+}
+
+impl Allocations {
+    pub(super) fn used(&self) -> &ResourceList {
+        &self.used
+    }
+
+    /// Suppresses the retry of pending pods, so that all previously admitted pods are restored first.
+    pub(super) fn cancel_retry(&mut self) {
+        self.needs_retry = false;
+    }
+
+    /// Requests a retry of the pending pods.
+    pub(super) fn request_retry(&mut self) {
+        self.needs_retry = true;
+    }
+
+    /// Requests a retry if any pending pod has pod affinity. Called when the admitted pods or their labels change.
+    pub(super) fn peers_changed(&mut self) {
+        self.needs_retry |= !self.with_affinity.is_empty();
+    }
+
+    /// Updates the totals and indexes from a pod's state.
+    pub(super) fn update(&mut self, pod: &mut Pod) {
+        let queued = pod.is_waiting() && !pod.is_terminating();
+        if queued != pod.queued {
+            pod.queued = queued;
+            if queued {
+                self.queue.insert(queue_key(pod));
+                if !pod.spec.placement.affinity.is_empty() {
+                    self.with_affinity.insert(pod.uid.clone());
+                }
+            } else {
+                self.dequeue(pod);
+            }
+        }
+        if queued && pod.nomination.is_some() {
+            let reserved = (pod.spec.priority(), charge_of(pod));
+            self.nominated.insert(pod.uid.clone(), reserved);
+        } else if !self.nominated.is_empty() && self.nominated.remove(&pod.uid).is_some() && queued {
+            self.needs_retry = true;
+        }
+        match (pod.holds_resources(), pod.charged.is_some()) {
+            (true, false) => {
+                let charge = charge_of(pod);
+                admission::charge(&mut self.used, &charge);
+                pod.charged = Some(charge);
+                self.admitted.insert((pod.spec.priority(), pod.uid.clone()));
+                if !pod.spec.placement.anti_affinity.is_empty() {
+                    self.with_anti_affinity.insert(pod.uid.clone());
+                }
+                self.peers_changed();
+            }
+            (false, true) => self.release(pod),
+            (true, true) | (false, false) => {}
+        }
+        if pod.charged.is_some() && pod.is_terminating() {
+            self.terminating.insert(pod.uid.clone());
+        }
+    }
+
+    /// Updates the totals after an admitted pod's requests changed.
+    pub(super) fn recharge(&mut self, pod: &mut Pod) {
+        let Some(before) = pod.charged.take() else { return };
+        admission::release(&mut self.used, &before);
+        let charge = charge_of(pod);
+        admission::charge(&mut self.used, &charge);
+        pod.charged = Some(charge);
+        self.needs_retry = true;
+    }
+
+    fn release(&mut self, pod: &mut Pod) {
+        if let Some(charge) = pod.charged.take() {
+            admission::release(&mut self.used, &charge);
+            self.admitted.remove(&(pod.spec.priority(), pod.uid.clone()));
+            self.terminating.remove(&pod.uid);
+            self.needs_retry = true;
+        }
+        self.with_anti_affinity.remove(&pod.uid);
+    }
+
+    fn dequeue(&mut self, pod: &Pod) {
+        self.queue.remove(&queue_key(pod));
+        self.with_affinity.remove(&pod.uid);
+        if self.nominated.remove(&pod.uid).is_some() {
+            self.needs_retry = true;
+        }
+    }
+
+    /// Returns the terminating pods, then the admitted pods with a priority below `priority`.
+    pub(super) fn preemption_candidates(&self, priority: i32) -> impl Iterator<Item = &PodUid> {
+        let lower_priority = self.admitted.iter().take_while(move |(theirs, _)| *theirs < priority).map(|(_, uid)| uid);
+        self.terminating.iter().chain(lower_priority.filter(|uid| !self.terminating.contains(*uid)))
+    }
+
+    /// Returns the admitted pods that are terminating.
+    pub(super) fn terminating_pods(&self) -> impl Iterator<Item = &PodUid> {
+        self.terminating.iter()
+    }
+
+    /// Returns true if any admitted pod that is not terminating has a priority of at least `from` and less than
+    /// `below`.
+    pub(super) fn any_active_in_range(&self, from: i32, below: Option<i32>) -> bool {
+        let admitted = self.admitted.range((from, PodUid::from(""))..);
+        admitted
+            .take_while(|(priority, _)| below.is_none_or(|below| *priority < below))
+            .any(|(_, uid)| !self.terminating.contains(uid))
+    }
+
+    /// Removes a pod from the totals and indexes.
+    pub(super) fn remove(&mut self, pod: &mut Pod) {
+        self.dequeue(pod);
+        self.release(pod);
+    }
+
+    /// Returns the allocated resources plus those reserved for other nominated pods of equal or higher priority.
+    pub(super) fn used_or_reserved(&self, pod: &Pod) -> ResourceList {
+        let mut used = self.used.clone();
+        for (uid, (priority, charge)) in &self.nominated {
+            if *uid != pod.uid && *priority >= pod.spec.priority() {
+                admission::charge(&mut used, charge);
+            }
+        }
+        used
+    }
+}
+
+fn queue_key(pod: &Pod) -> (Reverse<i32>, u64, PodUid) {
+    (Reverse(pod.spec.priority()), pod.accepted, pod.uid.clone())
+}
+
+/// Returns the resources that a pod occupies on the node.
+pub(super) fn charge_of(pod: &Pod) -> ResourceList {
+    with_pod_count(resources::pod_requests(&pod.spec))
+}
+
+/// Adds one unit of the `pods` resource to `requests`.
+pub(super) fn with_pod_count(mut requests: ResourceList) -> ResourceList {
+    requests.insert("pods".to_string(), Quantity::new(1, Notation::Decimal));
+    requests
+}
+
+impl Node {
+    /// Admits a pending pod if it fits, and otherwise records the reason.
+    pub(super) fn try_admit(&mut self, now: Instant, uid: &PodUid) {
+        let Some(pod) = self.pods.get(uid).filter(|pod| pod.is_waiting() && !pod.is_terminating()) else { return };
+        if pod.spec.placement.group.is_some() && pod.spec.placement.gates.is_empty() {
+            return self.try_admit_group_of(now, uid);
+        }
+        match self.unschedulable_reason(pod, &self.allocations.used_or_reserved(pod), &[]) {
+            None => self.admit(now, uid),
+            Some(obstacle) => self.handle_unschedulable(now, uid, obstacle),
+        }
+    }
+
+    /// Retries deferred resizes and then pending pods, for as long as a retry is requested.
+    pub(super) fn retry_pending(&mut self, now: Instant) {
+        while core::mem::take(&mut self.allocations.needs_retry) {
+            self.retry_resizes(now);
+            let queue: Vec<PodUid> = self.allocations.queue.iter().map(|(.., uid)| uid.clone()).collect();
+            for uid in queue {
+                self.try_admit(now, &uid);
+            }
+        }
+    }
+
+    pub(super) fn admit(&mut self, now: Instant, uid: &PodUid) {
+        let taints = self.state.taints.clone();
+        self.with_pod(now, uid, |pod, out| {
+            pod.admit(out);
+            pod.apply_taints(&taints, out);
+        });
+    }
+
+    /// Handles a pod that cannot be admitted: it stays pending, preempts other pods, or is rejected.
+    pub(super) fn handle_unschedulable(&mut self, now: Instant, uid: &PodUid, obstacle: UnschedulableReason) {
+        let Some(pod) = self.pods.get(uid) else { return };
+        if pod.nomination.is_some() && !matches!(obstacle, UnschedulableReason::InsufficientResources(_)) {
+            // The pod is blocked by something other than resources, so release its reservation.
+            self.with_pod(now, uid, |pod, _| pod.nomination = None);
+        }
+        let Some(pod) = self.pods.get(uid) else { return };
+        let (is_static, critical) = (pod.meta.is_static, pod.spec.has_critical_priority());
+        match obstacle {
+            UnschedulableReason::Rejected(reason, message) => self.with_pod(now, uid, |pod, out| pod.reject(reason, message, out)),
+            UnschedulableReason::Gated => self.mark_pending(now, uid, reasons::SCHEDULING_GATED, reasons::SCHEDULING_GATED_MESSAGE.into()),
+            UnschedulableReason::Unsuitable(reason) => {
+                self.mark_pending(now, uid, reasons::UNSCHEDULABLE, admission::unschedulable(vec![reason]));
+            }
+            UnschedulableReason::InsufficientResources(lacking) => {
+                let is_preempting = (!is_static || critical) && self.preempt_for(now, uid);
+                match lacking.first() {
+                    // A static pod bypasses the scheduler, so it is rejected instead of queued.
+                    Some(first) if is_static && !is_preempting => {
+                        let (reason, message) = (first.status_reason(), first.message());
+                        self.with_pod(now, uid, |pod, out| pod.reject(reason, message, out));
+                    }
+                    _ => {
+                        let reasons = lacking.iter().map(Insufficient::reason).collect();
+                        self.mark_pending(now, uid, reasons::UNSCHEDULABLE, admission::unschedulable(reasons));
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn mark_pending(&mut self, now: Instant, uid: &PodUid, reason: &'static str, message: String) {
+        self.with_pod(now, uid, |pod, out| pod.mark_pending(reason, message, out));
+    }
+
+    /// Returns why a pod cannot be admitted if `used` is allocated. The last argument lists pods that would be admitted
+    /// with it.
+    pub(super) fn unschedulable_reason(&self, pod: &Pod, used: &ResourceList, planned: &[PodUid]) -> Option<UnschedulableReason> {
+        if pod.meta.is_static && self.shutdown.is_some() {
+            let (reason, message) = (reasons::NODE_SHUTDOWN, reasons::NODE_SHUTDOWN_MESSAGE);
+            return Some(UnschedulableReason::Rejected(reason.into(), message.into()));
+        }
+        if pod.spec.os.as_ref().is_some_and(|os| !self.state.os.is_empty() && *os != self.state.os) {
+            let (reason, message) = (reasons::POD_OS_NOT_SUPPORTED, reasons::POD_OS_NOT_SUPPORTED_MESSAGE);
+            return Some(UnschedulableReason::Rejected(reason.into(), message.into()));
+        }
+        let unsuitable =
+            if pod.meta.is_static { self.unsuitable_for_static(pod) } else { self.unsuitable(pod, planned) };
+        unsuitable.or_else(|| {
+            let lacking = admission::insufficient(&self.state, used, &charge_of(pod));
+            (!lacking.is_empty()).then_some(UnschedulableReason::InsufficientResources(lacking))
+        })
+    }
+
+    /// Checks a static pod, to which only node affinity and node pressure apply.
+    fn unsuitable_for_static(&self, pod: &Pod) -> Option<UnschedulableReason> {
+        let placement = Placement { demand: pod.spec.placement.demand.clone(), ..Placement::default() };
+        let node = NodeInfo { taints: &[], cordoned: false, ..self.site() };
+        if let Some(reason) = placement::node_obstacle(&placement, node) {
+            let message = format!("Predicate NodeAffinity failed: {reason}");
+            return Some(UnschedulableReason::Rejected("NodeAffinity".into(), message));
+        }
+        let condition = self.blocking_pressure(pod).map(|pressure| pressure.condition())?;
+        let message = format!("The node had condition: [{condition}]. ");
+        Some(UnschedulableReason::Rejected(reasons::EVICTED.into(), message))
+    }
+
+    fn unsuitable(&self, pod: &Pod, planned: &[PodUid]) -> Option<UnschedulableReason> {
+        let placement = &pod.spec.placement;
+        if !placement.gates.is_empty() {
+            return Some(UnschedulableReason::Gated);
+        }
+        if self.shutdown.is_some() {
+            return Some(UnschedulableReason::Unsuitable("node(s) had untolerated taint {node.kubernetes.io/not-ready: }".into()));
+        }
+        if let Some(reason) = placement::node_obstacle(placement, self.site()) {
+            return Some(UnschedulableReason::Unsuitable(reason));
+        }
+        if let Some(pressure) = self.blocking_pressure(pod) {
+            return Some(UnschedulableReason::Unsuitable(format!("node(s) had untolerated taint {{{}: }}", pressure.taint())));
+        }
+        let has_peer_constraints =
+            !placement.affinity.is_empty() || !placement.anti_affinity.is_empty() || !placement.spread.is_empty();
+        let reason = if has_peer_constraints {
+            let all = self.pods.iter().filter(|peer| peer.holds_resources() || planned.contains(&peer.uid));
+            placement::peer_obstacle(pod.as_peer(), self.site(), all.map(Pod::as_peer))
+        } else {
+            // Only pods with anti-affinity can block this pod.
+            let blockers = self.allocations.with_anti_affinity.iter().chain(planned).filter_map(|uid| self.pods.get(uid));
+            placement::peer_obstacle(pod.as_peer(), self.site(), blockers.map(Pod::as_peer))
+        };
+        reason.map(|reason| UnschedulableReason::Unsuitable(reason.into()))
+    }
+
+    fn site(&self) -> NodeInfo<'_> {
+        let state = &self.state;
+        NodeInfo { name: &self.config.node_name, labels: &state.labels, taints: &state.taints, cordoned: state.cordoned }
+    }
+
+    /// Returns the pressure that blocks this pod. Memory pressure blocks only `BestEffort` pods; any other pressure
+    /// blocks all but critical pods (RES-09).
+    fn blocking_pressure(&self, pod: &Pod) -> Option<Pressure> {
+        if pod.spec.is_critical(&pod.meta) {
+            return None;
+        }
+        self.pressures.iter().copied().find(|pressure| {
+            let taint =
+                Taint { key: pressure.taint().into(), value: String::new(), effect: String::from("NoSchedule") };
+            match pressure {
+                Pressure::Memory => {
+                    let tolerates = pod.spec.placement.tolerations.iter().any(|t| t.tolerates(&taint));
+                    pod.status.qos_class == Some(QosClass::BestEffort) && !tolerates
+                }
+                Pressure::Disk | Pressure::Pid | Pressure::Inodes => true,
+            }
+        })
+    }
+}

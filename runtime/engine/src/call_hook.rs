@@ -1,0 +1,57 @@
+//! Call hook that checks at every host call whether the guest must yield or stop. Fuel alone is not enough, because a
+//! host call can take far longer than its fuel cost suggests.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use async_trait::async_trait;
+use tokio::sync::watch;
+use wasmtime::{CallHook, CallHookHandler, StoreContextMut};
+use wasmtime_wasi::WasiView as _;
+
+use crate::guest::Guest;
+use crate::outcome::{Ended, Stopped};
+use crate::{signal, scheduler};
+
+/// Maximum number of bytes that the host copies for one call, in addition to the size of the guest's memory. Lists can
+/// refer to the same bytes repeatedly, so without a limit a small guest could make the host allocate a hundred
+/// megabytes.
+const COPY_ALLOWANCE: u64 = 1 << 20;
+/// Maximum number of bytes copied for one call, however large the guest. This is wasmtime's default.
+const MAX_COPIED: u64 = 128 << 20;
+
+/// State that an instance checks at each host call.
+pub(crate) struct HostCallHook {
+    /// Signal that terminates the instance, once it is sent.
+    pub(crate) stop: watch::Receiver<Option<i32>>,
+    /// Set when the container exits, which also terminates its exec processes.
+    pub(crate) ended: watch::Receiver<Option<Ended>>,
+    /// Fuel remaining at the last check. A check happens at least once per time slice.
+    pub(crate) fuel_left: AtomicU64,
+    /// Fuel consumed by all instances of the container.
+    pub(crate) fuel_burnt: Arc<AtomicU64>,
+}
+
+#[async_trait]
+impl CallHookHandler<Guest> for HostCallHook {
+    async fn handle_call_event(&self, mut store: StoreContextMut<'_, Guest>, hook: CallHook) -> wasmtime::Result<()> {
+        if !matches!(hook, CallHook::CallingHost) {
+            return Ok(());
+        }
+        scheduler::yield_if_quantum_expired().await;
+        if store.engine().get_consume_fuel() {
+            let left = store.get_fuel()?;
+            let burnt = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);
+            self.fuel_burnt.fetch_add(burnt, Ordering::Relaxed);
+        }
+        let Guest { handles, wasi, buffers, meter, net, .. } = store.data_mut();
+        if handles.check(wasi.ctx().table)? {
+            buffers.update_charges(wasi.ctx().table, net)?;
+        }
+        let copied = (meter.held() + COPY_ALLOWANCE).min(MAX_COPIED);
+        store.set_hostcall_fuel(copied as usize);
+        let signal = *self.stop.borrow();
+        let signal = signal.or_else(|| self.ended.borrow().is_some().then_some(signal::KILL));
+        signal.map_or(Ok(()), |signal| Err(Stopped(signal).into()))
+    }
+}

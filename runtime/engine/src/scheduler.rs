@@ -1,0 +1,416 @@
+//! The CPU scheduler, which shares the guest threads according to the policy in [`husk_core::cpu`] (RES-02, RES-03,
+//! RES-12).
+//!
+//! An instance runs only while it holds a *turn*, and there is one turn per thread. A turn consists of consecutive fuel
+//! slices, and its CPU time is charged to the instance's container. An instance that is blocked, for example on a
+//! socket or a timer, holds no turn and costs nothing.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use husk_core::Instant;
+use husk_core::cpu::{CpuShare, Member, Pod, QUANTUM, RunQueue, Usage};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+use crate::ticker::Ticker;
+
+/// The node's CPU scheduler.
+#[derive(Clone, Debug)]
+pub(crate) struct CpuScheduler(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    state: Mutex<State>,
+    started: std::time::Instant,
+    /// Notifies the timer task that the next wake-up has moved earlier.
+    sooner: Notify,
+    /// The epoch timer, if guests are preempted by epochs.
+    ticker: Option<Ticker>,
+}
+
+#[derive(Debug)]
+struct State {
+    queue: RunQueue<Arc<Ticket>>,
+    /// Number of unassigned turns.
+    free: usize,
+    /// Time at which the timer task next reschedules.
+    wake_at: Option<Instant>,
+}
+
+/// A pod's CPU share. The pod leaves the run queue when all clones and all its containers are dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct PodShare(Arc<PodEntity>);
+
+#[derive(Debug)]
+struct PodEntity {
+    scheduler: CpuScheduler,
+    pod: Pod,
+}
+
+/// A container's entry in the scheduler, which is removed on drop.
+#[derive(Debug)]
+pub(crate) struct SchedEntity {
+    pod: PodShare,
+    member: Member,
+    /// Whether the container is its own pod, so that changes apply to both.
+    is_alone: bool,
+}
+
+impl CpuScheduler {
+    /// Creates a scheduler with the given number of concurrent turns, and spawns its timer task on `threads`.
+    pub(crate) fn new(turns: usize, threads: &Handle, ticker: Option<Ticker>) -> Self {
+        let state = Mutex::new(State { queue: RunQueue::default(), free: turns, wake_at: None });
+        let shared = Shared { state, started: std::time::Instant::now(), sooner: Notify::new(), ticker };
+        let turns = Self(Arc::new(shared));
+        threads.spawn(turns.clone().run_timer());
+        turns
+    }
+
+    /// Registers a pod.
+    pub(crate) fn pod(&self, share: CpuShare) -> PodShare {
+        let pod = self.state().queue.add_pod(self.now(), share);
+        PodShare(Arc::new(PodEntity { scheduler: self.clone(), pod }))
+    }
+
+    /// Registers a container that is its own pod.
+    pub(crate) fn entity(&self, share: CpuShare) -> SchedEntity {
+        let mut entity = self.pod(share).entity(share);
+        entity.is_alone = true;
+        entity
+    }
+
+    fn now(&self) -> Instant {
+        Instant::ZERO + self.0.started.elapsed()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Assigns free turns to the next waiting instances while the lock is held. The instance that is being polled, if
+    /// given, is not woken.
+    ///
+    /// This cannot deadlock on `state`: waking a task only enqueues it, and a cancelled ticket's instance has already
+    /// been dropped.
+    fn dispatch(&self, state: &mut State, now: Instant, polling: Option<&Arc<Ticket>>) {
+        while state.free > 0 {
+            let Some(turn) = state.queue.next(now) else { break };
+            let is_polling = polling.is_some_and(|ticket| Arc::ptr_eq(ticket, &turn.task));
+            if turn.task.grant_turn(!is_polling) {
+                state.free -= 1;
+            }
+        }
+        let wake_at = state.queue.next_wake().filter(|_| state.free > 0);
+        let is_sooner = wake_at.is_some_and(|at| state.wake_at.is_none_or(|before| at < before));
+        state.wake_at = wake_at;
+        if is_sooner {
+            self.0.sooner.notify_one();
+        }
+    }
+
+    /// Timer task that resumes throttled containers at the start of their next period, when threads are idle.
+    async fn run_timer(self) {
+        loop {
+            let wait = {
+                let now = self.now();
+                let mut state = self.state();
+                self.dispatch(&mut state, now, None);
+                state.wake_at.map(|at| at.saturating_since(now))
+            };
+            match wait {
+                Some(wait) => _ = tokio::time::timeout(wait, self.0.sooner.notified()).await,
+                None => self.0.sooner.notified().await,
+            }
+        }
+    }
+}
+
+impl PodShare {
+    /// Registers a container in this pod.
+    pub(crate) fn entity(&self, share: CpuShare) -> SchedEntity {
+        let turns = &self.0.scheduler;
+        let member = turns.state().queue.add(turns.now(), self.0.pod, share);
+        let member = member.expect("the pod outlives its handle");
+        SchedEntity { pod: self.clone(), member, is_alone: false }
+    }
+
+    /// Changes the pod's CPU weight and limit (RES-11).
+    pub(crate) fn change(&self, share: CpuShare) {
+        let (turns, now) = (&self.0.scheduler, self.0.scheduler.now());
+        let mut state = turns.state();
+        state.queue.change_pod(now, self.0.pod, share);
+        turns.dispatch(&mut state, now, None);
+    }
+
+    /// Returns the CPU usage of all the pod's containers, including those that have exited.
+    pub(crate) fn usage(&self) -> Usage {
+        self.0.scheduler.state().queue.usage_of_pod(self.0.pod).unwrap_or_default()
+    }
+}
+
+impl Drop for PodEntity {
+    fn drop(&mut self) {
+        self.scheduler.state().queue.remove_pod(self.pod);
+    }
+}
+
+impl SchedEntity {
+    /// Changes the container's CPU weight and limit (RES-11).
+    pub(crate) fn change(&self, share: CpuShare) {
+        if self.is_alone {
+            self.pod.change(share);
+        }
+        let (turns, now) = (self.turns(), self.turns().now());
+        let mut state = turns.state();
+        state.queue.change(now, self.member, share);
+        turns.dispatch(&mut state, now, None);
+    }
+
+    /// Returns the CPU usage of the container's instances.
+    pub(crate) fn usage(&self) -> Usage {
+        self.turns().state().queue.usage(self.member).unwrap_or_default()
+    }
+
+    /// Runs an instance under the scheduler, charging this container.
+    pub(crate) async fn run<F: Future>(&self, guest: F) -> F::Output {
+        let guest = std::pin::pin!(guest);
+        let ticket = Arc::new(Ticket::default());
+        Scheduled { entity: self, guest, waker: Waker::from(ticket.clone()), ticket, run_state: RunState::Blocked }.await
+    }
+
+    fn turns(&self) -> &CpuScheduler {
+        &self.pod.0.scheduler
+    }
+}
+
+impl Drop for SchedEntity {
+    fn drop(&mut self) {
+        self.turns().state().queue.remove(self.member);
+    }
+}
+
+/// Shared state through which an instance is granted a turn. It is also the instance's waker, to detect that it is
+/// still runnable.
+#[derive(Debug, Default)]
+struct Ticket {
+    poll: AtomicU8,
+    turn: Mutex<TurnRequest>,
+}
+
+/// No poll is in progress, so a wake-up is passed on to the task.
+const NOT_POLLING: u8 = 0;
+/// A poll is in progress.
+const POLLED: u8 = 1;
+/// The instance was woken during the poll, so it is still runnable. This includes yielding at the end of a slice.
+const HAS_MORE: u8 = 2;
+
+#[derive(Debug, Default)]
+struct TurnRequest {
+    waker: Option<Waker>,
+    state: TurnState,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum TurnState {
+    #[default]
+    Wanted,
+    Given,
+    /// The instance was dropped.
+    Cancelled,
+}
+
+impl Ticket {
+    fn turn(&self) -> MutexGuard<'_, TurnRequest> {
+        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Grants the instance a turn. Returns `false` if it was cancelled.
+    fn grant_turn(&self, wakes: bool) -> bool {
+        let mut turn = self.turn();
+        if turn.state == TurnState::Cancelled {
+            return false;
+        }
+        turn.state = TurnState::Given;
+        if wakes && let Some(waker) = &turn.waker {
+            waker.wake_by_ref();
+        }
+        true
+    }
+}
+
+impl Wake for Ticket {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let more = |state| (state != NOT_POLLING).then_some(HAS_MORE);
+        if self.poll.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_err() {
+            let waker = self.turn().waker.clone();
+            waker.into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+/// Scheduling state of an instance.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RunState {
+    /// Blocked, and not in the run queue.
+    Blocked,
+    /// In the run queue.
+    Queued,
+    /// Running, with the CPU time used so far in this turn.
+    Running(Duration),
+}
+
+struct Scheduled<'s, F> {
+    entity: &'s SchedEntity,
+    guest: Pin<&'s mut F>,
+    ticket: Arc<Ticket>,
+    /// Waker backed by `ticket`.
+    waker: Waker,
+    run_state: RunState,
+}
+
+impl<F: Future> Future for Scheduled<'_, F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        {
+            let mut turn = self.ticket.turn();
+            if !turn.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
+                turn.waker = Some(context.waker().clone());
+            }
+        }
+        if self.run_state == RunState::Blocked {
+            self.request_turn();
+        }
+        if self.run_state == RunState::Queued {
+            if self.ticket.turn().state != TurnState::Given {
+                return Poll::Pending;
+            }
+            self.run_state = RunState::Running(Duration::ZERO);
+        }
+        self.turn(context)
+    }
+}
+
+impl<F: Future> Scheduled<'_, F> {
+    /// Runs the instance until it blocks or is preempted. After one quantum it yields to the runtime in any case, so
+    /// that timers and sockets on this thread are served.
+    fn turn(&mut self, context: &Context<'_>) -> Poll<F::Output> {
+        let started = std::time::Instant::now();
+        let entity = self.entity;
+        let ticker = entity.turns().0.ticker.as_ref();
+        POLL.set(Some(started));
+        ticker.inspect(|ticker| ticker.enter());
+        // Scheduling overhead is charged as well.
+        let mut used = thread_cpu_time();
+        let mut result = self.slice(&mut used);
+        while result.is_none() && started.elapsed() < QUANTUM {
+            result = self.slice(&mut used);
+        }
+        ticker.inspect(|ticker| ticker.leave());
+        POLL.set(None);
+        result.unwrap_or_else(|| {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+    }
+
+    /// Runs one slice. Returns `None` if the instance keeps its turn and is still runnable. `before` holds this
+    /// thread's CPU time and is updated.
+    fn slice(&mut self, before: &mut Duration) -> Option<Poll<F::Output>> {
+        self.ticket.poll.store(POLLED, Ordering::Release);
+        let result = self.guest.as_mut().poll(&mut Context::from_waker(&self.waker));
+        let has_more = self.ticket.poll.swap(NOT_POLLING, Ordering::AcqRel) == HAS_MORE;
+        let now_used = thread_cpu_time();
+        let used = now_used.saturating_sub(std::mem::replace(before, now_used));
+
+        let turns = self.entity.turns();
+        let now = turns.now();
+        let mut state = turns.state();
+        state.queue.spend(now, self.entity.member, used);
+        let RunState::Running(so_far) = self.run_state else { return Some(result) };
+        let so_far = so_far + used;
+        if result.is_pending() && has_more && state.queue.may_continue(now, self.entity.member, so_far) {
+            self.run_state = RunState::Running(so_far);
+            turns.dispatch(&mut state, now, None);
+            return None;
+        }
+        state.free += 1;
+        self.run_state = RunState::Blocked;
+        if result.is_pending() && has_more {
+            self.enqueue(&mut state, now);
+        }
+        turns.dispatch(&mut state, now, None);
+        Some(result)
+    }
+
+    fn request_turn(&mut self) {
+        let turns = self.entity.turns();
+        let now = turns.now();
+        let mut state = turns.state();
+        self.enqueue(&mut state, now);
+        turns.dispatch(&mut state, now, Some(&self.ticket));
+    }
+
+    fn enqueue(&mut self, state: &mut State, now: Instant) {
+        self.ticket.turn().state = TurnState::Wanted;
+        self.run_state = RunState::Queued;
+        // A removed container gets no turns, but its instances are not polled again either.
+        state.queue.wait(now, self.entity.member, self.ticket.clone());
+    }
+}
+
+impl<F> Drop for Scheduled<'_, F> {
+    fn drop(&mut self) {
+        let had_turn = match self.run_state {
+            RunState::Blocked => false,
+            RunState::Running(_) => true,
+            RunState::Queued => {
+                let mut turn = self.ticket.turn();
+                std::mem::replace(&mut turn.state, TurnState::Cancelled) == TurnState::Given
+            }
+        };
+        if had_turn {
+            let turns = self.entity.turns();
+            let now = turns.now();
+            let mut state = turns.state();
+            state.free += 1;
+            turns.dispatch(&mut state, now, None);
+        }
+    }
+}
+
+thread_local! {
+    /// Start time of the poll in progress on this thread.
+    static POLL: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
+}
+
+/// Yields if the calling instance has run for a full quantum. Slices are measured in fuel, which host calls do not
+/// consume.
+pub(crate) async fn yield_if_quantum_expired() {
+    let mut pauses = POLL.get().is_some_and(|started| started.elapsed() >= QUANTUM);
+    poll_fn(|context| {
+        if !std::mem::take(&mut pauses) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Returns the CPU time used by the calling thread.
+fn thread_cpu_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
+}

@@ -1,0 +1,80 @@
+//! Imports bundles from the `husk` directory of a USB drive when it is plugged in or found at boot.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use crate::logging::log;
+use crate::{DATA, child, disks, modules};
+
+/// Temporary mount point of a drive.
+const MOUNT_POINT: &str = "/run/stick";
+const BUNDLE_DIR: &str = "husk";
+/// Interval at which drives are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A drive found within this time is considered to have been plugged in before boot.
+const BOOT_WINDOW: Duration = Duration::from_secs(30);
+/// File on the data partition that lists the bundles already seen on drives, and its maximum number of entries.
+const SEEN_FILE: &str = "sticks";
+const MAX_SEEN: usize = 100;
+
+/// Starts a thread that watches for drives. Anyone can plug one in, so bundles must be signed by a key that `config`
+/// trusts.
+pub(crate) fn watch(config: PathBuf) {
+    thread::spawn(move || {
+        // Let the pods start first.
+        thread::sleep(POLL_INTERVAL);
+        modules::load(modules::USB_ORDER);
+        let (mut known, started) = (Vec::new(), Instant::now());
+        loop {
+            // Another drive may have received the same name since the last poll, but its device file has a new inode.
+            let with_file = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
+            let present: Vec<_> = disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_file).collect();
+            present
+                .iter()
+                .filter(|disk| !known.contains(*disk))
+                .for_each(|(_, disk)| import_from(disk, &config, started.elapsed() < BOOT_WINDOW));
+            known = present;
+            thread::sleep(POLL_INTERVAL);
+        }
+    });
+}
+
+fn is_on_usb(disk: &Path) -> bool {
+    let link = fs::read_link(Path::new("/sys/class/block").join(disk.file_name().unwrap_or_default()));
+    link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
+}
+
+fn import_from(disk: &Path, config: &Path, present_at_boot: bool) {
+    let _ = fs::create_dir_all(MOUNT_POINT);
+    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
+    // A partitioned disk has no file system of its own.
+    if !["vfat", "exfat", "ext4"].into_iter().any(|kind| mount(disk, MOUNT_POINT, kind, flags, None).is_ok()) {
+        return;
+    }
+    let entries = fs::read_dir(Path::new(MOUNT_POINT).join(BUNDLE_DIR)).into_iter().flatten().flatten();
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let mut bundles: Vec<_> = visible.map(|entry| entry.path()).collect();
+    bundles.sort();
+    // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
+    for bundle in &bundles {
+        let meta = fs::metadata(bundle).ok().map(|meta| (meta.len(), meta.mtime()));
+        let (stamp, seen_path) = (format!("{bundle:?} {meta:?}"), Path::new(DATA).join(SEEN_FILE));
+        let seen = fs::read_to_string(&seen_path).unwrap_or_default();
+        // A drive left plugged in would otherwise undo every later update at the next reboot.
+        if present_at_boot && seen.lines().any(|line| line == stamp) {
+            log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
+            continue;
+        }
+        child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle));
+        let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
+        let _ = fs::write(seen_path, lines.join("\n"));
+        rustix::fs::sync();
+    }
+    let _ = unmount(MOUNT_POINT, UnmountFlags::DETACH);
+    log(format_args!("{}: {} found in directory {BUNDLE_DIR}; safe to unplug", disk.display(), bundles.len()));
+}

@@ -1,0 +1,188 @@
+//! Periodic samples of the resource usage of pods and of the machine (RES-13).
+//!
+//! As with cAdvisor and metrics-server, clients see the latest sample, and CPU usage is the average between two
+//! samples.
+
+use std::collections::HashMap;
+use std::fs;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use husk_core::Instant;
+use husk_core::cpu::Usage;
+use husk_core::io::PodUid;
+use husk_engine::MemoryUse;
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::host::machine;
+
+/// The sampling interval, the same as cAdvisor's.
+pub(crate) const PERIOD: Duration = Duration::from_secs(10);
+
+/// Holds the latest usage sample. Clones share the same state.
+#[derive(Clone, Debug)]
+pub struct UsageSampler {
+    /// Node time at which the agent started. The node's clock may have started in an earlier run.
+    started: Instant,
+    last: Arc<Mutex<Option<Arc<UsageSample>>>>,
+}
+
+/// One sample of all resource usage.
+#[derive(Debug)]
+pub struct UsageSample {
+    /// Node time of the sample.
+    at: Instant,
+    /// Wall-clock time of the sample.
+    pub time: SystemTime,
+    /// Time since the previous sample or, for the first one, since the agent started.
+    pub window: Duration,
+    /// Number of samples so far, including this one.
+    pub number: u64,
+    /// The machine's usage, or `None` if the kernel does not report it.
+    pub machine: Option<MachineUsage>,
+    /// The usage of each pod that has a sandbox.
+    pub pods: HashMap<PodUid, PodResourceUsage>,
+}
+
+/// The resource usage of the whole machine.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MachineUsage {
+    /// CPU time since boot.
+    pub cpu: Duration,
+    /// Bytes of memory that are not available.
+    pub memory: u64,
+    /// Average number of busy CPUs between the last two samples.
+    pub cores: f64,
+}
+
+/// The resource usage of a pod.
+#[derive(Clone, Debug)]
+pub struct PodResourceUsage {
+    /// The pod object.
+    pub pod: Arc<Pod>,
+    /// CPU usage of all its containers, including those that have exited.
+    pub cpu: Usage,
+    /// The usage of its running containers.
+    pub containers: Vec<ContainerUsage>,
+}
+
+/// The resource usage of a running container.
+#[derive(Clone, Debug)]
+pub struct ContainerUsage {
+    /// Name of the container.
+    pub name: String,
+    /// CPU usage since the container started.
+    pub cpu: Usage,
+    /// Memory usage.
+    pub memory: MemoryUse,
+    /// Fuel consumed since the container started.
+    pub(crate) fuel: u64,
+    /// Average number of CPUs used between the last two samples.
+    pub cores: f64,
+}
+
+impl UsageSampler {
+    /// Creates an empty sampler for an agent that starts at the given time.
+    pub(crate) fn new(started: Instant) -> Self {
+        Self { started, last: Arc::default() }
+    }
+
+    /// Returns the latest sample, or `None` before the first.
+    pub fn last(&self) -> Option<Arc<UsageSample>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Stores a new sample and computes the CPU rates since the previous one.
+    pub fn record(&self, at: Instant, mut pods: HashMap<PodUid, PodResourceUsage>) {
+        let before = self.last();
+        let window = at.saturating_since(before.as_ref().map_or(self.started, |before| before.at));
+        let cores = |now: Duration, before: Duration| {
+            if window.is_zero() { 0.0 } else { now.saturating_sub(before).as_secs_f64() / window.as_secs_f64() }
+        };
+        for (uid, pod) in &mut pods {
+            let known = before.as_ref().and_then(|before| before.pods.get(uid));
+            for container in &mut pod.containers {
+                let known = known.and_then(|pod| pod.containers.iter().find(|known| known.name == container.name));
+                // A lower total means that the container was restarted.
+                let before = known.map(|known| known.cpu.cpu).filter(|before| *before <= container.cpu.cpu);
+                container.cores = cores(container.cpu.cpu, before.unwrap_or_default());
+            }
+        }
+        let machine = MachineUsage::now().map(|machine| {
+            let before = before.as_ref().and_then(|before| before.machine);
+            // The first sample has no baseline.
+            MachineUsage { cores: before.map_or(0.0, |before| cores(machine.cpu, before.cpu)), ..machine }
+        });
+        let number = before.map_or(0, |before| before.number) + 1;
+        let sample = UsageSample { at, time: SystemTime::now(), window, number, machine, pods };
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(sample));
+    }
+}
+
+impl PodResourceUsage {
+    /// Returns the total memory usage of the pod's containers, in bytes.
+    pub fn memory(&self) -> u64 {
+        self.containers.iter().map(|container| container.memory.used).sum()
+    }
+}
+
+impl MachineUsage {
+    fn now() -> Option<Self> {
+        let cpu = busy(&fs::read_to_string("/proc/stat").ok()?)?;
+        let memory = machine::memory()?;
+        Some(Self { cpu, memory: memory.capacity.saturating_sub(memory.available), cores: 0.0 })
+    }
+}
+
+/// Parses the non-idle CPU time from `/proc/stat`.
+fn busy(stat: &str) -> Option<Duration> {
+    let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
+    let ticks: Vec<u64> = line.split_ascii_whitespace().map_while(|ticks| ticks.parse().ok()).collect();
+    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is included in user.
+    let busy: u64 = [0, 1, 2, 5, 6, 7].iter().filter_map(|field| ticks.get(*field)).sum();
+    Some(Duration::from_secs_f64(busy as f64 / rustix::param::clock_ticks_per_second() as f64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(cpu: u64) -> HashMap<PodUid, PodResourceUsage> {
+        let usage = Usage { cpu: Duration::from_millis(cpu), ..Usage::default() };
+        let container =
+            ContainerUsage { name: "app".into(), cpu: usage, memory: MemoryUse::default(), fuel: 0, cores: 0.0 };
+        let pod = PodResourceUsage { pod: Arc::default(), cpu: usage, containers: vec![container] };
+        [(PodUid::from("uid"), pod)].into()
+    }
+
+    fn cores(sampler: &UsageSampler) -> f64 {
+        sampler.last().expect("measured").pods[&PodUid::from("uid")].containers[0].cores
+    }
+
+    // spec: RES-13
+    #[test]
+    fn cpu_rate_is_averaged_between_samples() {
+        let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
+        let sampler = UsageSampler::new(at(5));
+        sampler.record(at(10), pod(500));
+        assert_eq!(cores(&sampler), 0.1, "since the agent started");
+        sampler.record(at(10), HashMap::new());
+        sampler.record(at(20), pod(2500));
+        assert_eq!(cores(&sampler), 0.25);
+        sampler.record(at(25), pod(7500));
+        assert_eq!(cores(&sampler), 1.0);
+        // The container was restarted in the meantime.
+        sampler.record(at(35), pod(5000));
+        assert_eq!(cores(&sampler), 0.5);
+        sampler.record(at(35), pod(5000));
+        assert_eq!(cores(&sampler), 0.0, "zero-length window");
+    }
+
+    #[test]
+    fn parses_proc_stat() {
+        let stat = "cpu  100 20 30 4000 500 6 7 8 90 0\ncpu0 1 1 1 1\n";
+        let ticks = rustix::param::clock_ticks_per_second();
+        assert_eq!(busy(stat), Some(Duration::from_secs_f64(171.0 / ticks as f64)));
+        assert!(MachineUsage::now().is_some_and(|machine| machine.memory > 0));
+    }
+}
