@@ -38,6 +38,7 @@
 
 extern crate alloc;
 
+mod compat;
 pub mod devices;
 pub mod env;
 mod exit;

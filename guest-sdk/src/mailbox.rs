@@ -45,6 +45,14 @@ impl core::error::Error for SendError {}
 ///
 /// # Errors
 /// See [`SendError`].
+///
+/// # Examples
+///
+/// ```no_run
+/// if let Err(error) = husk_guest::mailbox::send("logger", b"21.5") {
+///     husk_guest::warn!("cannot send the reading: {error:?}");
+/// }
+/// ```
 pub fn send(to: &str, message: &[u8]) -> Result<(), SendError> {
     // SAFETY: the host only reads the two slices.
     match unsafe { node::message_send(to.as_ptr(), to.len(), message.as_ptr(), message.len()) } {

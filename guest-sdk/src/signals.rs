@@ -97,6 +97,16 @@ pub fn wait(timeout: Option<Duration>) -> Option<Signal> {
 
 /// Blocks until a stop signal arrives and returns it, or returns `None` when `timeout` expires. Other signals are
 /// discarded.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// while husk_guest::signals::wait_for_stop(Duration::from_secs(5)).is_none() {
+///     husk_guest::info!("taking a sample");
+/// }
+/// ```
 pub fn wait_for_stop(timeout: Duration) -> Option<Signal> {
     let started = time::now();
     loop {

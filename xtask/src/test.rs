@@ -38,7 +38,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   tests        the workspace's tests and doc tests
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
-  sim          ten million steps of random pods in virtual time
+  sim          two million steps of random pods in virtual time (--all: ten million)
   guest-tests  the guests' own tests, compiled for this machine
   install      (--all) install husk outside the checkout and run pods with it
   compat       (--all) compile the released examples, guests and board crates
@@ -97,7 +97,7 @@ const STEPS: &[Step] = &[
     Step::new("tests", Tier::Default, Run::workspace_tests),
     Step::new("vectors", Tier::Default, |_| vectors(&[])),
     Step::new("fuzz", Tier::All, |_| fuzz::short()),
-    Step::new("sim", Tier::Default, |_| sim(&[])),
+    Step::new("sim", Tier::Default, |run| simulate(run.tier)),
     Step::new("guest-tests", Tier::Default, Run::guest_tests),
     Step::new(INSTALL, Tier::All, |run| run.suite(&Suite::target(INSTALL))),
     Step::new("compat", Tier::All, |_| compat::check()),
@@ -220,6 +220,11 @@ impl Run {
         ensure!(output.status.success(), "`{}` failed ({}):\n{text}", line(&cargo_test), output.status);
         Ok(())
     }
+}
+
+fn simulate(tier: Tier) -> Result<()> {
+    let steps = if tier == Tier::All { "10000000" } else { "2000000" };
+    sim(&["--steps".into(), steps.into()])
 }
 
 fn format() -> Result<()> {

@@ -111,6 +111,17 @@ impl Input {
     ///
     /// # Errors
     /// Fails if the pin does not support edge detection, if it is already being watched, or on a hardware error.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use husk_guest::devices::Input;
+    ///
+    /// let mut button = Input::open("button").expect("the container claims gpio.husk.dev/button");
+    /// while let Ok(Some(edge)) = button.wait_for_edge(None) {
+    ///     husk_guest::info!("button: {edge:?}");
+    /// }
+    /// ```
     pub fn wait_for_edge(&mut self, timeout: Option<Duration>) -> Result<Option<Edge>, PinError> {
         self.0.edge(timeout)
     }

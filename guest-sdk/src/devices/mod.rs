@@ -23,10 +23,19 @@
 //!
 //! Driver crates from crates.io accept these types like those of any other HAL:
 //!
-//! ```ignore
-//! let bus = husk_guest::devices::I2c::open("bus0")?;
-//! let mut sensor = lm75::Lm75::new(bus, lm75::Address::default());
-//! let celsius = sensor.read_temperature()?;
+//! ```no_run
+//! use embedded_hal::digital::OutputPin;
+//! use embedded_hal::i2c::I2c as _;
+//! use husk_guest::devices::{I2c, Output};
+//!
+//! let mut bus = I2c::open("bus0").expect("the container claims i2c.husk.dev/bus0");
+//! let mut relay = Output::open("relay-1").expect("the container claims gpio.husk.dev/relay-1");
+//!
+//! // Reads the temperature register of an LM75 sensor.
+//! let mut register = [0; 2];
+//! bus.write_read(0x48, &[0], &mut register).expect("the sensor responds");
+//! let celsius = f32::from(i16::from_be_bytes(register)) / 256.0;
+//! relay.set_state((celsius > 30.0).into()).expect("the relay switches");
 //! ```
 //!
 //! Pin levels are logical: high means active and low means inactive, and the node's configuration maps them to
@@ -59,6 +68,8 @@ pub use self::serial::{Serial, SerialError};
 pub use self::spi::{Spi, SpiError};
 #[cfg(not(target_family = "wasm"))]
 pub use crate::sys::devices as native;
+
+pub use crate::compat::Refusal;
 
 /// Error returned when a peripheral cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]

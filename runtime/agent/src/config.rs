@@ -76,7 +76,7 @@ pub struct AgentConfiguration {
     pub static_pod_path: Option<PathBuf>,
     /// Interval at which that directory is scanned in the absence of a change notification (20s).
     pub file_check_frequency: Option<ConfigDuration>,
-    /// Time that pods have to terminate when the agent shuts down (30s). With 0, they resume when the agent restarts.
+    /// Time that pods have to terminate when the agent shuts down (0s). With 0, they resume when the agent restarts.
     pub shutdown_grace_period: Option<ConfigDuration>,
     /// The part of the shutdown grace period that is reserved for critical pods (10s).
     pub shutdown_grace_period_critical_pods: Option<ConfigDuration>,
@@ -263,6 +263,17 @@ pub enum ConfigurationError {
     },
 }
 
+/// Reason why the text of a configuration was rejected. A retry cannot help.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidConfiguration {
+    /// The text does not decode as a configuration.
+    #[error(transparent)]
+    Decode(#[from] husk_api::SettingsError),
+    /// A value is out of range or contradicts another. Holds a message that names the field and the remedy.
+    #[error("{0}")]
+    Value(String),
+}
+
 impl AgentConfiguration {
     /// Reads and validates a configuration file.
     ///
@@ -275,23 +286,20 @@ impl AgentConfiguration {
             return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
         }
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
-        Self::parse(&text).map_err(|message| ConfigurationError::Wrong { path: path.to_owned(), message })
+        Self::from_yaml(&text).map_err(|error| ConfigurationError::Wrong { path: path.to_owned(), message: error.to_string() })
     }
 
     /// Parses and validates the text of a configuration file.
-    ///
-    /// # Errors
-    /// Returns a message that describes the problem and its location.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let read: Self = husk_api::settings(text)?;
-        read.check()?;
+    pub fn from_yaml(text: &str) -> Result<Self, InvalidConfiguration> {
+        let read: Self = husk_api::parse_settings(text)?;
+        read.check().map_err(InvalidConfiguration::Value)?;
         Ok(read)
     }
 
     /// Returns the enabled feature gates, and warnings about settings that have no effect.
     pub fn gates(&self) -> (Gates, Vec<String>) {
         // Validated when the configuration was parsed.
-        Gates::configured(&self.feature_gates).unwrap_or_default()
+        Gates::with_overrides(&self.feature_gates).unwrap_or_default()
     }
 
     /// Returns the memory throttling and reservation settings.

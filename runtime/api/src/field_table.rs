@@ -1,5 +1,6 @@
 //! Generates `docs/manifest-fields.md` from the schema that the decoder uses.
 
+use crate::version::KUBERNETES_MINOR;
 use crate::schema::{Field, KINDS, Object, Support};
 use crate::{MAX_BYTES, MAX_DEPTH, MAX_VALUES};
 
@@ -33,18 +34,18 @@ These kinds are supported, also as items of a `v1` List:
 
 {}
 
-* **yes**: the field behaves as in Kubernetes, except for `workingDir` (see below).
+* **yes**: the field behaves as in Kubernetes.
+* **partly**: the field has the stated effect only.
 * **no effect**: the field is accepted with a warning that names it.
 * **yes, by an agent**: the field behaves as in Kubernetes with `husk agent`. `husk run` has no node and warns.
 * **refused**: the field is an error, because ignoring it would make the pod behave differently from its spec.
 
 An unlisted field, a duplicate key or a wrong type is an error, reported with its document, line and path. Values
-are validated by the rules of Kubernetes 1.36. A field that is empty, `false` or at its default value causes no
+are validated by the rules of Kubernetes 1.{KUBERNETES_MINOR}. A field that is empty, `false` or at its default value causes no
 warning. `restartPolicyRules[*].onExit.exitCodes`, from a draft of that API, is read as `exitCodes` with a warning.
 
 A file is limited to {mebibytes} MiB, and a document to {MAX_DEPTH} levels of nesting and {MAX_VALUES} values after
-alias expansion.\n\n`workingDir` is only partly supported: it sets `PWD` and the initial directory that WASI reports.
-Most guests still resolve relative paths against `/`. Use absolute paths, or join relative paths with `PWD`.\n",
+alias expansion.\n",
         kinds.join("\n")
     )
 }
@@ -72,6 +73,7 @@ fn row(field: &Field) -> String {
 fn support(support: Support) -> String {
     match support {
         Support::Honoured => "yes".into(),
+Support::Partial(what) => format!("partly: {what}"),
         Support::Warned(what) => format!("no effect: {what}"),
         Support::WarnedStandalone(what) => format!("yes, by an agent; no effect with `husk run`: {what}"),
         Support::Rejected(what) => format!("refused: {what}"),

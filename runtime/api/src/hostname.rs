@@ -16,22 +16,38 @@ pub struct Hostname {
     pub domain: String,
 }
 
+/// Reason why a pod has no valid hostname. A retry cannot help, because the cause is in the pod's spec.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HostnameError {
+    /// `spec.hostnameOverride` has this invalid value.
+    #[error("spec.hostnameOverride: {0:?} is not a DNS subdomain")]
+    InvalidOverride(String),
+    /// `spec.hostname` or `spec.subdomain` is invalid.
+    #[error("spec.{field}: {value:?} is not a DNS label")]
+    InvalidLabel {
+        /// Name of the field.
+        field: &'static str,
+        /// Its value.
+        value: String,
+    },
+    /// Nothing is left of this name after truncation.
+    #[error("hostname {0:?} is empty when cut to {MAX_LENGTH} characters")]
+    Empty(String),
+}
+
 /// Returns the hostname of a pod: `hostnameOverride`, else `hostname`, else the pod name, truncated to 63 characters.
-///
-/// # Errors
-/// Returns a message that names the field if it is not a valid DNS name.
-pub fn hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, String> {
+pub fn pod_hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, HostnameError> {
     let written = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
     let spec = pod.spec.as_ref();
     if let Some(name) = spec.and_then(|spec| spec.hostname_override.clone()) {
         return match is_dns_subdomain(&name) {
             true => Ok(Hostname { name: truncate(&name)?, domain: String::new() }),
-            false => Err(format!("spec.hostnameOverride: {name:?} is not a DNS subdomain")),
+            false => Err(HostnameError::InvalidOverride(name)),
         };
     }
-    let label = |field: &str, text: String| match is_dns_label(&text) {
+    let label = |field: &'static str, text: String| match is_dns_label(&text) {
         true => Ok(text),
-        false => Err(format!("spec.{field}: {text:?} is not a DNS label")),
+        false => Err(HostnameError::InvalidLabel { field, value: text }),
     };
     let name = match spec.and_then(|spec| written(&spec.hostname)) {
         Some(name) => label("hostname", name)?,
@@ -48,10 +64,10 @@ pub fn hostname(pod: &k8s::Pod, cluster_domain: &str) -> Result<Hostname, String
     Ok(Hostname { name, domain })
 }
 
-fn truncate(name: &str) -> Result<String, String> {
+fn truncate(name: &str) -> Result<String, HostnameError> {
     let Some(start) = name.get(..MAX_LENGTH).filter(|_| name.len() > MAX_LENGTH) else { return Ok(name.to_owned()) };
     match start.trim_end_matches(['-', '.']) {
-        "" => Err(format!("hostname {name:?} is empty when cut to {MAX_LENGTH} characters")),
+        "" => Err(HostnameError::Empty(name.to_owned())),
         cut => Ok(cut.to_owned()),
     }
 }

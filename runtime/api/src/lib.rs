@@ -34,6 +34,7 @@ mod suggest;
 mod tree;
 mod typed;
 mod validate;
+mod version;
 mod written;
 mod yaml;
 
@@ -48,19 +49,20 @@ pub use env::{
     service_variables,
 };
 pub use field_table::field_table_markdown;
-pub use gates::{Gate, Gates, drop_disabled_fields, gate_table_markdown, gates_with_used};
-pub use hostname::{Hostname, hostname};
+pub use gates::{Gate, Gates, UnknownGate, drop_disabled_fields, gate_table_markdown, gates_with_used};
+pub use hostname::{Hostname, HostnameError, pod_hostname};
 pub use object::{DEFAULT_NAMESPACE, Object, pod_of};
 pub use placement::{label_selector, node_demand, taint, toleration};
 pub use printing::PodRow;
 pub use problem::Problem;
-pub use raw::{PodReading, RawObject, json_of_json, json_of_yaml, read_pod};
-pub use settings::settings;
+pub use raw::{PodReading, RawObject, JsonError, parse_json, json_of_yaml, read_pod};
+pub use settings::{SettingsError, parse_settings};
 pub use status_object::{WallClockEpoch, status_object};
 pub use typed::{DecodeError, from_json, from_json_and_unknown};
 pub use validate::{
     ErrorKind, FieldError, ObjectRules, Report, Subresource, validate_pod, validate_pod_update, validate_pod_with,
 };
+pub use version::{KUBERNETES_MINOR, git_version};
 pub use written::{Written, written};
 pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES};
 

@@ -42,20 +42,29 @@ pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
     Ok(RawObject::from_node(node))
 }
 
+/// Reason why [`parse_json`] rejected its input. A retry cannot help.
+#[derive(Debug, thiserror::Error)]
+pub enum JsonError {
+    /// The input is not UTF-8.
+    #[error(transparent)]
+    Encoding(#[from] std::str::Utf8Error),
+    /// The input is not a single JSON value.
+    #[error(transparent)]
+    Syntax(#[from] serde_json::Error),
+    /// The value exceeds a limit.
+    #[error("the document is nested deeper than {MAX_DEPTH} or has more than {MAX_VALUES} values")]
+    TooLarge,
+}
+
 /// Parses one JSON value without a schema.
-///
-/// # Errors
-/// Returns an error if the input is not a single JSON value, is nested too deeply or is too large.
-pub fn json_of_json(bytes: &[u8]) -> Result<RawObject, String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+pub fn parse_json(bytes: &[u8]) -> Result<RawObject, JsonError> {
+    let text = std::str::from_utf8(bytes)?;
     if let Some([(_, node)]) = json::documents(text).as_deref() {
         return Ok(RawObject::from_node(node));
     }
     // Use `serde_json` to produce the error message.
-    match serde_json::from_str::<serde::de::IgnoredAny>(text) {
-        Err(error) => Err(error.to_string()),
-        Ok(_) => Err(format!("the document is nested deeper than {MAX_DEPTH} or has more than {MAX_VALUES} values")),
-    }
+    serde_json::from_str::<serde::de::IgnoredAny>(text)?;
+    Err(JsonError::TooLarge)
 }
 
 impl RawObject {
@@ -139,16 +148,16 @@ mod tests {
     #[test]
     fn json_reports_duplicate_keys() {
         let text = br#"{"a": 1, "b": [{"c": 1, "c": 2}], "a": -1.5, "d": "\u00e9"}"#;
-        let read = json_of_json(text).expect("it is JSON");
+        let read = parse_json(text).expect("it is JSON");
         assert_eq!(read.repeated, ["b[0].c", "a"]);
         assert_eq!(read.value, serde_json::json!({"a": -1.5, "b": [{"c": 2}], "d": "é"}));
         for text in ["", "{", "{} {}", "nul", "\u{1}", "{a: 1}", "a: 1"] {
-            assert!(json_of_json(text.as_bytes()).is_err(), "{text:?}");
+            assert!(parse_json(text.as_bytes()).is_err(), "{text:?}");
         }
-        assert!(json_of_json("[".repeat(100_000).as_bytes()).is_err());
+        assert!(parse_json("[".repeat(100_000).as_bytes()).is_err());
         let deep = "[".repeat(MAX_DEPTH + 2) + &"]".repeat(MAX_DEPTH + 2);
-        assert!(json_of_json(deep.as_bytes()).is_err());
-        assert!(json_of_json(&[0xff, 0xfe]).is_err());
+        assert!(parse_json(deep.as_bytes()).is_err());
+        assert!(parse_json(&[0xff, 0xfe]).is_err());
     }
 
     #[test]

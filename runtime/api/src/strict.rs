@@ -112,7 +112,7 @@ impl Walk<'_> {
     /// Reports a field that is not supported. Returns whether anything was reported.
     fn report_support(&mut self, support: Support, line: usize, path: &str) -> bool {
         match support {
-            Support::Honoured => return false,
+            Support::Honoured | Support::Partial(_) => return false,
             Support::WarnedStandalone(_) if self.runner == Runner::Agent => return false,
             Support::Warned(what) | Support::WarnedStandalone(what) => {
                 self.warning(line, path, format!("it has no effect: {what}"))

@@ -95,7 +95,7 @@ impl Agent {
     }
 
     fn log(&self) {
-        let requested = std::env::var("HUSK_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
+        let requested = std::env::var("HUSK_LOG").ok().and_then(|text| log_filter(&text));
         let filtered = tracing_subscriber::registry().with(requested.or_else(|| DEFAULT_LOG.parse().ok()));
         let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
         // Stderr may be a file on a full disk. Reporting the failed write would fail too, and that panics.
@@ -244,4 +244,28 @@ fn default_node_name() -> String {
     let name = std::fs::read_to_string(Path::new("/proc/sys/kernel/hostname")).unwrap_or_default();
     let name: String = name.trim().to_ascii_lowercase().chars().map(|c| if c == '_' { '-' } else { c }).collect();
     if name.is_empty() { "husk".into() } else { name }
+}
+
+/// Parses `HUSK_LOG`. A level for `husk_agent` also applies to the crates that released versions had in it, unless they are named.
+fn log_filter(text: &str) -> Option<Targets> {
+    let targets: Targets = text.parse().ok()?;
+    let level_of = |name: &str| targets.iter().find_map(|(target, level)| (target == name).then_some(level));
+    let Some(level) = level_of("husk_agent") else { return Some(targets) };
+    let inherited = ["husk_images", "husk_node"].map(|name| (name, level_of(name).unwrap_or(level)));
+    Some(targets.with_targets(inherited))
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn level_of_the_agent_applies_to_node_and_images() {
+        let filter = log_filter("warn,husk_agent=debug,husk_images=error").expect("valid");
+        assert!(filter.would_enable("husk_node::driver", &Level::DEBUG));
+        assert!(!filter.would_enable("husk_images::pull", &Level::WARN));
+        assert!(!filter.would_enable("husk_engine", &Level::INFO));
+    }
 }

@@ -55,7 +55,7 @@ mod cross {
 
     use anyhow::{Context, Result, anyhow, bail};
     use clap::Args;
-    use husk_engine::{ENGINE_VERSION, Target, compile_for};
+    use husk_engine::{ENGINE_VERSION, Target, cross_compile};
 
     use super::Meter;
     use crate::out::out;
@@ -82,7 +82,7 @@ mod cross {
         pub(crate) fn run(self) -> Result<ExitCode> {
             let Self { module, target, .. } = &self;
             let bytes = husk_engine::Image::read_module(module)?;
-            let code = compile_for(*target, self.metering.into(), &bytes)
+            let code = cross_compile(*target, self.metering.into(), &bytes)
                 .map_err(|detail| anyhow!("{}: {detail}", module.display()))?;
             let output = self.output.clone().unwrap_or_else(|| module.with_extension(format!("{target}.cwasm")));
             if output == *module {

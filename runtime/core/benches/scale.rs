@@ -49,9 +49,9 @@ fn measure(event: &Event, fleets: &mut [Fleet]) -> String {
     let mut best = vec![(Duration::MAX, 0); fleets.len()];
     for _ in 0..ROUNDS {
         for (fleet, (time, count)) in fleets.iter_mut().zip(&mut best) {
-            (event.happen)(fleet);
+            (event.run)(fleet);
             let start = Instant::now();
-            let (allocated, ()) = allocations(|| (0..REPETITIONS).for_each(|_| (event.happen)(fleet)));
+            let (allocated, ()) = allocations(|| (0..REPETITIONS).for_each(|_| (event.run)(fleet)));
             *time = start.elapsed().min(*time);
             *count = allocated / u64::from(REPETITIONS);
         }

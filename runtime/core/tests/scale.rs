@@ -70,8 +70,8 @@ fn event_allocations_are_independent_of_pod_count() {
     let [few, many] = [FEW, MANY].map(|idle| {
         let mut fleet = Fleet::new(idle);
         EVENTS.map(|event| {
-            (event.happen)(&mut fleet);
-            allocations(|| (event.happen)(&mut fleet)).0
+            (event.run)(&mut fleet);
+            allocations(|| (event.run)(&mut fleet)).0
         })
     });
     for (event, (few, many)) in EVENTS.iter().zip(few.into_iter().zip(many)) {

@@ -76,7 +76,7 @@ pub use bounds::Bounds;
 pub use compiler::Compiler;
 pub use container::{Container, ContainerConfig, StartError};
 pub use devices::{
-    Adc, Change, ClaimError, Peripheral, EdgeError, Edges, Hardware, Kind as DeviceKind, Output as OutputWiring, Sample,
+    Adc, Change, ClaimError, Unusable, Peripheral, EdgeError, Edges, Hardware, Kind as PeripheralKind, Output as OutputWiring, Sample,
 };
 pub use engine::{Engine, EngineConfig, EngineError, Metering};
 pub use exec::{Exec, ExecOutput, Process, Streams};
@@ -88,7 +88,7 @@ pub use pod::Pod;
 #[cfg(feature = "compile")]
 pub use precompile::run_compile_worker;
 #[cfg(feature = "cross")]
-pub use precompile::compile_for;
+pub use precompile::{CrossCompileError, cross_compile};
 pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};

@@ -69,18 +69,29 @@ pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u
     }
 }
 
-/// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine. On failure,
-/// returns a message that describes the problem.
+/// Reason why [`cross_compile`] failed. A retry cannot help.
 #[cfg(feature = "cross")]
-pub fn compile_for(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
+#[derive(Debug, thiserror::Error)]
+pub enum CrossCompileError {
+    /// wasmtime cannot generate code for the target.
+    #[error("{0:#}")]
+    Target(wasmtime::Error),
+    /// The module is invalid, or uses a feature that the target lacks.
+    #[error("{}", .0.root_cause())]
+    Module(wasmtime::Error),
+}
+
+/// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine.
+#[cfg(feature = "cross")]
+pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
     let mut config = wasmtime_config(&EngineConfig { metering, ..EngineConfig::default() });
     if target == Target::Riscv64 {
         // RV64GC has no vector instructions. Reject modules that use SIMD, on which Cranelift would panic.
         config.wasm_relaxed_simd(false).wasm_simd(false);
     }
-    config.target(target.triple()).map_err(|error| format!("{error:#}"))?;
-    let engine = wasmtime::Engine::new(&config).map_err(|error| format!("{error:#}"))?;
-    precompiled(&engine, target, module).map_err(|error| error.root_cause().to_string())
+    config.target(target.triple()).map_err(CrossCompileError::Target)?;
+    let engine = wasmtime::Engine::new(&config).map_err(CrossCompileError::Target)?;
+    precompiled(&engine, target, module).map_err(CrossCompileError::Module)
 }
 
 /// Returns a hexadecimal hash that is equal for engines that generate the same code.

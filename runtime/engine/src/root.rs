@@ -32,7 +32,7 @@ const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CL
 pub(crate) enum RootError {
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("{}: root directory of the container: {source}", folder.display())]
+    #[error("{}: root directory of the container: {source}", dir.display())]
     Root { dir: PathBuf, source: io::Error },
     #[error("{}: cannot change owner to user {}: {source}", path.display(), owner.user)]
     Owner { path: PathBuf, owner: Owner, source: io::Error },

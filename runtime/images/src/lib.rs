@@ -33,7 +33,7 @@ pub use error::StoreError;
 pub use gc::Collected;
 pub use import::Imported;
 pub use layout::is_layout;
-pub use names::ImageTable;
+pub use names::{ImageTable, ResolveError};
 pub use pull::{PullContext, ResolvedImage, Images, PullEvent, ImageUnavailable};
 pub use reference::{InvalidName, Reference};
 pub use registry::{

@@ -28,6 +28,20 @@ pub struct ImageTable {
     builtin: &'static [BuiltinImage],
 }
 
+/// Reason why [`ImageTable::resolve`] found no file. A retry can help only after the file or the table has changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResolveError {
+    /// No mapping, built-in image or file has this name.
+    #[error("no image `{name}`: map it to a file with --image {}=PATH", short_name(.0), name = .0)]
+    NotFound(String),
+    /// The name stands for a path that does not exist. Holds a message that names the path.
+    #[error("{0}")]
+    MissingFile(String),
+    /// The name is not a valid image reference. Holds the reason.
+    #[error("{0}")]
+    InvalidName(String),
+}
+
 /// Result of resolving a name before the store is consulted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Resolution {
@@ -77,15 +91,15 @@ impl ImageTable {
         }
     }
 
-    /// Returns the file or directory that a name resolves to without a store, or a message for the user.
+    /// Returns the file or directory that a name resolves to without a store.
     ///
     /// The path of a built-in image is valid only in this process.
-    pub fn file(&self, image: &str, base: &Path) -> Result<PathBuf, String> {
-        let missing = |_| format!("no image `{image}`: map it to a file with --image {}=PATH", short_name(image));
+    pub fn resolve(&self, image: &str, base: &Path) -> Result<PathBuf, ResolveError> {
         match self.place(image, base) {
             Resolution::File(path) => Ok(path),
-            Resolution::Name(_) => self.guest(image, base).map_err(missing),
-            Resolution::MissingFile(message) | Resolution::InvalidReference { invalid: message, .. } => Err(message),
+            Resolution::Name(_) => self.guest(image, base).map_err(|_| ResolveError::NotFound(image.to_owned())),
+            Resolution::MissingFile(message) => Err(ResolveError::MissingFile(message)),
+Resolution::InvalidReference { invalid, .. } => Err(ResolveError::InvalidName(invalid)),
         }
     }
 
@@ -208,7 +222,7 @@ mod tests {
             &[BuiltinImage::new("toolbox", b"built-in toolbox"), BuiltinImage::new("web", b"built-in web")];
         let dirs = dirs.iter().map(|dir| dir.to_path_buf()).collect();
         let table = ImageTable { own: BTreeMap::new(), dirs, builtin: BUILTIN };
-        table.file(image, base).map(|path| std::fs::read_to_string(path).expect("readable"))
+        table.resolve(image, base).map_err(|error| error.to_string()).map(|path| std::fs::read_to_string(path).expect("readable"))
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl Board {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        husk_api::settings(text)
+        husk_api::parse_settings(text).map_err(|error| error.to_string())
     }
 }
 

@@ -192,8 +192,8 @@ impl Builder<'_> {
         dir: &Path,
     ) -> Result<Vec<u8>, (&'static str, anyhow::Error)> {
         let devices = self.devices(&spec.resources).map_err(|error| ("resources.limits", error))?;
-        let process = Process::of(pod, written, &()).map_err(|error| ("env", anyhow!(error)))?;
-        let path = self.images.file(&spec.image, dir).map_err(|error| ("image", anyhow!(error)))?;
+        let process = Process::new(pod, written, &()).map_err(|error| ("env", anyhow!(error)))?;
+        let path = self.images.resolve(&spec.image, dir).map_err(|error| ("image", anyhow!(error)))?;
         let image = Image::open(&path).map_err(|error| ("image", error.into()))?;
         let mut program = |command: &[String], args: &[String]| {
             let found = image.program(command, args).map_err(anyhow::Error::from);

@@ -26,7 +26,7 @@ pub use host::open_files::check_open_files;
 pub use host::peripherals::{Peripherals, serial_port};
 pub use kubelet::{KubeletError, Kubelet, PodHandle};
 pub use pod::preflight::PreflightError;
-pub use pod::process::Process;
+pub use pod::process::{Process, ProcessError};
 pub use references::{MemoryReferences, References};
 pub use shares::MemoryQos;
 pub use stats::metrics::Metrics;

@@ -29,7 +29,7 @@ impl Stretches {
                 stretch.count = stretch.count.saturating_add(1);
                 None
             }
-            Some(stretch) => Some(std::mem::replace(stretch, new).to_change()),
+            Some(stretch) => Some(std::mem::replace(stretch, new).as_change()),
             None => {
                 self.0.reserve_exact(1);
                 self.0.push(new);
@@ -40,14 +40,14 @@ impl Stretches {
 
     /// Closes and returns the stretches of a container whose instance has exited.
     pub(crate) fn ended(&mut self, lane: u16) -> Vec<(Instant, Change)> {
-        let ended = self.0.iter().filter(|stretch| stretch.lane == lane).map(Stretch::to_change).collect();
+        let ended = self.0.iter().filter(|stretch| stretch.lane == lane).map(Stretch::as_change).collect();
         self.0.retain(|stretch| stretch.lane != lane);
         ended
     }
 
     /// Returns the open stretches in their current extent.
     pub(crate) fn open(&self) -> impl Iterator<Item = (Instant, Change)> {
-        self.0.iter().map(Stretch::to_change)
+        self.0.iter().map(Stretch::as_change)
     }
 
     /// Returns the allocated size in bytes.
@@ -57,7 +57,7 @@ impl Stretches {
 }
 
 impl Stretch {
-    fn to_change(self) -> (Instant, Change) {
+    fn as_change(&self) -> (Instant, Change) {
         let Self { from, to, count, lane, kind, ok } = *self;
         let micros = u64::try_from((to - from).as_micros()).unwrap_or(u64::MAX);
         (from, Change::Probes { lane, kind, ok, count, micros })

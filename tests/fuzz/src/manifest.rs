@@ -89,7 +89,7 @@ fn assert_same<T: PartialEq + Debug>(before: &T, after: &T, what: &str) {
 
 /// Computes everything that is derived from a pod, whether or not the pod is valid.
 fn compute_derived_values(pod: &k8s::Pod) {
-    let _ = husk_api::hostname(pod, "cluster.local");
+    let _ = husk_api::pod_hostname(pod, "cluster.local");
     let _ = PodRow::of(pod, Timestamp::UNIX_EPOCH);
     let Some(spec) = &pod.spec else { return };
     let _ = husk_api::node_demand(spec);

@@ -23,6 +23,16 @@ pub fn with_websockets() -> Vec<PathBuf> {
     at_least(WEBSOCKET_MINOR)
 }
 
+/// Returns the oldest and the newest version that use WebSocket, or reports the current test as skipped and returns none.
+#[track_caller]
+pub fn oldest_and_newest() -> Vec<PathBuf> {
+    let mut versions = with_websockets();
+    if versions.len() > 2 {
+        versions.drain(1..versions.len() - 1);
+    }
+    versions
+}
+
 /// Returns the newest version, or reports the current test as skipped.
 #[track_caller]
 pub fn newest() -> Option<PathBuf> {

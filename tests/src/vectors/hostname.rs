@@ -1,6 +1,6 @@
 //! Family `hostname`: a pod's hostname and domain.
 
-use husk_api::{hostname, k8s};
+use husk_api::{pod_hostname, k8s};
 use serde_json::{Value, json};
 
 pub(super) fn answer(input: &Value) -> Value {
@@ -16,7 +16,7 @@ pub(super) fn answer(input: &Value) -> Value {
         },
     }))
     .expect("the case has a valid pod");
-    match hostname(&pod, "cluster.local") {
+    match pod_hostname(&pod, "cluster.local").map_err(|error| error.to_string()) {
         Ok(hostname) => json!({"hostname": hostname.name, "domain": hostname.domain}),
         Err(_) => json!({"error": true}),
     }

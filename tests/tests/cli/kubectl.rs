@@ -94,11 +94,7 @@ fn kubectl_works_over_the_agents_tcp_port() {
 }
 
 /// A real `kubectl` with its own cache.
-pub(crate) struct Kubectl {
-    program: PathBuf,
-    address: SocketAddr,
-    home: TempDir,
-}
+pub(crate) struct Kubectl(husk_kubectl::Kubectl);
 
 impl Kubectl {
     /// Connects to the agent's socket through a proxy. Returns `None` if `kubectl` is not installed.
@@ -108,11 +104,7 @@ impl Kubectl {
 
     /// Connects to a TCP address. Returns `None` if `kubectl` is not installed.
     fn at(address: SocketAddr) -> Option<Self> {
-        Some(Self {
-            program: husk_prerequisites::kubectl::newest()?,
-            address,
-            home: tempfile::tempdir().expect("a directory"),
-        })
+        Some(Self(husk_kubectl::Kubectl::new(&husk_prerequisites::kubectl::newest()?, address)))
     }
 
     /// Runs a command to completion.
@@ -121,15 +113,7 @@ impl Kubectl {
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
-        command
-            .env("HOME", self.home.path())
-            .env("KUBECONFIG", self.home.path().join("none"))
-            .args(["--server", &format!("http://{}", self.address), "--cache-dir"])
-            .arg(self.home.path().join("cache"))
-            .args(arguments)
-            .stdin(Stdio::null());
-        command
+        self.0.command(arguments)
     }
 }
 

@@ -1,6 +1,11 @@
 //! Attacks on the network: connections to forbidden addresses, and excessive numbers of sockets.
 
+use std::env;
+use std::ffi::OsStr;
+use std::process::Command;
 use std::net::{TcpListener, UdpSocket};
+
+use husk_prerequisites::NETWORK_NAMESPACE;
 
 use crate::arena::Arena;
 use crate::attack::{Attack, Guest};
@@ -18,9 +23,33 @@ pub(crate) fn intruder(name: &'static str, arguments: &str) -> Attack {
     Attack::new(name, Guest::Intruder(arguments.split(' ').map(str::to_owned).collect()))
 }
 
+/// Runs the named test again in a network namespace that has only a loopback interface, unless this process is that run. Returns
+/// whether it is. If the guard under test fails there, no packet leaves the machine.
+fn is_isolated(test: &str) -> bool {
+    const ISOLATED: &str = "HUSK_TEST_ISOLATED";
+    if env::var_os(ISOLATED).is_some() {
+        return true;
+    }
+    let in_namespace = |program: &OsStr| {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""]).arg(program);
+        command
+    };
+    if NETWORK_NAMESPACE.check(in_namespace("true".as_ref()).status().is_ok_and(|status| status.success())) {
+        let mut rerun = in_namespace(env::current_exe().expect("tests have a path").as_os_str());
+        let output = rerun.args([test, "--exact"]).env(ISOLATED, "1").output().expect("unshare starts");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
+    }
+    false
+}
+
 // spec: RES-06
 #[test]
 fn sockets_reach_only_pods() {
+    if !is_isolated("sockets::sockets_reach_only_pods") {
+ return;
+ }
     // Host services that listen on all addresses.
     let everywhere = TcpListener::bind("0.0.0.0:0").expect("a port");
     let datagrams = UdpSocket::bind("0.0.0.0:0").expect("a port");

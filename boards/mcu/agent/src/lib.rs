@@ -15,6 +15,7 @@ extern crate alloc;
 
 mod agent;
 mod calls;
+mod compat;
 mod devices;
 mod engine;
 mod hardware;
@@ -30,6 +31,7 @@ mod scheduler;
 
 #[doc(hidden)]
 pub use agent::Tables;
+pub use compat::Device;
 pub use devices::{Bus, Peripheral};
 pub use hardware::{Clock, Console, Flash, FlashError, Hardware, Processor, Watchdog};
 pub use husk_mcu_wire as wire;

@@ -31,7 +31,7 @@ impl AgentConfiguration {
         {
             return Err("shutdownGracePeriodCriticalPods: must not be longer than shutdownGracePeriod".into());
         }
-        let (gates, _) = Gates::configured(&self.feature_gates)?;
+        let (gates, _) = Gates::with_overrides(&self.feature_gates).map_err(|error| error.to_string())?;
         if period.is_some() && !gates.has(Gate::KubeletCrashLoopBackOffMax) {
             return Err(
                 "crashLoopBackOff.maxContainerRestartPeriod: the feature gate KubeletCrashLoopBackOffMax is off: \

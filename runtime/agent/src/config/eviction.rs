@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     fn evictions_from(text: &str) -> EvictionConfig {
-        AgentConfiguration::parse(text).expect("valid").limits().evictions
+        AgentConfiguration::from_yaml(text).expect("valid").limits().evictions
     }
 
     // spec: RES-09
@@ -124,7 +124,7 @@ evictionPressureTransitionPeriod: 1m
             ("evictionMinimumReclaim: {nodefs.available: some}", "evictionMinimumReclaim.nodefs.available: "),
             ("evictionMaxPodGracePeriod: -1", "evictionMaxPodGracePeriod: must not be negative"),
         ] {
-            let error = AgentConfiguration::parse(text).expect_err(text);
+            let error = AgentConfiguration::from_yaml(text).expect_err(text).to_string();
             assert!(error.contains(expected_error), "{text}: {error}");
         }
     }

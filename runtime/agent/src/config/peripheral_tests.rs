@@ -3,7 +3,7 @@
 use crate::config::AgentConfiguration;
 
 fn parse(devices: &str) -> Result<AgentConfiguration, String> {
-    AgentConfiguration::parse(&format!("husk:\n  devices:\n{devices}"))
+    AgentConfiguration::from_yaml(&format!("husk:\n  devices:\n{devices}")).map_err(|error| error.to_string())
 }
 
 const ALL: &str = "

@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn parses_full_configuration() {
-    let read = AgentConfiguration::parse(
+    let read = AgentConfiguration::from_yaml(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 staticPodPath: /etc/husk/pods
@@ -24,7 +24,7 @@ husk:
     assert_eq!(read.shutdown_grace_period, Some(ConfigDuration(Duration::from_secs(90))));
     assert_eq!(read.reserved()["memory"], Quantity::parse("96Mi").expect("a quantity"));
     assert_eq!(read.husk.node_name.as_deref(), Some("gateway-7"));
-    assert_eq!(AgentConfiguration::parse("# nothing\n").expect("valid"), AgentConfiguration::default());
+    assert_eq!(AgentConfiguration::from_yaml("# nothing\n").expect("valid"), AgentConfiguration::default());
 }
 
 #[test]
@@ -35,14 +35,14 @@ fn accepts_upstream_sample_configurations() {
         include_str!("../../tests/seeds/restart-delay-100s.yaml"),
         include_str!("../../tests/seeds/restart-delay-2s.yaml"),
     ] {
-        let read = AgentConfiguration::parse(text).expect(text);
-        assert_ne!(read, AgentConfiguration::parse("kind: KubeletConfiguration").expect("valid"), "{text}");
+        let read = AgentConfiguration::from_yaml(text).expect(text);
+        assert_ne!(read, AgentConfiguration::from_yaml("kind: KubeletConfiguration").expect("valid"), "{text}");
     }
 }
 
 #[test]
 fn memory_qos_needs_configuration_and_feature_gate() {
-    let parse = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().memory_qos;
+    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid").limits().memory_qos;
     let wanted = include_str!("../../tests/seeds/memory-qos.yaml");
     let is = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
     assert_eq!(parse(wanted), is);
@@ -52,7 +52,7 @@ fn memory_qos_needs_configuration_and_feature_gate() {
 
 #[test]
 fn differences_report_changed_and_reloadable_fields() {
-    let parse = |text: &str| AgentConfiguration::parse(text).expect("valid");
+    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid");
     let before = parse("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
     let after = parse("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
     let named = |list: &[(&str, bool)]| -> Vec<_> { list.iter().map(|(n, now)| ((*n).to_owned(), *now)).collect() };
@@ -77,7 +77,7 @@ fn differences_report_changed_and_reloadable_fields() {
 
 #[test]
 fn parses_image_pull_settings() {
-    let parse = |text: &str| AgentConfiguration::parse(text).expect(text).images().registries.expect("some");
+    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect(text).images().registries.expect("some");
     for (text, parallel) in [
         ("{}", Some(1)),
         ("maxParallelImagePulls: 1", Some(1)),
@@ -109,7 +109,7 @@ fn reloadable_fields_exist() {
 
 #[test]
 fn feature_gate_reduces_crash_loop_back_off() {
-    let parse = |text: &str| AgentConfiguration::parse(text).expect("valid").limits().crash_loop;
+    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid").limits().crash_loop;
     assert_eq!(parse("featureGates: {ReduceDefaultCrashLoopBackOffDecay: true}"), BackoffConfig::reduced(None));
     assert_eq!(parse("featureGates: {}"), BackoffConfig::standard(None));
 }
@@ -157,7 +157,7 @@ fn errors_name_the_invalid_field() {
         ("husk: {compileMemory: 0}", "husk.compileMemory: must be at least 16Mi"),
         ("husk: {compileTimeout: 1ms}", "husk.compileTimeout: must be at least 1s"),
     ] {
-        let error = AgentConfiguration::parse(text).expect_err(text);
+        let error = AgentConfiguration::from_yaml(text).expect_err(text).to_string();
         assert!(error.contains(expected_error), "{text}: {error}");
     }
 }
@@ -170,7 +170,7 @@ fn rejects_out_of_range_limits() {
         ("husk: {guestSocketBuffer: -64Ki}", "husk.guestSocketBuffer: -64Ki must be"),
         ("husk: {guestArgumentsSize: much}", "husk.guestArgumentsSize: "),
     ] {
-        let error = AgentConfiguration::parse(text).expect_err(text);
+        let error = AgentConfiguration::from_yaml(text).expect_err(text).to_string();
         assert!(error.starts_with(expected), "{error}");
     }
 }

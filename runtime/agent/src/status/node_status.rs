@@ -167,7 +167,7 @@ fn info() -> BTreeMap<String, String> {
     let fields = [
         ("osImage", os_image.to_owned()),
         ("kernelVersion", read("/proc/sys/kernel/osrelease")),
-        ("kubeletVersion", format!("v1.33.0+husk-{version}")),
+        ("kubeletVersion", husk_api::git_version(version)),
         ("containerRuntimeVersion", format!("husk://{version}")),
         ("machineID", read("/etc/machine-id")),
         ("bootID", read("/proc/sys/kernel/random/boot_id")),

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use husk_kubectl::{Kubectl, CommandOutput};
+use husk_prerequisites::kubectl;
 
-use crate::kubectl::{Kubectl, command_output};
 use crate::world::{Fixture, shell_pod, within};
 
 /// Returns a pod that echoes its input.
@@ -21,8 +22,8 @@ async fn detaching_leaves_the_container_running() {
     let world = Fixture::start().await;
     world.create(&echo_pod("web", false)).await;
     world.running("web").await;
-    for (n, program) in Kubectl::versions().iter().enumerate() {
-        let kubectl = Kubectl::new(program, &world);
+    for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
+        let kubectl = Kubectl::new(program, world.address);
         let mut child = kubectl.start(&["attach", "-i", "web"]);
         let (mut stdin, stdout) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
         stdin.write_all(format!("word {n}\n").as_bytes()).await.expect("written");
@@ -31,7 +32,7 @@ async fn detaching_leaves_the_container_running() {
         child.kill().await.expect("killed");
     }
     let (_, text) = world.client().get("/api/v1/namespaces/default/pods/web/log").await;
-    let echoed = Kubectl::versions().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
+    let echoed = kubectl::oldest_and_newest().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
     assert_eq!(text, format!("up\n{echoed}"), "its input is still open");
     assert_eq!(world.status("web").await["phase"], "Running");
 }
@@ -39,8 +40,8 @@ async fn detaching_leaves_the_container_running() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stdin_once_closes_after_first_attach() {
     let world = Fixture::start().await;
-    for (n, program) in Kubectl::versions().iter().enumerate() {
-        let (name, kubectl) = (format!("web-{n}"), Kubectl::new(program, &world));
+    for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
+        let (name, kubectl) = (format!("web-{n}"), Kubectl::new(program, world.address));
         world.create(&echo_pod(&name, true)).await;
         world.running(&name).await;
         let attached = kubectl.with_input(&["attach", "-i", &name], "a word\n").await;
@@ -57,12 +58,12 @@ async fn attach_without_stdin_streams_output() {
     let world = Fixture::start().await;
     world.create(&shell_pod("web", "while :; do echo tick; sleep 0.05; done")).await;
     world.running("web").await;
-    let Some(program) = Kubectl::versions().pop() else { return };
-    let mut child = Kubectl::new(&program, &world).start(&["attach", "web"]);
+    let Some(program) = kubectl::oldest_and_newest().pop() else { return };
+    let mut child = Kubectl::new(&program, world.address).start(&["attach", "web"]);
     let mut ticks = [0; 10];
     within("ticks", child.stdout.as_mut().expect("a pipe").read_exact(&mut ticks)).await.expect("read");
     assert_eq!(&ticks, b"tick\ntick\n");
     let deleted = world.client().send("DELETE", "/api/v1/namespaces/default/pods/web", &Value::Null).await;
     assert!(deleted.0 < 300, "{deleted:?}");
-    assert_eq!(command_output(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+    assert_eq!(CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
 }

@@ -3,8 +3,9 @@
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdout;
+use husk_kubectl::{Kubectl, CommandOutput};
+use husk_prerequisites::kubectl;
 
-use crate::kubectl::Kubectl;
 use crate::world::{TIMEOUT, Fixture, shell_pod, within};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -17,8 +18,8 @@ async fn debug_container_sees_target_files_and_env() {
     main["env"] = json!([{"name": "COLOUR", "value": "green"}]);
     world.create(&pod).await;
     world.running("web").await;
-    for (n, program) in Kubectl::versions().iter().enumerate() {
-        let kubectl = Kubectl::new(program, &world);
+    for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
+        let kubectl = Kubectl::new(program, world.address);
         let name = format!("debugger-{n}");
         let script = "until [ -e /data/file ]; do sleep 0.05; done; echo $COLOUR $(cat /data/file); exit 3";
         let named = ["debug", "web", "--image=toolbox", "--profile=general", "--target=main", "-c", &name];
@@ -36,8 +37,8 @@ async fn debug_container_reads_stdin() {
     let world = Fixture::start().await;
     world.create(&shell_pod("web", "sleep 86400")).await;
     world.running("web").await;
-    for (n, program) in Kubectl::versions().iter().enumerate() {
-        let kubectl = Kubectl::new(program, &world);
+    for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
+        let kubectl = Kubectl::new(program, world.address);
         let name = format!("debugger-{n}");
         let script = "read line; echo \"got $line\"";
         let named = ["debug", "-i", "web", "--image=toolbox", "--profile=general", "-c", &name];
@@ -65,8 +66,8 @@ async fn interactive_shell_works_with_debug_and_exec() {
     let world = Fixture::start().await;
     world.create(&shell_pod("web", "sleep 86400")).await;
     world.running("web").await;
-    for (n, program) in Kubectl::versions().iter().enumerate() {
-        let kubectl = Kubectl::new(program, &world);
+    for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
+        let kubectl = Kubectl::new(program, world.address);
         let commands = [
             format!("debug -it web --image=toolbox --profile=general --target=main -c debugger-{n}"),
             "exec -it web -- sh".to_owned(),

@@ -1,8 +1,9 @@
 //! Tests for `kubectl exec`.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use husk_kubectl::{Kubectl, CommandOutput};
+use husk_prerequisites::kubectl;
 
-use crate::kubectl::{Kubectl, command_output};
 use crate::world::{Fixture, shell_pod, within};
 
 /// Starts a node with one running pod.
@@ -16,8 +17,8 @@ async fn world_with_pod() -> Fixture {
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_has_its_own_output_and_exit_code() {
     let world = world_with_pod().await;
-    for program in Kubectl::versions() {
-        let kubectl = Kubectl::new(&program, &world);
+    for program in kubectl::oldest_and_newest() {
+        let kubectl = Kubectl::new(&program, world.address);
         for code in [0, 3, 126, 255] {
             let script = format!("echo out; echo bad >&2; exit {code}");
             let output = kubectl.run(&["exec", "web", "--", "sh", "-c", &script]).await;
@@ -36,8 +37,8 @@ async fn exec_has_its_own_output_and_exit_code() {
 async fn exec_streams_fifty_megabytes_unchanged() {
     let world = world_with_pod().await;
     let sent: Vec<u8> = (0..50 << 20).map(|at: u32| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
-    let Some(program) = Kubectl::versions().pop() else { return };
-    let mut child = Kubectl::new(&program, &world).start(&["exec", "-i", "web", "--", "cat"]);
+    let Some(program) = kubectl::oldest_and_newest().pop() else { return };
+    let mut child = Kubectl::new(&program, world.address).start(&["exec", "-i", "web", "--", "cat"]);
     let (mut stdin, mut stdout) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
     let sending = {
         let sent = sent.clone();
@@ -46,16 +47,16 @@ async fn exec_streams_fifty_megabytes_unchanged() {
     let mut received = Vec::new();
     within("all output arrives", stdout.read_to_end(&mut received)).await.expect("read");
     sending.await.expect("no panic").expect("written");
-    assert_eq!(command_output(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+    assert_eq!(CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
     assert!(received == sent, "{} bytes of {}", received.len(), sent.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_process_ends_with_its_client() {
     let world = world_with_pod().await;
-    let Some(program) = Kubectl::versions().pop() else { return };
+    let Some(program) = kubectl::oldest_and_newest().pop() else { return };
     let script = "while :; do echo alive >> /tmp/signs; echo alive; sleep 0.02; done";
-    let kubectl = Kubectl::new(&program, &world);
+    let kubectl = Kubectl::new(&program, world.address);
     let mut child = kubectl.start(&["exec", "web", "--", "sh", "-c", script]);
     let mut stdout = child.stdout.take().expect("a pipe");
     within("the process starts", stdout.read_u8()).await.expect("read");

@@ -2,8 +2,9 @@
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
+use husk_kubectl::{Kubectl, CommandOutput};
+use husk_prerequisites::kubectl;
 
-use crate::kubectl::{Kubectl, command_output};
 use crate::world::{Fixture, shell_pod, within};
 
 /// Returns a shell command that waits for a file in a volume, so that a test controls the script's progress.
@@ -40,8 +41,8 @@ async fn log_covers_one_instance() {
             status["restartCount"] == 1 && !status["state"]["running"].is_null()
         })
         .await;
-    for program in Kubectl::versions() {
-        let kubectl = Kubectl::new(&program, &world);
+    for program in kubectl::oldest_and_newest() {
+        let kubectl = Kubectl::new(&program, world.address);
         let text = world.until("the log has output", async || {
             Some(kubectl.run(&["logs", "web"]).await.ok()).filter(|text| text.contains("again"))
         });
@@ -53,8 +54,8 @@ async fn log_covers_one_instance() {
         assert!(time.parse::<jiff::Timestamp>().is_ok() && text == "bad\n", "{timed}");
     }
     let mut following = Vec::new();
-    for program in Kubectl::versions() {
-        let mut child = Kubectl::new(&program, &world).start(&["logs", "-f", "web"]);
+    for program in kubectl::oldest_and_newest() {
+        let mut child = Kubectl::new(&program, world.address).start(&["logs", "-f", "web"]);
         let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         let read = async { (lines.next_line().await, lines.next_line().await) };
         let (one, two) = within("two lines", read).await;
@@ -66,7 +67,7 @@ async fn log_covers_one_instance() {
         assert_eq!(within("a line", lines.next_line()).await.expect("read"), Some("end".into()));
         // The stream ends, because the restarted container is a new instance.
         assert_eq!(within("an end", lines.next_line()).await.expect("read"), None);
-        assert_eq!(command_output(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+        assert_eq!(CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
     }
 }
 
@@ -82,8 +83,8 @@ async fn long_and_unterminated_lines_are_intact() {
     assert_eq!((code, text), (200, "0123456789".repeat(2500) + "\nno end"));
     let (_, text) = world.client().get("/api/v1/namespaces/default/pods/web/log?follow=true&tailLines=1").await;
     assert_eq!(text, "no end");
-    for program in Kubectl::versions() {
-        let text = Kubectl::new(&program, &world).run(&["logs", "web", "--previous"]).await.failed();
+    for program in kubectl::oldest_and_newest() {
+        let text = Kubectl::new(&program, world.address).run(&["logs", "web", "--previous"]).await.failed();
         assert!(text.contains("previous terminated container \"main\" in pod \"web\" not found"), "{text}");
     }
 }

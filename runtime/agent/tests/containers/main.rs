@@ -5,6 +5,5 @@ mod attach;
 mod client;
 mod debug;
 mod exec;
-mod kubectl;
 mod logs;
 mod world;

@@ -1,9 +1,13 @@
 //! Containers, their environment, probes, hooks and mounts.
 
-use super::Support::Warned;
+use super::Support::{self, Partial, Warned};
 use super::Type::*;
 use super::security::SECURITY_CONTEXT;
 use super::{Object, field, object};
+
+const WORKING_DIR: Support = Partial(
+"sets `PWD` and the initial directory that WASI reports; most guests still resolve relative paths against `/`",
+);
 
 pub(super) static CONTAINER: Object = object(
     "Container",
@@ -34,7 +38,7 @@ pub(super) static CONTAINER: Object = object(
         field("volumeDevices", List(&Object(&VOLUME_DEVICE)))
             .rejected("block devices cannot be given to a module; use volumeMounts"),
         field("volumeMounts", List(&Object(&VOLUME_MOUNT))),
-        field("workingDir", Str),
+        field("workingDir", Str).with(WORKING_DIR),
     ],
 );
 pub(super) static EPHEMERAL_CONTAINER: Object = object(
@@ -67,7 +71,7 @@ pub(super) static EPHEMERAL_CONTAINER: Object = object(
         field("volumeDevices", List(&Object(&VOLUME_DEVICE)))
             .rejected("block devices cannot be given to a module; use volumeMounts"),
         field("volumeMounts", List(&Object(&VOLUME_MOUNT))),
-        field("workingDir", Str),
+        field("workingDir", Str).with(WORKING_DIR),
     ],
 );
 pub(super) static ENV_VAR: Object =

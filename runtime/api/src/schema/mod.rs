@@ -70,6 +70,8 @@ pub(crate) struct Field {
 pub(crate) enum Support {
     /// The field is supported.
     Honoured,
+    /// The field is accepted without a warning, but has only the effect that the text describes.
+    Partial(&'static str),
     /// The field is accepted but has no effect. The text describes the actual behaviour.
     Warned(&'static str),
     /// The field is supported by an agent, but has no effect on a pod that runs without one.

@@ -79,13 +79,13 @@ impl Body {
 
     /// Decodes the body as JSON, regardless of its media type.
     pub(crate) fn json(&self) -> Result<RawObject, ApiError> {
-        husk_api::json_of_json(&self.bytes)
+        husk_api::parse_json(&self.bytes)
             .map_err(|error| ApiError::bad_request(format!("the body is not JSON: {error}")))
     }
 
     /// Decodes the body as YAML, which includes JSON.
     pub(crate) fn yaml(&self) -> Result<RawObject, ApiError> {
-        if let Ok(read) = husk_api::json_of_json(&self.bytes) {
+        if let Ok(read) = husk_api::parse_json(&self.bytes) {
             return Ok(read);
         }
         let text = std::str::from_utf8(&self.bytes)

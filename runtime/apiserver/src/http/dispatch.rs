@@ -57,8 +57,8 @@ impl Api {
     fn version(&self) -> serde_json::Value {
         json!({
             "major": "1",
-            "minor": "33",
-            "gitVersion": format!("v1.33.0+husk-{}", self.node_info().agent_version),
+            "minor": husk_api::KUBERNETES_MINOR.to_string(),
+            "gitVersion": husk_api::git_version(&self.node_info().agent_version),
             "gitCommit": "",
             "gitTreeState": "",
             "buildDate": "1970-01-01T00:00:00Z",

@@ -240,9 +240,9 @@ async fn send(
                 continue;
             }
             ended = &mut exit, if outcome.is_none() => outcome = Some(ended),
-            () = &mut too_late, if outcome.is_some() => break,
+            () = &mut drain_timeout, if outcome.is_some() => break,
         }
-        too_late.as_mut().reset(tokio::time::Instant::now() + DRAIN_TIMEOUT);
+        drain_timeout.as_mut().reset(tokio::time::Instant::now() + DRAIN_TIMEOUT);
     }
     let outcome = outcome.unwrap_or(Exit::Code(0));
     let mut status = BytesMut::new().writer();

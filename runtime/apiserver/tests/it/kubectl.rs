@@ -7,104 +7,20 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
+use husk_kubectl::{Kubectl, CommandOutput};
+use husk_prerequisites::kubectl;
 
 use crate::server::{NODE, Server};
 use crate::until::within;
-
-/// One version of `kubectl` against one server, with a cache of its own.
-pub(crate) struct Kubectl {
-    program: PathBuf,
-    server: String,
-    home: TempDir,
-}
-
-/// Exit code and output of a `kubectl` run.
-#[derive(Debug)]
-pub(crate) struct CommandOutput {
-    pub(crate) code: i32,
-    pub(crate) out: String,
-    pub(crate) err: String,
-}
-
-impl CommandOutput {
-    #[track_caller]
-    pub(crate) fn ok(self) -> String {
-        assert_eq!(self.code, 0, "{self:?}");
-        self.out
-    }
-
-    #[track_caller]
-    pub(crate) fn failed(self) -> String {
-        assert_ne!(self.code, 0, "{self:?}");
-        self.err
-    }
-}
-
-impl Kubectl {
-    /// Returns all installed versions, which may include more than the one on `PATH`.
-    pub(crate) fn installed() -> Vec<PathBuf> {
-        husk_prerequisites::kubectl::all()
-    }
-
-    /// Returns the installed versions that support WebSocket.
-    pub(crate) fn with_websockets() -> Vec<PathBuf> {
-        husk_prerequisites::kubectl::with_websockets()
-    }
-
-    pub(crate) fn new(program: &Path, server: &Server) -> Self {
-        let server = format!("http://{}", server.address);
-        Self { program: program.into(), server, home: tempfile::tempdir().expect("a directory") }
-    }
-
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
-        command
-            .env("HOME", self.home.path())
-            .env("KUBECONFIG", self.home.path().join("none"))
-            .args(["--server", &self.server, "--cache-dir"])
-            .arg(self.home.path().join("cache"))
-            .args(arguments)
-            .stdin(Stdio::null())
-            .kill_on_drop(true);
-        command
-    }
-
-    pub(crate) async fn run(&self, arguments: &[&str]) -> CommandOutput {
-        command_output(within("kubectl ends", self.command(arguments).output()).await.expect("kubectl runs"))
-    }
-
-    pub(crate) async fn with_input(&self, arguments: &[&str], input: &str) -> CommandOutput {
-        let mut child = self.start(arguments, Stdio::piped());
-        let mut stdin = child.stdin.take().expect("a pipe");
-        stdin.write_all(input.as_bytes()).await.expect("it reads");
-        drop(stdin);
-        command_output(within("kubectl ends", child.wait_with_output()).await.expect("kubectl runs"))
-    }
-
-    pub(crate) fn start(&self, arguments: &[&str], stdin: Stdio) -> Child {
-        let mut command = self.command(arguments);
-        command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("kubectl starts")
-    }
-
-    pub(crate) async fn json(&self, arguments: &[&str]) -> Value {
-        let out = self.run(&[arguments, &["-o", "json"]].concat()).await.ok();
-        serde_json::from_str(&out).expect("JSON")
-    }
-}
-
-fn command_output(output: Output) -> CommandOutput {
-    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    CommandOutput { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
-}
 
 const MAP: &str =
     "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: settings\n  labels:\n    app: web\ndata:\n  a: '1'\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kubectl_version_manages_objects() {
-    for program in Kubectl::installed() {
+    for program in kubectl::all() {
         let server = Server::start().await;
-        let kubectl = Kubectl::new(&program, &server);
+        let kubectl = Kubectl::new(&program, server.address);
         let out = kubectl.with_input(&["apply", "-f", "-"], MAP).await.ok();
         assert_eq!(out, "configmap/settings created\n", "{program:?}");
         assert_eq!(kubectl.with_input(&["apply", "-f", "-"], MAP).await.ok(), "configmap/settings unchanged\n");
@@ -142,9 +58,9 @@ async fn every_kubectl_version_manages_objects() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kubectl_version_discovers_and_creates_resources() {
-    for program in Kubectl::installed() {
+    for program in kubectl::all() {
         let server = Server::start().await;
-        let kubectl = Kubectl::new(&program, &server);
+        let kubectl = Kubectl::new(&program, server.address);
         let resources = kubectl.run(&["api-resources", "-o", "name"]).await.ok();
         assert!(resources.contains("poddisruptionbudgets.policy\n") && resources.contains("pods\n"), "{resources}");
         assert!(kubectl.run(&["version"]).await.ok().contains("Server Version: "));

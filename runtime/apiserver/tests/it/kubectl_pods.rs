@@ -6,8 +6,9 @@ use husk_apiserver::{EventTimes, RESOURCES};
 use husk_core::event::{Event, EventKind};
 use jiff::Timestamp;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
+use husk_kubectl::{Kubectl, CommandOutput};
+use husk_prerequisites::kubectl;
 
-use crate::kubectl::Kubectl;
 use crate::server::{NODE, Server, pod, shell_pod};
 use crate::until::within;
 
@@ -16,17 +17,17 @@ async fn ready(kubectl: &Kubectl, name: &str) {
     assert_eq!(out, format!("pod/{name} condition met\n"));
 }
 
-/// Reads lines until one contains `text` or the stream ends.
+/// Reads lines until one contains `text`.
 async fn line_with<R: AsyncBufRead + Unpin>(lines: &mut Lines<R>, text: &str) {
-    let found = async { while lines.next_line().await.expect("it reads").is_some_and(|line| !line.contains(text)) {} };
+    let found = async { while !lines.next_line().await.expect("it reads").expect("more output").contains(text) {} };
     within(&format!("a line with {text:?}"), found).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pod_lifecycle_works_with_every_kubectl_version() {
-    for program in Kubectl::installed() {
+    for program in kubectl::all() {
         let server = Server::start().await;
-        let kubectl = Kubectl::new(&program, &server);
+        let kubectl = Kubectl::new(&program, server.address);
         let manifest = shell_pod("web", "echo up; trap 'exit 0' TERM; while :; do sleep 0.05; done").to_string();
         assert_eq!(kubectl.with_input(&["apply", "-f", "-"], &manifest).await.ok(), "pod/web created\n", "{program:?}");
         ready(&kubectl, "web").await;
@@ -57,7 +58,7 @@ async fn pod_lifecycle_works_with_every_kubectl_version() {
         let immutable = manifest.replace("\"terminationGracePeriodSeconds\":5", "\"terminationGracePeriodSeconds\":6");
         let err = kubectl.with_input(&["apply", "-f", "-"], &immutable).await.failed();
         assert!(err.contains("is invalid") && err.contains("pod updates may not change fields"), "{err}");
-        let mut watching = kubectl.start(&["get", "pods", "-w"], Stdio::null());
+        let mut watching = kubectl.start(&["get", "pods", "-w"]);
         let mut lines = BufReader::new(watching.stdout.take().expect("a pipe")).lines();
         line_with(&mut lines, "Running").await;
         assert_eq!(
@@ -73,9 +74,9 @@ async fn pod_lifecycle_works_with_every_kubectl_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exec_works_with_websocket_kubectl_versions() {
-    for program in Kubectl::with_websockets() {
+    for program in kubectl::with_websockets() {
         let server = Server::start().await;
-        let kubectl = Kubectl::new(&program, &server);
+        let kubectl = Kubectl::new(&program, server.address);
         kubectl.with_input(&["create", "-f", "-"], &pod("web").to_string()).await.ok();
         ready(&kubectl, "web").await;
         let output = kubectl.run(&["exec", "web", "--", "sh", "-c", "sleep 0.1; echo out; echo bad >&2; exit 3"]).await;
@@ -93,10 +94,10 @@ async fn exec_works_with_websocket_kubectl_versions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_cordoned_and_drained() {
     // `kubectl drain` waits for seconds between retries, so test only the first and last version.
-    let versions = Kubectl::installed();
+    let versions = kubectl::all();
     for program in versions.first().into_iter().chain(versions.last()) {
         let server = Server::start().await;
-        let kubectl = Kubectl::new(program, &server);
+        let kubectl = Kubectl::new(program, server.address);
         let budget = ["create", "pdb", "b", "--selector=guarded=yes", "--min-available=1"];
         kubectl.run(&budget).await.ok();
         for name in ["a", "b"] {
@@ -108,7 +109,7 @@ async fn a_node_is_cordoned_and_drained() {
         kubectl.run(&["cordon", NODE]).await.ok();
         assert!(kubectl.run(&["get", "nodes"]).await.ok().contains("Ready,SchedulingDisabled"));
         // One pod may be evicted. The other is blocked until the budget is deleted.
-        let mut drain = kubectl.start(&["drain", NODE, "--force", "--timeout=120s"], Stdio::null());
+        let mut drain = kubectl.start(&["drain", NODE, "--force", "--timeout=120s"]);
         let mut lines = BufReader::new(drain.stderr.take().expect("a pipe")).lines();
         line_with(&mut lines, "disruption budget").await;
         kubectl.run(&["delete", "pdb", "b"]).await.ok();
@@ -122,9 +123,9 @@ async fn a_node_is_cordoned_and_drained() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_are_shown_with_their_pod() {
-    for program in Kubectl::installed() {
+    for program in kubectl::all() {
         let server = Server::start().await;
-        let kubectl = Kubectl::new(&program, &server);
+        let kubectl = Kubectl::new(&program, server.address);
         kubectl.with_input(&["create", "-f", "-"], &pod("web").to_string()).await.ok();
         ready(&kubectl, "web").await;
         let pods = RESOURCES.iter().find(|resource| resource.kind == "Pod").expect("pods");

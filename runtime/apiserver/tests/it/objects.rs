@@ -215,6 +215,6 @@ async fn legacy_and_aggregated_discovery_agree() {
             .all(|path| path["patch"]["parameters"][2]["name"] == "fieldValidation")
     );
     assert_eq!(client.get("/openapi/v2").await.bytes, "");
-    assert_eq!(client.get("/version/").await.ok()["minor"], "33");
+    assert_eq!(client.get("/version/").await.ok()["minor"], "36");
     server.end().await;
 }

@@ -49,7 +49,7 @@ impl Server {
             ]
             .into(),
             allocatable: [("cpu".to_owned(), "2".to_owned()), ("memory".into(), "256Mi".into())].into(),
-            info: [("kubeletVersion".to_owned(), "v1.33.0+husk".to_owned())].into(),
+            info: [("kubeletVersion".to_owned(), "v1.36.0+husk".to_owned())].into(),
             ..NodeReport::default()
         };
         objects.report_node(&report).await.expect("the write succeeds");

@@ -159,7 +159,7 @@ fn name_from_output(output: &Path) -> Result<String> {
 
 #[cfg(feature = "cross")]
 fn compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
-    husk_engine::compile_for(target, metering, module)
+    husk_engine::cross_compile(target, metering, module).map_err(|error| error.to_string())
 }
 
 #[cfg(not(feature = "cross"))]

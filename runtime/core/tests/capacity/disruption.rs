@@ -55,12 +55,12 @@ fn disruption_target_reports_the_cause() {
         world.run_until(1.0);
         world.input(evict(disruption, None));
         world.run_until(40.0);
-        let said = world.statuses.iter().filter_map(|(_, status)| {
+        let reasons = world.statuses.iter().filter_map(|(_, status)| {
             let target = status.conditions.iter().find(|condition| condition.kind == "DisruptionTarget")?;
             Some(target.reason.to_string())
         });
-        let said: Vec<String> = said.collect();
-        assert!(!said.is_empty() && said.iter().all(|found| found == reason), "{found:?}");
+        let reasons: Vec<String> = reasons.collect();
+        assert!(!reasons.is_empty() && reasons.iter().all(|found| found == reason), "{reasons:?}");
     }
 }
 

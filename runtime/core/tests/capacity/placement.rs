@@ -159,7 +159,6 @@ fn member(group_name: &str, cpu: &str) -> PodSpec {
     spec
 }
 
-// spec: META-11
 #[test]
 fn gang_is_admitted_all_or_nothing() {
     let mut world = world_with(&[("cpu", "1")]);
@@ -178,7 +177,6 @@ fn gang_is_admitted_all_or_nothing() {
     assert!(is_scheduled(&world, "u4"), "its group has reached the minimum");
 }
 
-// spec: META-11
 #[test]
 fn basic_group_pods_are_admitted_individually() {
     let mut world = world_with(&[("cpu", "1")]);
@@ -188,7 +186,6 @@ fn basic_group_pods_are_admitted_individually() {
     assert!(is_scheduled(&world, "u1") && !is_scheduled(&world, "u2"));
 }
 
-// spec: META-11
 #[test]
 fn parent_groups_must_exist_and_be_satisfied() {
     let mut world = world_with(&[("cpu", "1")]);

@@ -26,7 +26,7 @@ use wasmtime_wasi::WasiView as _;
 
 pub use self::claim::ClaimError;
 pub(crate) use self::claim::Claims;
-pub use self::peripheral::{Peripheral, Kind};
+pub use self::peripheral::{Unusable, Peripheral, Kind};
 pub use self::gpio::{Change, EdgeError, Edges};
 pub use self::hardware::{Adc, Hardware, Output, Sample};
 pub(crate) use self::modules::add_to_modules;

@@ -73,6 +73,14 @@ pub(super) struct State {
     pub(super) holder: Option<u64>,
 }
 
+/// Error for a peripheral that cannot be used now. A retry may succeed, for example after a USB adapter is reconnected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct Unusable {
+    /// The error of the peripheral's driver.
+    pub reason: String,
+}
+
 impl fmt::Debug for Peripheral {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Device").field(&self.0.name).finish()
@@ -85,7 +93,7 @@ impl Peripheral {
         Self::from_parts(kind, label, Box::new(open), None)
     }
 
-    /// Like `new`, for a peripheral that has no safe state and is disturbed by being opened. [`check`](Self::check)
+    /// Like `new`, for a peripheral that has no safe state and is disturbed by being opened. [`probe`](Self::probe)
     /// calls the given check function instead of opening it.
     pub fn with_probe(
         kind: Kind,
@@ -119,10 +127,11 @@ impl Peripheral {
 
     /// Checks that the peripheral is usable by opening it and putting it in its safe state. Does nothing while it is
     /// claimed. May block.
-    ///
-    /// # Errors
-    /// Returns the reason why it is unusable.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn probe(&self) -> Result<(), Unusable> {
+        self.check_hardware().map_err(|reason| Unusable { reason })
+    }
+
+    fn check_hardware(&self) -> Result<(), String> {
         // A holder learns of failures from its own calls. A previous holder's call may also still be in progress.
         let Ok(mut state) = self.0.state.try_lock() else { return Ok(()) };
         if state.holder.is_some() {

@@ -331,7 +331,7 @@ fn backtrace_names_the_bulk_instruction() {
 fn riscv64_compiles_small_copies_and_rejects_simd() {
     let compile = |fields: &str, body: &str| {
         let module = wat::parse_str(format!("(module {fields} (func {body}))")).expect("a module");
-        crate::compile_for(crate::Target::Riscv64, crate::Metering::Fuel, &module).map(drop)
+        crate::cross_compile(crate::Target::Riscv64, crate::Metering::Fuel, &module).map(drop).map_err(|error| error.to_string())
     };
     let (data, of_32) = (format!("{:?}", "x".repeat(32)), "(i32.const 64) (i32.const 0) (i32.const 32)");
     assert_eq!(compile("(memory 1 1)", &format!("(memory.copy {of_32})")), Ok(()));

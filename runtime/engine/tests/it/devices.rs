@@ -1,7 +1,7 @@
 //! Tests of peripherals from components and core modules, against register-level fakes.
 
 use husk_core::io::{Outcome, Trap};
-use husk_engine::{Container, ContainerConfig, Peripheral, DeviceKind, Hardware, Log, OutputWiring, Sample, StartError};
+use husk_engine::{Container, ContainerConfig, Peripheral, PeripheralKind, Hardware, Log, OutputWiring, Sample, StartError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
@@ -107,7 +107,7 @@ async fn guest_waits_for_pin_edges() {
         let line = Line::default();
         line.set(active_low);
         let device = line.input("button", active_low);
-        device.check().expect("it opens");
+        device.probe().expect("it opens");
         // Edges from before the subscription are discarded.
         line.set(!active_low);
         line.set(active_low);
@@ -173,7 +173,7 @@ async fn spi_device_reads_and_writes() {
 async fn unclaimed_pwm_has_safe_duty_cycle() {
     let fan = Fan::default();
     let device = fan.device("fan", 100);
-    device.check().expect("it can be set");
+    device.probe().expect("it can be set");
     assert_eq!(fan.duty(), 100);
     for kind in KINDS {
         let (container, log) =
@@ -299,12 +299,12 @@ async fn claims_are_exclusive() {
 #[tokio::test]
 async fn missing_peripheral_fails_container_creation() {
     let line = Line::default();
-    let devices = [line.output("relay", OutputWiring::default()), missing(DeviceKind::I2c, "bus0")];
-    assert_eq!(devices[1].check(), Err("/dev/nowhere: no such file".into()));
+    let devices = [line.output("relay", OutputWiring::default()), missing(PeripheralKind::I2c, "bus0")];
+    assert_eq!(devices[1].probe().map_err(|error| error.reason), Err("/dev/nowhere: no such file".into()));
     let error = refused(engine().start(config(KINDS[0], &devices, &["names"]), Log::default()).await);
     assert_eq!(error.message, "device i2c.husk.dev/bus0: /dev/nowhere: no such file");
-    let mistaken = Peripheral::new(DeviceKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
-    assert_eq!(mistaken.check(), Err("opened as the wrong kind: Pwm".into()));
+    let mistaken = Peripheral::new(PeripheralKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
+    assert_eq!(mistaken.probe().map_err(|error| error.reason), Err("opened as the wrong kind: Pwm".into()));
 }
 
 // spec: TERM-04
@@ -337,7 +337,7 @@ async fn hung_call_blocks_only_its_container() {
 async fn hung_open_times_out_and_is_released() {
     let (free, hung) = std::sync::mpsc::channel::<()>();
     let hung = std::sync::Mutex::new(hung);
-    let devices = [Peripheral::new(DeviceKind::Pwm, "fan", move || {
+    let devices = [Peripheral::new(PeripheralKind::Pwm, "fan", move || {
         let _ = hung.lock().expect("a lock").recv();
         Ok(Hardware::pwm(Fan::default(), 0))
     })];
@@ -383,10 +383,10 @@ async fn exec_shares_peripherals_until_container_exits() {
 async fn pin_failure_is_reported_to_guest() {
     let line = Line::default();
     let relay = line.output("relay", OutputWiring::default());
-    relay.check().expect("it works still");
+    relay.probe().expect("it works still");
     line.break_down();
     assert_fails(std::slice::from_ref(&relay), &["set", "relay", "high"], "GPIO pin failed").await;
-    assert!(relay.check().is_err());
+    assert!(relay.probe().is_err());
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use embedded_hal::digital::{self, InputPin, OutputPin};
 use embedded_hal::i2c::{self, I2c, NoAcknowledgeSource, Operation};
 use embedded_hal::pwm::{self, SetDutyCycle};
 use embedded_hal::spi::{self, SpiDevice};
-use husk_engine::{Adc, Change, Peripheral, DeviceKind, EdgeError, Edges, Hardware, OutputWiring, Sample};
+use husk_engine::{Adc, Change, Peripheral, PeripheralKind, EdgeError, Edges, Hardware, OutputWiring, Sample};
 use tokio::sync::mpsc;
 
 /// A fake GPIO line. Clones refer to the same line.
@@ -41,7 +41,7 @@ impl Line {
     /// Returns an output peripheral for this line.
     pub(crate) fn output(&self, label: &str, wiring: OutputWiring) -> Peripheral {
         let line = self.clone();
-        Peripheral::new(DeviceKind::Gpio, label, move || {
+        Peripheral::new(PeripheralKind::Gpio, label, move || {
             line.set(wiring.safe != wiring.active_low);
             Ok(Hardware::output(Pin(line.clone()), wiring))
         })
@@ -50,7 +50,7 @@ impl Line {
     /// Returns an input peripheral for this line.
     pub(crate) fn input(&self, label: &str, active_low: bool) -> Peripheral {
         let line = self.clone();
-        Peripheral::new(DeviceKind::Gpio, label, move || {
+        Peripheral::new(PeripheralKind::Gpio, label, move || {
             let (sender, changes) = mpsc::unbounded_channel();
             *line.watcher.lock().expect("a lock") = Some(sender);
             Ok(Hardware::input(Pin(line.clone()), active_low, Some(Box::new(Changes(changes)))))
@@ -60,7 +60,7 @@ impl Line {
     /// Returns an input peripheral without edge detection.
     pub(crate) fn input_without_edges(&self, label: &str) -> Peripheral {
         let line = self.clone();
-        Peripheral::new(DeviceKind::Gpio, label, move || Ok(Hardware::input(Pin(line.clone()), false, None)))
+        Peripheral::new(PeripheralKind::Gpio, label, move || Ok(Hardware::input(Pin(line.clone()), false, None)))
     }
 }
 
@@ -138,7 +138,7 @@ impl Sensor {
 
     pub(crate) fn bus(&self, label: &str, addresses: Option<Vec<u8>>) -> Peripheral {
         let sensor = self.clone();
-        Peripheral::new(DeviceKind::I2c, label, move || Ok(Hardware::i2c(Bus(sensor.clone()), addresses.clone())))
+        Peripheral::new(PeripheralKind::I2c, label, move || Ok(Hardware::i2c(Bus(sensor.clone()), addresses.clone())))
     }
 }
 
@@ -185,7 +185,7 @@ pub(crate) struct Flash;
 
 impl Flash {
     pub(crate) fn device(label: &str) -> Peripheral {
-        Peripheral::new(DeviceKind::Spi, label, || Ok(Hardware::spi(Flash)))
+        Peripheral::new(PeripheralKind::Spi, label, || Ok(Hardware::spi(Flash)))
     }
 }
 
@@ -220,7 +220,7 @@ impl Fan {
 
     pub(crate) fn device(&self, label: &str, safe: u16) -> Peripheral {
         let fan = self.clone();
-        Peripheral::new(DeviceKind::Pwm, label, move || Ok(Hardware::pwm(fan.clone(), safe)))
+        Peripheral::new(PeripheralKind::Pwm, label, move || Ok(Hardware::pwm(fan.clone(), safe)))
     }
 }
 
@@ -249,14 +249,14 @@ impl Adc for Constant {
 
 /// Returns an ADC channel that always returns `sample`.
 pub(crate) fn adc(label: &str, sample: Result<Sample, String>) -> Peripheral {
-    Peripheral::new(DeviceKind::Adc, label, move || Ok(Hardware::adc(Constant(sample.clone()))))
+    Peripheral::new(PeripheralKind::Adc, label, move || Ok(Hardware::adc(Constant(sample.clone()))))
 }
 
 /// Returns a serial port and its peer.
 pub(crate) fn serial(label: &str) -> (Peripheral, tokio::io::DuplexStream) {
     let (near, far) = tokio::io::duplex(64);
     let near = Mutex::new(Some(near));
-    let device = Peripheral::new(DeviceKind::Serial, label, move || {
+    let device = Peripheral::new(PeripheralKind::Serial, label, move || {
         let near = near.lock().expect("a lock").take();
         near.map(Hardware::serial).ok_or_else(|| "the cable is gone".to_owned())
     });
@@ -264,6 +264,6 @@ pub(crate) fn serial(label: &str) -> (Peripheral, tokio::io::DuplexStream) {
 }
 
 /// Returns a peripheral that fails to open.
-pub(crate) fn missing(kind: DeviceKind, label: &str) -> Peripheral {
+pub(crate) fn missing(kind: PeripheralKind, label: &str) -> Peripheral {
     Peripheral::new(kind, label, || Err("/dev/nowhere: no such file".to_owned()))
 }

@@ -123,7 +123,7 @@ impl Plan<'_> {
         let image = &wanted.image;
         let reference: Reference =
             image.parse().map_err(|error: crate::InvalidName| wanted.problem(error.to_string()))?;
-        let path = self.images.file(image, base).map_err(|message| wanted.problem(message))?;
+        let path = self.images.resolve(image, base).map_err(|error| wanted.problem(error.to_string()))?;
         if reference.digest().is_some() && !self.targets.is_empty() {
             let message =
                 "the image is pinned by digest, but precompiled code changes the digest: remove the digest or --target";

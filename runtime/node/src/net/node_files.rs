@@ -39,7 +39,7 @@ pub(crate) struct NodeFiles {
 
 /// Returns the output of `hostname` in the pod, and the pod's host name and domain.
 pub(crate) fn identity(pod: &Pod, cluster_domain: &str) -> Result<(String, Hostname), String> {
-    let hostname = husk_api::hostname(pod, cluster_domain)?;
+    let hostname = husk_api::pod_hostname(pod, cluster_domain).map_err(|error| error.to_string())?;
     let full = full_name(&hostname).filter(|_| spec_flag(pod, |spec| spec.set_hostname_as_fqdn) == Some(true));
     match full {
         Some(full) if full.len() > MAX_HOSTNAME => Err(format!(

@@ -37,7 +37,7 @@ pub(crate) async fn check(pod: &Pod, base: &Path, services: &NodeServices, engin
         for (n, container) in containers.into_iter().flatten().enumerate() {
             let field = format!("spec.{list}[{n}]");
             let sources = Sources::new(pod, services, None);
-            if let Err(message) = Process::of(pod, &without_files(container), &sources) {
+            if let Err(message) = Process::new(pod, &without_files(container), &sources).map_err(|error| error.to_string()) {
                 found.push(PreflightError { field: format!("{field}.env"), message });
             }
             for (device, message) in services.devices.unavailable_claims(container).await {

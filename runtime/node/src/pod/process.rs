@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use husk_api::{EnvSources, container_env};
+use husk_api::{EnvError, EnvSources, container_env};
 use husk_core::expansion::{ByteBudget, TooLong, expand};
 use husk_core::spec::ResourceList;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret, Service};
@@ -21,16 +21,26 @@ pub struct Process {
     pub env: Vec<(String, String)>,
 }
 
+/// Reason why the process of a container cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub enum ProcessError {
+    /// A variable cannot be resolved. A retry may succeed once the object that it refers to exists.
+    #[error(transparent)]
+    Env(#[from] EnvError),
+    /// The expanded command and arguments are too long. A retry cannot help.
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
+}
+
 impl Process {
-    /// Builds the process of a container. The pod's status must contain its address. The error is a message for the
-    /// user.
-    pub fn of(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, String> {
-        let env = container_env(pod, container, sources).map_err(|error| error.to_string())?;
+    /// Builds the process of a container. The pod's status must contain its address.
+    pub fn new(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, ProcessError> {
+        let env = container_env(pod, container, sources)?;
         let value = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
         let mut budget = ByteBudget::default();
-        let mut expand_all = |list: &Option<Vec<String>>| -> Result<Vec<String>, String> {
+        let mut expand_all = |list: &Option<Vec<String>>| -> Result<Vec<String>, TooLong> {
             let expanded = list.iter().flatten().map(|word| expand(word, value, &mut budget));
-            expanded.collect::<Result<_, TooLong>>().map_err(|error| error.to_string())
+            expanded.collect()
         };
         Ok(Self { command: expand_all(&container.command)?, args: expand_all(&container.args)?, env })
     }
@@ -103,7 +113,7 @@ mod tests {
             users: crate::security::users::Users::new(Path::new("/nowhere"), crate::security::users::IDS_PER_POD),
             memory: crate::volumes::MemoryVolumes::none(),
         };
-        Process::of(pod, container, &Sources::new(pod, &services, None))
+        Process::new(pod, container, &Sources::new(pod, &services, None)).map_err(|error| error.to_string())
     }
 
     fn variable(name: &str, value: &str) -> EnvVar {

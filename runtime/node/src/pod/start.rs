@@ -64,12 +64,12 @@ impl Start {
         let ip = sandbox.address.ip();
         let (nodename, hostname) = node_files::identity(&pod, CLUSTER_DOMAIN)?;
         let sources = Sources::new(&pod, services, Some(&sandbox.volumes));
-        let process = Process::of(&pod, &container, &sources)?;
+        let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
         mounts.extend(sandbox.files.mounts(&mounts));
         let view = target.map(|Target { container, output, dir }| {
             // A target whose environment cannot be resolved is not running, so it has no process to show.
-            let process = Process::of(&pod, &container, &sources).unwrap_or_default();
+            let process = Process::new(&pod, &container, &sources).unwrap_or_default();
             TargetView::create(dir, &container.name, process, output)
         });
         let view = view.transpose().map_err(|error| format!("can't expose the target container: {error}"))?;

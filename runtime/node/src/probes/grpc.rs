@@ -156,7 +156,7 @@ impl tower_service::Service<Request<Body>> for Sender {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(Caller::Probe.user_agent()));
+        request.headers_mut().insert(USER_AGENT, Caller::Probe.user_agent());
         let response = self.0.send_request(request);
         Box::pin(async move { only_grpc(response.await.map_err(unavailable)?) })
     }

@@ -28,11 +28,13 @@ pub(crate) enum Caller {
 }
 
 impl Caller {
-    pub(crate) const fn user_agent(self) -> &'static str {
-        match self {
-            Self::Probe => concat!("kube-probe/1.37 husk/", env!("CARGO_PKG_VERSION")),
-            Self::Hook => concat!("kube-lifecycle/1.37 husk/", env!("CARGO_PKG_VERSION")),
-        }
+    pub(crate) fn user_agent(self) -> HeaderValue {
+        let product = match self {
+            Self::Probe => "kube-probe",
+            Self::Hook => "kube-lifecycle",
+        };
+        let text = format!("{product}/1.{} husk/{}", husk_api::KUBERNETES_MINOR, env!("CARGO_PKG_VERSION"));
+        HeaderValue::try_from(text).expect("versions are ASCII")
     }
 }
 
@@ -148,10 +150,10 @@ fn headers(action: &HTTPGetAction, caller: Caller) -> Result<HeaderMap, GetError
         headers.append(name, value);
     }
     // An empty value suppresses the default header.
-    for (name, value) in [(USER_AGENT, caller.user_agent()), (ACCEPT, "*/*")] {
+    for (name, value) in [(USER_AGENT, caller.user_agent()), (ACCEPT, HeaderValue::from_static("*/*"))] {
         match headers.get(&name) {
             None => {
-                headers.insert(name, HeaderValue::from_static(value));
+                headers.insert(name, value);
             }
             Some(value) if value.is_empty() => {
                 headers.remove(name);
@@ -240,7 +242,7 @@ mod tests {
         assert_eq!(fetch(&own, address).await.0, 200);
         let requests = requests.await.expect("served");
         assert!(requests[0].starts_with("GET /healthz HTTP/1.1\r\n"), "{}", requests[0]);
-        assert!(requests[0].contains("User-Agent: kube-probe/1.37") && requests[0].contains("Accept: */*\r\n"));
+        assert!(requests[0].contains("User-Agent: kube-probe/1.36") && requests[0].contains("Accept: */*\r\n"));
         assert!(requests[0].contains(&format!("Host: {address}\r\n")), "{}", requests[0]);
         let own = requests[2].to_lowercase();
         assert!(!own.contains("user-agent") && own.contains("accept: text/plain") && own.contains("host: me"));

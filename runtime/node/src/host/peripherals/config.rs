@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use husk_api::duration::ConfigDuration;
-use husk_engine::DeviceKind;
+use husk_engine::PeripheralKind;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
@@ -264,19 +264,19 @@ fn is_channel(text: &str) -> bool {
 }
 
 /// Deserialises the configuration of a peripheral of the given kind.
-struct KindSeed(DeviceKind);
+struct KindSeed(PeripheralKind);
 
 impl<'de> DeserializeSeed<'de> for KindSeed {
     type Value = PeripheralConfiguration;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<PeripheralConfiguration, D::Error> {
         Ok(match self.0 {
-            DeviceKind::Gpio => PeripheralConfiguration::Gpio(Deserialize::deserialize(deserializer)?),
-            DeviceKind::I2c => PeripheralConfiguration::I2c(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Spi => PeripheralConfiguration::Spi(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Pwm => PeripheralConfiguration::Pwm(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Adc => PeripheralConfiguration::Adc(Deserialize::deserialize(deserializer)?),
-            DeviceKind::Serial => PeripheralConfiguration::Serial(Deserialize::deserialize(deserializer)?),
+            PeripheralKind::Gpio => PeripheralConfiguration::Gpio(Deserialize::deserialize(deserializer)?),
+            PeripheralKind::I2c => PeripheralConfiguration::I2c(Deserialize::deserialize(deserializer)?),
+            PeripheralKind::Spi => PeripheralConfiguration::Spi(Deserialize::deserialize(deserializer)?),
+            PeripheralKind::Pwm => PeripheralConfiguration::Pwm(Deserialize::deserialize(deserializer)?),
+            PeripheralKind::Adc => PeripheralConfiguration::Adc(Deserialize::deserialize(deserializer)?),
+            PeripheralKind::Serial => PeripheralConfiguration::Serial(Deserialize::deserialize(deserializer)?),
         })
     }
 }
@@ -295,7 +295,7 @@ impl<'de> Deserialize<'de> for NamedPeripherals {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<NamedPeripherals, A::Error> {
                 let mut devices = BTreeMap::new();
                 while let Some(name) = map.next_key::<String>()? {
-                    let kind = DeviceKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
+                    let kind = PeripheralKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
                     let Some(kind) = kind else { return Err(A::Error::custom(bad_name(&name))) };
                     let device = map.next_value_seed(KindSeed(kind))?;
                     devices.insert(name, device);
@@ -309,7 +309,7 @@ impl<'de> Deserialize<'de> for NamedPeripherals {
 }
 
 fn bad_name(name: &str) -> String {
-    let domains = DeviceKind::ALL.map(DeviceKind::domain).join(", ");
+    let domains = PeripheralKind::ALL.map(PeripheralKind::domain).join(", ");
     format!(
         "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, and NAME has letters, digits, `-`, `_` and `.`, \
          63 at most"

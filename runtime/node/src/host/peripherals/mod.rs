@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
-use husk_engine::{Peripheral, DeviceKind};
+use husk_engine::{Peripheral, PeripheralKind};
 use k8s_openapi::api::core::v1::Container;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -81,7 +81,7 @@ impl Peripherals {
         }
         let (device, (sender, check)) = (device.clone(), oneshot::channel());
         // Use a dedicated thread: the check may hang forever, and the runtime waits for its own threads at shutdown.
-        let spawned = std::thread::Builder::new().spawn(move || drop(sender.send(device.check())));
+        let spawned = std::thread::Builder::new().spawn(move || drop(sender.send(device.probe().map_err(|error| error.reason))));
         if let Err(error) = spawned {
             tracing::warn!(%error, "cannot spawn a thread to check a device");
         }
@@ -168,7 +168,7 @@ impl Peripherals {
 fn claims(container: &Container) -> impl Iterator<Item = &str> {
     let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
     let wanted = limits.filter(|(name, amount)| {
-        DeviceKind::of_resource(name).is_some() && !Quantity::parse(&amount.0).is_ok_and(|amount| amount.is_zero())
+        PeripheralKind::of_resource(name).is_some() && !Quantity::parse(&amount.0).is_ok_and(|amount| amount.is_zero())
     });
     wanted.map(|(name, _)| name.as_str())
 }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     fn device(label: &str, is_there: Arc<std::sync::atomic::AtomicBool>) -> Peripheral {
-        Peripheral::new(DeviceKind::Adc, label, move || match is_there.load(std::sync::atomic::Ordering::SeqCst) {
+        Peripheral::new(PeripheralKind::Adc, label, move || match is_there.load(std::sync::atomic::Ordering::SeqCst) {
             true => Ok(Hardware::adc(Nothing)),
             false => Err("/dev/x: not there".into()),
         })
@@ -248,7 +248,7 @@ mod tests {
     async fn hung_device_times_out_as_unavailable() {
         let (free, hung) = std::sync::mpsc::channel::<()>();
         let hung = Mutex::new(hung);
-        let stuck = Peripheral::new(DeviceKind::I2c, "stuck", move || {
+        let stuck = Peripheral::new(PeripheralKind::I2c, "stuck", move || {
             let _ = hung.lock().map(|hung| hung.recv());
             Err("it is broken".into())
         });

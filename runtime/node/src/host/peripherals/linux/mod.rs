@@ -13,7 +13,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use husk_engine::{Peripheral, DeviceKind, Hardware};
+use husk_engine::{Peripheral, PeripheralKind, Hardware};
 use tokio::io::unix::AsyncFd;
 
 use crate::host::peripherals::config::PeripheralConfiguration;
@@ -23,14 +23,14 @@ pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Periph
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let configuration = configuration.clone();
     let kind = match &configuration {
-        PeripheralConfiguration::Gpio(_) => DeviceKind::Gpio,
-        PeripheralConfiguration::I2c(_) => DeviceKind::I2c,
-        PeripheralConfiguration::Spi(_) => DeviceKind::Spi,
-        PeripheralConfiguration::Pwm(_) => DeviceKind::Pwm,
-        PeripheralConfiguration::Adc(_) => DeviceKind::Adc,
+        PeripheralConfiguration::Gpio(_) => PeripheralKind::Gpio,
+        PeripheralConfiguration::I2c(_) => PeripheralKind::I2c,
+        PeripheralConfiguration::Spi(_) => PeripheralKind::Spi,
+        PeripheralConfiguration::Pwm(_) => PeripheralKind::Pwm,
+        PeripheralConfiguration::Adc(_) => PeripheralKind::Adc,
         PeripheralConfiguration::Serial(port) => {
             let check = serial::availability_check(port.clone());
-            return Peripheral::with_probe(DeviceKind::Serial, label, move || open(&configuration), check);
+            return Peripheral::with_probe(PeripheralKind::Serial, label, move || open(&configuration), check);
         }
     };
     Peripheral::new(kind, label, move || open(&configuration))
@@ -90,9 +90,9 @@ mod tests {
             (format!("serial.husk.dev/a: {{path: {file}}}"), ": Inappropriate ioctl"),
             (format!("serial.husk.dev/a: {{path: {dir}}}"), ": Is a directory"),
         ] {
-            let read = husk_api::settings::<NamedPeripherals>(&format!("{{{peripheral}}}")).expect(&peripheral);
+            let read = husk_api::parse_settings::<NamedPeripherals>(&format!("{{{peripheral}}}")).expect(&peripheral);
             let (name, configured) = read.0.iter().next().expect("one");
-            let error = super::peripheral(name, configured).check().expect_err(&peripheral);
+            let error = super::peripheral(name, configured).probe().expect_err(&peripheral).reason;
             assert!(error.contains(expected), "{peripheral}: {error}");
         }
     }
@@ -102,9 +102,9 @@ mod tests {
         let chip = tempfile::tempdir().expect("a directory");
         std::fs::write(chip.path().join("export"), "").expect("written");
         let text = format!("pwm.husk.dev/a: {{chip: {}, channel: 2, period: 1us}}", chip.path().display());
-        let read = husk_api::settings::<NamedPeripherals>(&text).expect("valid");
+        let read = husk_api::parse_settings::<NamedPeripherals>(&text).expect("valid");
         let (name, configured) = read.0.iter().next().expect("one");
-        let error = super::peripheral(name, configured).check().expect_err("nobody makes it");
+        let error = super::peripheral(name, configured).probe().expect_err("nobody makes it").reason;
         assert!(error.contains("pwm2/duty_cycle: No such file"), "{error}");
         assert_eq!(std::fs::read_to_string(chip.path().join("export")).expect("a file"), "2");
     }

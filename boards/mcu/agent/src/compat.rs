@@ -1,0 +1,5 @@
+//! Deprecated names that board crates written against a release still use.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Peripheral`")]
+pub use crate::devices::Peripheral as Device;
